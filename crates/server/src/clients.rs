@@ -1,14 +1,10 @@
-//! The clients of this server: accepts them, runs their commands in turns, and sends the answers. What an answer does to a client is decided in
-//! `quorate-connections`; `effects` passes on what that core and the replica tell each other.
+//! The clients of this server: who they are, their sockets, and the limits that they share. `dispatch` serves them.
 
+pub(crate) mod client;
 pub(crate) mod connection;
 pub(crate) mod connections;
-mod effects;
-pub(crate) mod listener;
-pub(crate) mod owner_socket;
 pub(crate) mod places;
 pub(crate) mod session_shares;
-pub(crate) mod turns;
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -18,7 +14,7 @@ use bytes::BytesMut;
 use connections::Connections;
 use places::Places;
 use quorate_basis::log_throttle::LogThrottle;
-use quorate_connections::{Clients, ConnectionId, Output};
+use quorate_connections::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 
@@ -39,9 +35,9 @@ pub(crate) struct ClientSide {
     /// What their commands and answers do, …
     states: RefCell<Clients>,
     /// … and what follows from it.
-    output: RefCell<Output>,
+    pub(crate) output: RefCell<Output>,
     /// The clients that were answered in this turn, …
-    answered: RefCell<Vec<ConnectionId>>,
+    pub(crate) answered: RefCell<Vec<ConnectionId>>,
     /// … and the answer to the current command. Fields, so that their memory is reused.
     answer: RefCell<BytesMut>,
 }
@@ -66,7 +62,7 @@ impl ClientSide {
     }
 
     /// An empty buffer for the answer to one command.
-    fn answer_buffer(&self) -> RefMut<'_, BytesMut> {
+    pub(crate) fn answer_buffer(&self) -> RefMut<'_, BytesMut> {
         let mut answer = self.answer.borrow_mut();
         if answer.capacity() > ANSWER_BYTES_KEPT_MAX {
             *answer = BytesMut::new();
@@ -78,5 +74,11 @@ impl ClientSide {
     /// The state of all clients.
     pub(crate) fn states(&self) -> RefMut<'_, Clients> {
         self.states.borrow_mut()
+    }
+
+    /// Says what the running command has done. What follows from it happens with the answer, because until then nothing else may look
+    /// at its client.
+    pub(crate) fn note(&self, input: Input<'_>) {
+        self.states().step(input, &mut self.output.borrow_mut());
     }
 }

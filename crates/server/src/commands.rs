@@ -3,7 +3,6 @@
 pub(crate) mod acl;
 mod backup;
 mod channels;
-pub(crate) mod client;
 mod cluster;
 #[cfg(test)]
 mod compared;
@@ -32,23 +31,22 @@ mod transaction;
 pub(crate) mod unsupported;
 pub(crate) mod watcher;
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_connections::{Client as State, Exec, Order, Then};
 use quorate_keyspace::Flags;
 pub(crate) use quorate_keyspace::commands::is_word;
-use quorate_replica::command::{Operation, ReplyError};
+use quorate_replica::command::Operation;
 use quorate_replica::machine::users::Users;
 use quorate_resp::{Encoder, Protocol};
 
 pub(crate) use error::{CommandError, Wait};
 
+use crate::clients::client::Client;
+use crate::clients::connection::Known;
 use crate::config::PortKind;
 use crate::server::Server;
-use crate::users::passwords::HashJob;
-use client::Client;
 use table::Found;
 
 /// A command that is being run.
@@ -61,24 +59,6 @@ pub(crate) struct Call<'a> {
     pub(crate) known: &'a Known,
     /// Receives the answer if the replica is not needed.
     pub(crate) out: &'a mut BytesMut,
-}
-
-/// What a command has waited for, see [`Wait`].
-#[derive(Debug, Default)]
-pub(crate) struct Known {
-    /// Passwords with their hashes.
-    pub(crate) hashes: Vec<(HashJob, Arc<str>)>,
-    /// This server has seen all changes to users that were acknowledged before the command; or why it cannot know.
-    pub(crate) has_latest_users: Option<Result<(), ReplyError>>,
-    /// Its password was counted as wrong.
-    pub(crate) has_failed: Cell<bool>,
-}
-
-impl Known {
-    /// Whether the command has waited for nothing.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.hashes.is_empty() && self.has_latest_users.is_none() && !self.has_failed.get()
-    }
 }
 
 /// What a command leads to.

@@ -1,14 +1,26 @@
 //! What `quorate serve` runs.
 //!
-//! | folder | contents | begin with |
+//! Each part uses only those below it in this table. The parts above `server` work on the whole, those below it hold the state.
+//!
+//! | part | contents | begin with |
 //! |---|---|---|
-//! | `clients/` | accepting clients, running their commands in turns, sending answers | `turns.rs` |
-//! | `commands/` | permissions, and commands about the server | `table/rows.rs` |
-//! | `main_loop/` | the loop that steps the replica, and its threads | `replica_loop.rs` |
-//! | `peers/` | connections between the servers | `link.rs` |
-//! | `watch/` | figures, problems and logs for operators; `commands/info.rs` and `metrics.rs` show them | `counters.rs` |
-//! | `http/` | health, metrics and console | `commands.rs` |
-//! | `users/`, `tls/`, `config/` | passwords; certificates; settings | |
+//! | `serve` | start and end of the process | |
+//! | `main_loop` | the loop that steps the replica, and its threads | `replica_loop.rs` |
+//! | `http` | health, metrics and console | `commands.rs` |
+//! | `dispatch` | accepting clients, running their commands in turns, sending answers | `turns.rs` |
+//! | `commands` | permissions, and commands about the server | `table/rows.rs` |
+//! | `watch` | metrics, problems and logs for operators | `diagnosis.rs` |
+//! | `server` | puts the parts below together | |
+//! | `clients` | who is connected, and the limits that clients share | `connections.rs` |
+//! | `topology` | which servers the clients of Redis Sentinel and Redis Cluster should use | |
+//! | `peers` | connections between the servers | `link.rs` |
+//! | `replica` | this server's replica: loading it, its queue of events, the write that it runs | `inbox.rs` |
+//! | `figures` | what is counted and measured | `counters.rs` |
+//! | `problem` | the kinds of problems | |
+//! | `check` | `quorate check` | |
+//! | `users` | passwords and logins | `passwords.rs` |
+//! | `tls` | certificates | |
+//! | `config` | settings | |
 
 #![forbid(unsafe_code)]
 
@@ -16,9 +28,13 @@ mod check;
 mod clients;
 mod commands;
 mod config;
+mod dispatch;
+mod figures;
 mod http;
 mod main_loop;
 mod peers;
+mod problem;
+mod replica;
 mod serve;
 mod server;
 mod tls;
@@ -32,7 +48,7 @@ pub use commands::differences::of as differences_of_command;
 pub use commands::table::has as has_command;
 pub use commands::unsupported::instead as instead_of_command;
 pub use config::{ServeConfig, add_file, misspelled_variables};
-pub use main_loop::running_write::machine_start;
+pub use problem::Kind;
+pub use replica::running_write::machine_start;
 pub use serve::serve;
 pub use users::first_user::ADMIN;
-pub use watch::problem::Kind;

@@ -6,21 +6,15 @@
 //! | disk (`disk_thread.rs`) | writes and syncs the log | heartbeats must not wait for an fsync |
 //! | snapshots (`snapshot_thread.rs`) | writes, sends and receives snapshots | a snapshot takes seconds |
 //! | reads (`read_thread.rs`) | reads that take more than a few milliseconds | a leader that is busy for an election timeout is replaced |
-//! | signs of life (`pulse.rs`) | speaks for the main thread during a large write | the same |
-//! | watchdog (`running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |
+//! | signs of life (`replica/pulse.rs`) | speaks for the main thread during a large write | the same |
+//! | watchdog (`replica/running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |
 //! | TLS (`quorate-sockets`) | handshakes with clients | each takes as long as many commands |
 //! | passwords (`users/passwords.rs`) | hashes passwords | each takes as long as thousands of commands |
 //!
 //! When a server starts, more threads load the snapshot in parallel.
 
 pub(crate) mod disk_thread;
-pub(crate) mod inbox;
-pub(crate) mod load_workers;
-pub(crate) mod loading;
-pub(crate) mod own_replica;
-pub(crate) mod pulse;
 pub(crate) mod read_thread;
 pub(crate) mod replica_loop;
-pub(crate) mod running_write;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot_thread;

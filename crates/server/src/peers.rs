@@ -10,6 +10,7 @@ mod check;
 mod dialler;
 mod greeting;
 mod link;
+pub(crate) mod reports;
 mod routes;
 mod versions;
 
@@ -29,34 +30,45 @@ use tracing::{info, warn};
 pub(crate) use acceptor::accept;
 
 use crate::config::ServeConfig;
-use crate::server::Server;
-use crate::watch::counters::Counters;
-use crate::watch::reach::OneWay;
+use crate::figures::Figures;
+use crate::figures::counters::Counters;
+use crate::replica::OwnReplica;
+use crate::replica::inbox::Inbox;
+use crate::tls::Tls;
 use callers::Callers;
 use greeting::Greeting;
-pub(crate) use link::Line;
-use link::Link;
+use link::{Line, Link};
+use reports::Reports;
 use routes::{PeerRoute, Routes};
 use versions::Versions;
 
 /// The connections to all other servers.
 pub(crate) struct Peers {
-    id: NodeId,
-    /// The address for clients that this server tells others.
-    advertised: Address,
-    /// The address for other servers that it tells them.
-    peer_advertised: Address,
-    /// `--join`: addresses of a running cluster that this server wants to join.
-    join: Vec<Address>,
+    config: Rc<ServeConfig>,
+    tls: Rc<Tls>,
+    figures: Rc<Figures>,
+    /// Greetings say what its cluster is.
+    replica: Rc<OwnReplica>,
+    /// Receives what the others send.
+    inbox: Rc<Inbox>,
+    pub(crate) reports: Reports,
+    /// Signals that a connection to a server has ended.
+    pub(crate) has_lost: Notify,
     /// Signals that a first attempt to connect to a server has ended.
     tried: Notify,
     /// The connections to the other members, for `Pulse`, the thread that speaks for a busy server.
-    lines: Lines,
+    lines: Arc<Mutex<BTreeMap<NodeId, Line>>>,
     state: RefCell<PeersState>,
 }
 
-/// The connections to some servers.
-pub(crate) type Lines = Arc<Mutex<BTreeMap<NodeId, Line>>>;
+/// Messages arrive from a server, but none can be sent to it.
+pub(crate) struct OneWay {
+    pub(crate) looked_for: Address,
+    /// The address that the server itself has told.
+    pub(crate) told: Address,
+    /// Whether `looked_for` comes from `--peers`.
+    pub(crate) is_configured: bool,
+}
 
 #[derive(Default)]
 struct PeersState {
@@ -79,33 +91,47 @@ struct PeersState {
 
 impl Peers {
     /// Connects to no server before [`Peers::dial`].
-    pub(crate) fn new(config: &ServeConfig, advertised: Address) -> Self {
+    pub(crate) fn new(
+        config: Rc<ServeConfig>,
+        tls: Rc<Tls>,
+        figures: Rc<Figures>,
+        replica: Rc<OwnReplica>,
+        inbox: Rc<Inbox>,
+    ) -> Self {
         let mut others = config.peers.clone();
         others.remove(&config.id);
         let state = PeersState { routes: Routes::new(others), ..PeersState::default() };
         Self {
-            id: config.id,
-            advertised,
-            peer_advertised: config.peer_advertise().clone(),
-            join: config.join.clone(),
+            config,
+            tls,
+            figures,
+            replica,
+            inbox,
+            reports: Reports::default(),
+            has_lost: Notify::new(),
             tried: Notify::new(),
-            lines: Lines::default(),
+            lines: Arc::default(),
             state: RefCell::new(state),
         }
     }
 
     /// Queues a message. Drops it if the link is down or its queue is full. [`Peers::flush`] sends it.
-    pub(crate) fn send(&self, envelope: &PeerEnvelope, counters: &Counters) {
+    pub(crate) fn send(&self, envelope: &PeerEnvelope) {
         let state = self.state.borrow();
         let link = state.links.get(&envelope.to).or_else(|| state.join_to(envelope.to));
         if !link.is_some_and(|link| link.send(envelope)) {
-            Counters::count(&counters.peer_messages_unsent);
+            Counters::count(&self.figures.counters.peer_messages_unsent);
         }
     }
 
-    /// The connections to the other members, also in future.
-    pub(crate) fn lines(&self) -> Lines {
-        Arc::clone(&self.lines)
+    /// A function with which another thread sends a message to a member at once.
+    pub(crate) fn speaker(&self) -> impl Fn(&PeerEnvelope) + Send + 'static {
+        let lines = Arc::clone(&self.lines);
+        move |envelope| {
+            if let Some(line) = lines.lock().unwrap_or_else(PoisonError::into_inner).get(&envelope.to) {
+                line.say(envelope);
+            }
+        }
     }
 
     /// Queues a message to every connected server.
@@ -193,13 +219,13 @@ impl Peers {
     }
 
     /// Starts to connect to the other servers.
-    pub(crate) fn dial(&self, server: &Rc<Server>) {
+    pub(crate) fn dial(self: &Rc<Self>) {
         self.state.borrow_mut().is_dialling = true;
-        self.redial(server);
+        self.redial();
     }
 
     /// The other members of the cluster have changed.
-    pub(crate) fn set_members(&self, members: &BTreeMap<NodeId, MemberInfo>, server: &Rc<Server>) {
+    pub(crate) fn set_members(self: &Rc<Self>, members: &BTreeMap<NodeId, MemberInfo>) {
         let mut state = self.state.borrow_mut();
         let read = |(id, info): (&NodeId, &MemberInfo)| {
             let address = info.address.parse().ok();
@@ -216,15 +242,15 @@ impl Peers {
             warn!(
                 "server {id} of --peers is not a member of this cluster, so there is no link to it. To add it, start \
                  it with --join, then run `quorate members add {id} {address} --servers {client}`",
-                client = server.config.client_address()
+                client = self.config.client_address()
             );
         }
         drop(state);
-        self.redial(server);
+        self.redial();
     }
 
     /// Closes links that are no longer needed, and opens missing ones.
-    fn redial(&self, server: &Rc<Server>) {
+    fn redial(self: &Rc<Self>) {
         let state = &mut *self.state.borrow_mut();
         if !state.is_dialling {
             return;
@@ -239,16 +265,16 @@ impl Peers {
             is_wanted
         });
         for (id, address) in wanted {
-            state.links.entry(id).or_insert_with(|| begin(Link::new(Some(id), address), server));
+            state.links.entry(id).or_insert_with(|| begin(Link::new(Some(id), address), self));
         }
         *self.lines.lock().unwrap_or_else(PoisonError::into_inner) =
             state.links.iter().map(|(id, link)| (*id, link.line())).collect();
         let unknown = state.routes.unknown();
-        let joins = own_cluster(server).is_none() || !unknown.is_empty();
+        let joins = self.own_cluster().is_none() || !unknown.is_empty();
         if !joins {
             state.joins.drain(..).for_each(|link| link.close());
         } else if state.joins.is_empty() {
-            let links = self.join.iter().map(|address| begin(Link::new(None, address.clone()), server));
+            let links = self.config.join.iter().map(|address| begin(Link::new(None, address.clone()), self));
             state.joins.extend(links);
         }
         if unknown != state.unknown {
@@ -262,17 +288,21 @@ impl Peers {
         }
     }
 
-    fn own_greeting(&self, to: Option<NodeId>, server: &Server) -> Greeting {
-        let status = server.replica.status();
+    fn own_cluster(&self) -> Option<ClusterId> {
+        ClusterId::parse(&self.replica.status().cluster?)
+    }
+
+    fn own_greeting(&self, to: Option<NodeId>) -> Greeting {
+        let (config, status) = (&self.config, self.replica.status());
         let cluster = status.cluster.as_deref().and_then(ClusterId::parse);
         Greeting {
-            from: self.id,
+            from: config.id,
             to,
             cluster,
             incarnation: status.incarnation,
             versions: Versions::own(status.level),
-            client_address: self.advertised.to_string(),
-            peer_address: self.peer_advertised.to_string(),
+            client_address: config.advertise.as_ref().unwrap_or(&config.listen).to_string(),
+            peer_address: config.peer_advertise().to_string(),
             boot_nonce: status.boot.nonce,
         }
     }
@@ -299,13 +329,9 @@ impl PeersState {
 }
 
 /// Starts a task that keeps this link connected.
-fn begin(link: Link, server: &Rc<Server>) -> Rc<Link> {
+fn begin(link: Link, peers: &Rc<Peers>) -> Rc<Link> {
     let link = Rc::new(link);
-    let task = tokio::task::spawn_local(dialler::keep_up(Rc::clone(server), Rc::clone(&link)));
+    let task = tokio::task::spawn_local(dialler::keep_up(Rc::clone(peers), Rc::clone(&link)));
     link.is_kept_by(task.abort_handle());
     link
-}
-
-fn own_cluster(server: &Server) -> Option<ClusterId> {
-    ClusterId::parse(&server.replica.status().cluster?)
 }

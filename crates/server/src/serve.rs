@@ -26,22 +26,22 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::clients::owner_socket;
-use crate::commands::{acl, sentinel};
+use crate::commands::acl;
 use crate::config::{PortKind, ServeConfig};
+use crate::dispatch::{self, announcements, owner_socket};
 use crate::main_loop::disk_thread::DiskThread;
-use crate::main_loop::loading::{self, Loaded};
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now};
-use crate::main_loop::running_write::{self, RunningWrite};
 use crate::main_loop::shutdown::{self, Orders};
 use crate::main_loop::snapshot_thread::SnapshotThread;
+use crate::replica::loading::{self, Loaded};
+use crate::replica::running_write::{self, RunningWrite};
 use crate::server::Server;
 use crate::tls::{self, Tls};
 use crate::users::first_user;
 use crate::users::passwords::PasswordThread;
 use crate::watch::monitor;
-use crate::{clients, http, peers};
+use crate::{http, peers};
 
 /// The last changes, which clients can follow, use as much memory as this part (1/n) of `--log-max`, …
 const HISTORY_PART: u64 = 64;
@@ -185,9 +185,9 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         tokio::task::spawn_local(acl::create_admin(Rc::clone(&server), password));
     }
     let peers = peers.listen(listener::BACKLOG).with_context(|| flag("peer-listen", config.peer_listen()))?;
-    tokio::task::spawn_local(peers::accept(Rc::clone(&server), peers));
+    tokio::task::spawn_local(peers::accept(Rc::clone(&server.peers), peers));
     tokio::task::spawn_local(keep_certificates_current(Rc::clone(&server)));
-    server.peers.dial(&server);
+    server.peers.dial();
     let mut replica_loop = ReplicaLoop::new(&server, &mut disk, &mut snapshots, &mut reads);
     let ended = tokio::select! {
         ended = replica_loop.run(first) => Some(ended),
@@ -224,11 +224,11 @@ async fn bind_for_clients(config: &ServeConfig) -> anyhow::Result<Vec<(PortKind,
 /// Accepts clients until the tasks are aborted.
 fn accept_clients(server: &Rc<Server>, ports: Vec<(PortKind, TcpListener)>) -> JoinSet<()> {
     if ports.iter().any(|(kind, _)| *kind != PortKind::Plain) {
-        tokio::task::spawn_local(sentinel::follow(Rc::clone(server)));
+        tokio::task::spawn_local(announcements::follow(Rc::clone(server)));
     }
     let mut accepting = JoinSet::new();
     for port in ports {
-        accepting.spawn_local(clients::listener::accept(Rc::clone(server), port));
+        accepting.spawn_local(dispatch::listener::accept(Rc::clone(server), port));
     }
     accepting
 }
@@ -243,8 +243,8 @@ fn watched(
 ) -> anyhow::Result<(Config, Arc<RunningWrite>)> {
     let (running_write, past) = RunningWrite::begin(disk, identity).context("the data folder")?;
     running_write.watch().context("the watchdog")?;
-    let lines = server.peers.lines();
-    server.replica.pulse.start(Arc::clone(&running_write), lines).context("the thread for signs of life")?;
+    let say = server.peers.speaker();
+    server.replica.pulse.start(Arc::clone(&running_write), say).context("the thread for signs of life")?;
     let marks = Arc::clone(&running_write) as Arc<dyn WriteMarks>;
     Ok((Config { marks, past, held, ..config }, running_write))
 }

@@ -1,22 +1,23 @@
-//! A running server: one part for each folder. `serve.rs` puts them together.
+//! A running server: puts together the parts that have state. None of them knows the whole; each gets the parts that it needs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Instant;
 
 use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
-use crate::commands::watcher::GivenRole;
 use crate::config::ServeConfig;
-use crate::main_loop::inbox::Inbox;
-use crate::main_loop::own_replica::OwnReplica;
+use crate::figures::Figures;
 use crate::peers::Peers;
+use crate::replica::OwnReplica;
+use crate::replica::inbox::Inbox;
 use crate::tls::Tls;
 use crate::topology::Topology;
+use crate::topology::given_role::GivenRole;
 use crate::users::KnownUsers;
 use crate::users::passwords::PasswordThread;
-use crate::watch::Watch;
 
 /// The version of Redis that this server reports. Clients choose features by it.
 pub(crate) use quorate_keyspace::REDIS_VERSION;
@@ -25,39 +26,47 @@ pub(crate) const SERVER_NAME: &str = "redis";
 
 /// What the tasks of the main thread use. Nothing may stay borrowed across an `await`.
 pub(crate) struct Server {
-    pub(crate) config: ServeConfig,
+    pub(crate) config: Rc<ServeConfig>,
     pub(crate) settings: Settings,
     pub(crate) process: Process,
-    pub(crate) inbox: Inbox,
-    pub(crate) replica: OwnReplica,
+    pub(crate) inbox: Rc<Inbox>,
+    pub(crate) replica: Rc<OwnReplica>,
     pub(crate) clients: ClientSide,
     pub(crate) users: KnownUsers,
-    pub(crate) peers: Peers,
+    pub(crate) peers: Rc<Peers>,
     pub(crate) topology: Topology,
     /// What Redis Sentinels want this server to be.
     pub(crate) given_role: GivenRole,
-    pub(crate) tls: Tls,
-    pub(crate) watch: Watch,
+    pub(crate) tls: Rc<Tls>,
+    pub(crate) figures: Rc<Figures>,
 }
 
 impl Server {
     /// The state of a server that has not read its data folder yet.
     pub(crate) fn new(config: ServeConfig, number: u64, tls: Tls, passwords: PasswordThread) -> Self {
-        let advertised = config.advertise.clone().unwrap_or_else(|| config.listen.clone());
         let started = Instant::now();
+        let (config, tls, figures, inbox) = (Rc::new(config), Rc::new(tls), Rc::default(), Rc::default());
+        let replica = Rc::new(OwnReplica::new(config.id));
+        let peers = Rc::new(Peers::new(
+            Rc::clone(&config),
+            Rc::clone(&tls),
+            Rc::clone(&figures),
+            Rc::clone(&replica),
+            Rc::clone(&inbox),
+        ));
         Self {
             settings: Settings::new(&config),
             process: Process { number, started, resident_at_start: resident_bytes() },
-            inbox: Inbox::default(),
-            replica: OwnReplica::new(config.id),
             clients: ClientSide::new(config.client_memory_max, started),
             users: KnownUsers::new(passwords),
-            peers: Peers::new(&config, advertised),
-            topology: Topology::default(),
+            topology: Topology::new(Rc::clone(&config), Rc::clone(&replica), Rc::clone(&peers)),
             given_role: GivenRole::default(),
-            tls,
-            watch: Watch::default(),
             config,
+            tls,
+            figures,
+            inbox,
+            replica,
+            peers,
         }
     }
 
@@ -65,7 +74,7 @@ impl Server {
     pub(crate) fn used_bytes(&self, status: &Status) -> u64 {
         let used =
             status.memory.total() + self.clients.connections.memory_bytes(&self.clients.states()) as u64;
-        self.watch.counters.peak_bytes.set(self.watch.counters.peak_bytes.get().max(used));
+        self.figures.counters.peak_bytes.set(self.figures.counters.peak_bytes.get().max(used));
         used
     }
 }

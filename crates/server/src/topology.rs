@@ -2,18 +2,21 @@
 //! server accepts every command and holds it until there is a leader. So the master is always a server that lives, also
 //! during an election.
 
+pub(crate) mod given_role;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_raft::{Node, NodeId};
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::{Replica, Standing};
-use tokio::sync::Notify;
 
-use crate::config::PortKind;
-use crate::server::Server;
+use crate::config::{PortKind, ServeConfig};
+use crate::peers::Peers;
+use crate::replica::OwnReplica;
 
 /// Time between two looks at the servers.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -22,11 +25,11 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
 const SILENT_LOOKS: u32 = 10;
 
 /// Kept current if a port needs it.
-#[derive(Default)]
 pub(crate) struct Topology {
+    config: Rc<ServeConfig>,
+    replica: Rc<OwnReplica>,
+    peers: Rc<Peers>,
     state: RefCell<State>,
-    /// A connection to a server has ended: the next look must not wait.
-    pub(crate) has_lost: Notify,
 }
 
 /// Which servers can be used.
@@ -97,40 +100,38 @@ impl State {
     }
 }
 
-/// The voters that accept commands, as far as this server can know.
-fn usable(server: &Server) -> BTreeSet<NodeId> {
-    let replica = server.replica.get();
-    let node = replica.as_ref().and_then(Replica::raft);
-    let (Some(replica), Some(node)) = (&*replica, node) else { return BTreeSet::new() };
-    let is_usable = |id: &NodeId| {
-        if *id == node.id() {
-            let is_leaving = server.replica.leaving.has_begun();
-            return replica.standing() == Standing::Member && replica.is_current() && !is_leaving;
-        }
-        server.peers.is_connected(*id) && server.watch.reports.takes_part(*id)
-    };
-    node.voters().iter().copied().filter(is_usable).collect()
-}
-
-impl Look {
-    fn of(server: &Server, is_regular: bool) -> Self {
-        let replica = server.replica.get();
-        let node = replica.as_ref().and_then(Replica::raft);
-        Self {
-            leader: node.and_then(Node::leader),
-            voters: node.map_or(0, |node| node.voters().len()),
-            usable: usable(server),
-            heard: server.peers.heard().into_iter().chain([server.config.id]).collect(),
-            is_regular,
-        }
-    }
-}
-
 impl Topology {
+    pub(crate) fn new(config: Rc<ServeConfig>, replica: Rc<OwnReplica>, peers: Rc<Peers>) -> Self {
+        Self { config, replica, peers, state: RefCell::default() }
+    }
+
+    /// The voters that accept commands, as far as this server can know.
+    fn usable(&self) -> BTreeSet<NodeId> {
+        let replica = self.replica.get();
+        let node = replica.as_ref().and_then(Replica::raft);
+        let (Some(replica), Some(node)) = (&*replica, node) else { return BTreeSet::new() };
+        let is_usable = |id: &NodeId| {
+            if *id == node.id() {
+                let is_leaving = self.replica.leaving.has_begun();
+                return replica.standing() == Standing::Member && replica.is_current() && !is_leaving;
+            }
+            self.peers.is_connected(*id) && self.peers.reports.takes_part(*id)
+        };
+        node.voters().iter().copied().filter(is_usable).collect()
+    }
+
     /// Looks at the servers. `is_regular`: [`LOOK_EVERY`] has passed since the last look.
     #[must_use]
-    pub(crate) fn look(&self, server: &Server, is_regular: bool) -> Option<Switch> {
-        self.state.borrow_mut().look(&Look::of(server, is_regular))
+    pub(crate) fn look(&self, is_regular: bool) -> Option<Switch> {
+        let replica = self.replica.get();
+        let node = replica.as_ref().and_then(Replica::raft);
+        self.state.borrow_mut().look(&Look {
+            leader: node.and_then(Node::leader),
+            voters: node.map_or(0, |node| node.voters().len()),
+            usable: self.usable(),
+            heard: self.peers.heard().into_iter().chain([self.config.id]).collect(),
+            is_regular,
+        })
     }
 
     /// `None` if this server reaches no majority, so that clients should ask another one.
@@ -139,9 +140,9 @@ impl Topology {
     }
 
     /// All servers that accept commands now, without this one. Also known if nothing follows them.
-    pub(crate) fn others(&self, server: &Server) -> Vec<NodeId> {
+    pub(crate) fn others(&self) -> Vec<NodeId> {
         let lost = &self.state.borrow().lost;
-        usable(server).difference(lost).copied().filter(|id| *id != server.config.id).collect()
+        self.usable().difference(lost).copied().filter(|id| *id != self.config.id).collect()
     }
 
     /// The servers besides the master that accept commands.
@@ -149,14 +150,14 @@ impl Topology {
         let state = self.state.borrow();
         state.living.iter().copied().filter(|id| Some(*id) != state.master).collect()
     }
-}
 
-/// Where clients find this port of a server, if it has one.
-pub(crate) fn address(server: &Server, id: NodeId, port: PortKind) -> Option<Address> {
-    match port {
-        _ if id == server.config.id => server.config.port_address(port),
-        PortKind::Plain => server.peers.client_address(id),
-        PortKind::Cluster | PortKind::Sentinel => server.watch.reports.address(id, port),
+    /// Where clients find this port of a server, if it has one.
+    pub(crate) fn address(&self, id: NodeId, port: PortKind) -> Option<Address> {
+        match port {
+            _ if id == self.config.id => self.config.port_address(port),
+            PortKind::Plain => self.peers.client_address(id),
+            PortKind::Cluster | PortKind::Sentinel => self.peers.reports.address(id, port),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
-//! Passwords, the first user, and what users were denied.
+//! Passwords, the first user, the user of a client, and what users were denied.
 
 pub(crate) mod denials;
 pub(crate) mod first_user;
+pub(crate) mod identity;
 pub(crate) mod passwords;
 
 use std::cell::{Ref, RefCell};

@@ -113,47 +113,43 @@ mod tests {
         assert!(long.is_empty(), "split these files: {long:?}");
     }
 
-    /// The parts of the server. Each uses those before it. Only `server` names them all: it puts them together, and many functions take the whole.
-    const PARTS: [&str; 13] = [
-        "config",
-        "tls",
-        "users",
-        "check",
-        "server",
-        "topology",
-        "watch",
-        "commands",
-        "clients",
-        "http",
-        "peers",
-        "main_loop",
-        "serve",
-    ];
+    /// The parts of the server from the lowest to the highest, as the table in its `lib.rs` lists them.
+    fn parts_of_the_server() -> Vec<String> {
+        let table = fs::read_to_string(root().join("crates/server/src/lib.rs")).unwrap();
+        let rows = table.lines().rev().filter_map(|line| line.strip_prefix("//! | `")?.split_once('`'));
+        rows.map(|(part, _)| part.to_owned()).collect()
+    }
 
     #[test]
-    fn the_parts_of_the_server_use_those_below() {
+    fn the_parts_of_the_server_use_only_those_below() {
         let import = Regex::new(r"crate::(?:(\w+)|\{([^;]*)\})").expect("a valid pattern");
         let name = Regex::new(r"(?:^|,)\s*(\w+)").expect("a valid pattern");
-        let place = |part: &str| PARTS.iter().position(|known| *known == part);
+        let parts = parts_of_the_server();
+        let place = |part: &str| parts.iter().position(|known| known == part);
         let mut upward = Vec::new();
         for TextFile { path, text } in text_files() {
             let Ok(inside) = path.strip_prefix("crates/server/src") else { continue };
             let first = inside.components().next().expect("a file").as_os_str().to_string_lossy();
             let Some(own) = place(first.trim_end_matches(".rs")) else {
-                assert_eq!(first, "lib.rs", "add this part to PARTS");
+                assert_eq!(first, "lib.rs", "add this part to the table in lib.rs");
                 continue;
             };
-            if first == "server.rs" {
-                continue;
-            }
-            let code = text.split("\n#[cfg(test)]\n").next().expect("at least one piece");
+            let code = text.split("\n#[cfg(test)]\nmod tests").next().expect("at least one piece");
+            // Both would let a part use a higher one without an import that names it.
+            let to_root = "super::".repeat(inside.components().count());
+            assert!(!code.contains(&to_root), "{}: name other parts with crate::", path.display());
+            assert!(
+                first == "server.rs" || !code.contains("impl Server {"),
+                "{}: use functions",
+                path.display()
+            );
             for found in import.captures_iter(code) {
                 let list = found.get(1).or(found.get(2)).expect("one of both").as_str();
                 let others = name.captures_iter(list).filter_map(|name| place(&name[1]));
-                upward.extend(others.filter(|other| *other > own).map(|other| (path.clone(), PARTS[other])));
+                upward.extend(others.filter(|other| *other > own).map(|other| (path.clone(), &parts[other])));
             }
         }
-        assert!(upward.is_empty(), "these files import a later part: {upward:#?}");
+        assert!(upward.is_empty(), "these files import a higher part: {upward:#?}");
     }
 
     /// The anchors of a document's headings.

@@ -1,20 +1,19 @@
 //! One client connection.
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_connections::{Backlog, Client as State, Clients, Input};
+use quorate_connections::{Backlog, Clients};
+use quorate_replica::command::ReplyError;
 use quorate_replica::replica::ConnectionId;
-use quorate_sockets::{ClientStream, Reading, Socket};
+use quorate_sockets::{Reading, Socket};
 
-use super::turns::ServedClient;
-use crate::commands::Known;
-use crate::commands::client::Client;
-use crate::commands::identity::{self, Identity};
-use crate::config::PortKind;
-use crate::server::Server;
+use super::client::Client;
+use super::session_shares::SessionShares;
+use crate::users::passwords::HashJob;
 
 /// What the main loop knows about a connection, besides what is in `quorate-connections`.
 pub(crate) struct Connection {
@@ -25,20 +24,53 @@ pub(crate) struct Connection {
     pub(crate) socket: Rc<Socket>,
     client: RefCell<Client>,
     /// What its next command has waited for.
-    pub(super) known: RefCell<Known>,
+    pub(crate) known: RefCell<Known>,
     /// What may be read.
     reading: Cell<Reading>,
     /// It ends, and nothing of it runs any more.
     is_killed: Cell<bool>,
     /// The number of its last write that kept all servers busy.
-    pub(super) last_long: Cell<Option<u64>>,
+    pub(crate) last_long: Cell<Option<u64>>,
     /// Memory of commands that wait, and of subscriptions.
     state_bytes: Cell<usize>,
-    /// Memory at the last [`Connection::report_growth`].
+    /// Memory at the last [`Connection::take_growth`].
     reported_bytes: Cell<usize>,
 }
 
+/// What the next command of a client has waited for.
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    /// Passwords with their hashes.
+    pub(crate) hashes: Vec<(HashJob, Arc<str>)>,
+    /// This server has seen all changes to users that were acknowledged before the command; or why it cannot know.
+    pub(crate) has_latest_users: Option<Result<(), ReplyError>>,
+    /// Its password was counted as wrong.
+    pub(crate) has_failed: Cell<bool>,
+}
+
+impl Known {
+    /// Whether the command has waited for nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.hashes.is_empty() && self.has_latest_users.is_none() && !self.has_failed.get()
+    }
+}
+
 impl Connection {
+    pub(crate) fn new(client: Client, socket: Rc<Socket>, reading: Reading) -> Self {
+        Self {
+            id: client.id,
+            ip: client.address.ip(),
+            socket,
+            client: RefCell::new(client),
+            known: RefCell::default(),
+            reading: Cell::new(reading),
+            is_killed: Cell::default(),
+            last_long: Cell::default(),
+            state_bytes: Cell::default(),
+            reported_bytes: Cell::default(),
+        }
+    }
+
     /// Who the client is. A running command has it borrowed, so it must not call this for its own
     /// connection.
     pub(crate) fn client(&self) -> Ref<'_, Client> {
@@ -46,7 +78,7 @@ impl Connection {
     }
 
     /// The same for the command that runs now.
-    pub(super) fn client_mut(&self) -> RefMut<'_, Client> {
+    pub(crate) fn client_mut(&self) -> RefMut<'_, Client> {
         self.client.borrow_mut()
     }
 
@@ -56,12 +88,12 @@ impl Connection {
         self.client.try_borrow().is_ok_and(|client| client.is_protected)
     }
 
-    /// Says what may be read. Until a client has logged in, it sends one small command at a time.
-    pub(super) fn limit_reading(&self, server: &Server, backlog: Backlog) {
+    /// Says what may be read. `allowed` knows what the client may send if nothing of it waits.
+    pub(crate) fn limit_reading(&self, backlog: Backlog, allowed: impl FnOnce(&mut Client) -> Reading) {
         let reading = match backlog {
-            Backlog::None => reading(server, &mut self.client_mut()),
+            Backlog::None => allowed(&mut self.client_mut()),
             Backlog::Small if self.reading.get() == Reading::Nothing => {
-                match reading(server, &mut self.client_mut()) {
+                match allowed(&mut self.client_mut()) {
                     Reading::All => Reading::All,
                     Reading::One | Reading::Nothing => return,
                 }
@@ -74,17 +106,9 @@ impl Connection {
         }
     }
 
-    /// The client has gone. Without a leader, the sessions that it waits for are not opened, so they do not count.
-    pub(super) fn forget_unopened_sessions(&self, server: &Server) {
-        let awaited = server.clients.states().get(self.id).map_or(0, State::awaited_sessions);
-        if server.replica.status().leader.is_none() {
-            (0..awaited).for_each(|_| self.end_session(server));
-        }
-    }
-
     /// A session that was counted for this client was closed, or not opened after all.
-    pub(crate) fn end_session(&self, server: &Server) {
-        server.clients.session_shares.close(self.ip, self.client().identity.name(), Instant::now());
+    pub(crate) fn end_session(&self, shares: &SessionShares) {
+        shares.close(self.ip, self.client().identity.name(), Instant::now());
     }
 
     /// Closes the connection without sending the answers that are left.
@@ -93,7 +117,7 @@ impl Connection {
         self.socket.close();
     }
 
-    pub(super) fn is_killed(&self) -> bool {
+    pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.get()
     }
 
@@ -107,65 +131,15 @@ impl Connection {
         self.state_bytes.get() + outbox + self.socket.memory_bytes()
     }
 
-    /// Tells [`Connections::note_growth`](crate::clients::connections::Connections::note_growth) how much memory this
-    /// connection has gained since the last call, besides that of its socket.
-    pub(super) fn report_growth(&self, server: &Server) {
-        let clients = server.clients.states();
+    /// Bytes of memory that this connection has gained since the last call, besides those of its socket.
+    pub(crate) fn take_growth(&self, clients: &Clients) -> usize {
         let outbox = clients.get(self.id).map_or(0, |client| client.outbox().memory_bytes_max());
         let bytes = self.state_bytes.get() + outbox;
-        let growth = bytes.saturating_sub(self.reported_bytes.replace(bytes));
-        server.clients.connections.note_growth(growth, &clients, &server.watch.counters);
+        bytes.saturating_sub(self.reported_bytes.replace(bytes))
     }
 
     /// Looks at the memory that only a command of this client changes.
-    pub(super) fn measure(&self, clients: &Clients) {
+    pub(crate) fn measure(&self, clients: &Clients) {
         self.state_bytes.set(clients.state_bytes(self.id));
     }
-}
-
-fn reading(server: &Server, client: &mut Client) -> Reading {
-    if identity::is_known(server, client) { Reading::All } else { Reading::One }
-}
-
-/// Serves one client until its connection ends.
-pub(crate) async fn serve(
-    server: Rc<Server>,
-    stream: ClientStream,
-    identity: Identity,
-    addresses: (SocketAddr, SocketAddr),
-    port: PortKind,
-) {
-    let id = server.clients.connections.next_id();
-    let mut client = Client::new(id, identity, addresses, port, Instant::now());
-    let reading = reading(&server, &mut client);
-    let socket = server.clients.sockets.open(stream, reading);
-    let connection = Rc::new(Connection {
-        id,
-        ip: addresses.0.ip(),
-        socket: Rc::clone(&socket),
-        client: RefCell::new(client),
-        known: RefCell::default(),
-        reading: Cell::new(reading),
-        is_killed: Cell::default(),
-        last_long: Cell::default(),
-        state_bytes: Cell::default(),
-        reported_bytes: Cell::default(),
-    });
-    server.clients.connections.add(Rc::clone(&connection));
-    server.tell(Input::Connected(id));
-    let client = ServedClient { server, connection };
-    let why = socket.serve(&client).await;
-    client.server.closed(&client.connection, why);
-    drop(client);
-    socket.linger().await;
-}
-
-/// Serves a client on this machine in a task of its own.
-pub(crate) fn serve_here(server: &Rc<Server>, stream: ClientStream, identity: Identity, address: SocketAddr) {
-    let place = server.clients.places.take(None);
-    let client = serve(Rc::clone(server), stream, identity, (address, address), PortKind::Plain);
-    tokio::task::spawn_local(async move {
-        client.await;
-        drop(place);
-    });
 }

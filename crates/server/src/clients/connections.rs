@@ -12,9 +12,9 @@ use quorate_basis::log_throttle::LogThrottle;
 use quorate_connections::Clients;
 use quorate_replica::replica::ConnectionId;
 
+use crate::clients::client::Client;
 use crate::clients::connection::Connection;
-use crate::commands::client::Client;
-use crate::watch::counters::Counters;
+use crate::figures::counters::Counters;
 
 /// All client connections, by id.
 pub(crate) struct Connections {

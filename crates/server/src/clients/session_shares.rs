@@ -10,10 +10,11 @@ use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::users::DEFAULT_USER;
 
 use crate::users::passwords::network;
-use crate::watch::diagnosis::SESSIONS_PART;
 
 /// Of all sessions, one address or one user can open this part through one server.
 const PART: u64 = 4;
+/// Of the sessions that are possible, this part may be open before there is a warning.
+pub(crate) const SESSIONS_PART: (u64, u64) = (9, 10);
 /// Addresses and users that are remembered. Beyond that, those that have opened fewest sessions are forgotten.
 const REMEMBERED_MAX: usize = 20_000;
 

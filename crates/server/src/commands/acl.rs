@@ -19,12 +19,13 @@ use quorate_replica::{ConnectionId, Request};
 use quorate_resp::Encoder;
 use tokio::time::sleep;
 
-use super::identity::{Denied, Identity, check, check_admin};
+use super::identity::{Denied, check, check_admin};
 use super::table;
 use super::{Call, CommandError, Outcome, Wait, integer, is_word, unsupported};
 use crate::server::Server;
 use crate::users::denials::Reason;
 use crate::users::first_user::ADMIN;
+use crate::users::identity::Identity;
 use crate::users::passwords::{self, Guesser, HashJob};
 
 /// `ACL GENPASS`: bits of a random password.

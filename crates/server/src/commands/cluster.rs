@@ -15,7 +15,6 @@ use super::table::{Found, port_spec};
 use super::{Call, CommandError, Handler, Outcome, integer, sentinel::run_id};
 use crate::config::PortKind;
 use crate::server::Server;
-use crate::topology::address;
 
 /// Keys are distributed over this number of slots.
 const SLOTS: u16 = 16_384;
@@ -100,7 +99,7 @@ fn all_nodes(server: &Server) -> Result<Vec<Node>, CommandError> {
     let master = server.topology.master().ok_or_else(down)?;
     let ids = [master].into_iter().chain(server.topology.replicas());
     let nodes = ids.filter_map(|id| {
-        Some(Node { id, address: address(server, id, PortKind::Cluster)?, is_master: false })
+        Some(Node { id, address: server.topology.address(id, PortKind::Cluster)?, is_master: false })
     });
     let mut nodes: Vec<Node> = nodes.collect();
     if nodes.first().is_none_or(|first| first.id != master) {

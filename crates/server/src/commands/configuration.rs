@@ -35,7 +35,7 @@ pub(super) fn no_file(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// Redis settings with the values that describe this server, then our own settings.
 fn settings(call: &Call<'_>) -> Vec<(String, String)> {
     let (config, changeable) = (&call.server.config, &call.server.settings);
-    let slow = &call.server.watch.slow_commands;
+    let slow = &call.server.figures.slow_commands;
     [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
@@ -164,12 +164,12 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             }
         });
     }
-    let (settings, slow) = (&call.server.settings, &call.server.watch.slow_commands);
+    let (settings, slow) = (&call.server.settings, &call.server.figures.slow_commands);
     for change in changes {
         match change {
             Change::MemoryMax(bytes) => settings.memory_bytes_max.set(bytes),
             Change::Policy(policy) => settings.policy.set(policy),
-            Change::KeyEvents(events) => call.server.note(Input::KeyEvents(events)),
+            Change::KeyEvents(events) => call.server.clients.note(Input::KeyEvents(events)),
             Change::Encoding(name, value) => {
                 settings.encodings.borrow_mut().insert(name, value);
             }
@@ -203,10 +203,10 @@ fn parse_memory(text: &str) -> Option<u64> {
 
 /// `CONFIG RESETSTAT`.
 pub(super) fn resetstat(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    call.server.watch.counters.reset();
+    call.server.figures.counters.reset();
     call.server.clients.sockets.reset_counts();
-    call.server.watch.latencies.reset();
-    call.server.watch.failures.reset();
+    call.server.figures.latencies.reset();
+    call.server.figures.failures.reset();
     call.ok()
 }
 

@@ -52,7 +52,7 @@ pub(super) fn quit(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 
 pub(super) fn reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.client.reset();
-    call.server.note(Input::Reset(call.client.id));
+    call.server.clients.note(Input::Reset(call.client.id));
     call.reply().simple("RESET");
     Ok(Outcome::Answered)
 }
@@ -348,7 +348,7 @@ pub(super) fn client_unblock(call: &mut Call<'_>) -> Result<Outcome, CommandErro
     };
     let id = ConnectionId(u64::try_from(id).unwrap_or_default());
     let is_waiting = call.server.clients.states().is_waiting(id);
-    call.server.note(Input::Unblock(id, reply));
+    call.server.clients.note(Input::Unblock(id, reply));
     call.reply().integer(i64::from(is_waiting));
     Ok(Outcome::Answered)
 }
@@ -367,12 +367,12 @@ pub(super) fn client_pause(call: &mut Call<'_>) -> Result<Outcome, CommandError>
         _ => return error("CLIENT PAUSE mode must be WRITE or ALL"),
     };
     let until = call.server.process.started.elapsed().saturating_add(Duration::from_millis(timeout_ms));
-    call.server.note(Input::Pause(Some((until, is_for_reads))));
+    call.server.clients.note(Input::Pause(Some((until, is_for_reads))));
     call.ok()
 }
 
 /// `CLIENT UNPAUSE`.
 pub(super) fn client_unpause(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    call.server.note(Input::Pause(None));
+    call.server.clients.note(Input::Pause(None));
     call.ok()
 }

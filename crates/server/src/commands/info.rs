@@ -11,14 +11,14 @@ use quorate_replica::cluster::versions::LEVEL_MIN;
 use quorate_replica::{Standing, Status};
 use quorate_storage::WritePlace;
 
-use super::client::Client;
 use super::server::last_save_seconds;
 use super::{Call, CommandError, Outcome, cluster, is_word, watcher};
+use crate::clients::client::Client;
 use crate::config::PortKind;
+use crate::figures::failures::Failed;
+use crate::problem::Kind;
 use crate::server::{REDIS_VERSION, Server, resident_bytes};
 use crate::watch::diagnosis::diagnose;
-use crate::watch::failures::Failed;
-use crate::watch::problem::Kind;
 use crate::watch::reach::Reach;
 
 type Section = fn(&Server, &Status, &mut String);
@@ -119,7 +119,7 @@ fn memory(server: &Server, status: &Status, text: &mut String) {
     let memory = &status.memory;
     let client_bytes = server.clients.connections.memory_bytes(&server.clients.states()) as u64;
     let (used, resident) = (server.used_bytes(status), resident_bytes());
-    let peak = server.watch.counters.peak_bytes.get();
+    let peak = server.figures.counters.peak_bytes.get();
     line(text, "used_memory", used);
     line(text, "used_memory_human", Bytes(used));
     line(text, "used_memory_rss", resident);
@@ -189,7 +189,7 @@ fn loading(server: &Server, text: &mut String) {
 }
 
 fn stats(server: &Server, status: &Status, text: &mut String) {
-    let counters = &server.watch.counters;
+    let counters = &server.figures.counters;
     line(text, "total_connections_received", counters.connections.get());
     line(text, "total_commands_processed", counters.commands.get());
     line(text, "rejected_connections", counters.rejected_connections.get());
@@ -243,7 +243,7 @@ fn cpu(_: &Server, _: &Status, text: &mut String) {
 
 /// The time of a command includes replication.
 fn command_stats(server: &Server, _: &Status, text: &mut String) {
-    let (mut latencies, failed) = (server.watch.latencies.latest(), server.watch.failures.commands());
+    let (mut latencies, failed) = (server.figures.latencies.latest(), server.figures.failures.commands());
     for name in failed.keys() {
         latencies.entry(name).or_default();
     }
@@ -262,7 +262,7 @@ fn command_stats(server: &Server, _: &Status, text: &mut String) {
 }
 
 fn error_stats(server: &Server, _: &Status, text: &mut String) {
-    for (class, count) in server.watch.failures.classes() {
+    for (class, count) in server.figures.failures.classes() {
         line(text, &format!("errorstat_{class}"), format_args!("count={count}"));
     }
 }

@@ -3,17 +3,17 @@
 use quorate_replica::cluster::members::quorum;
 
 use super::{Call, CommandError, Outcome, is_word};
+use crate::figures::latencies::LIMITS_US;
+use crate::figures::slow_commands::SlowCommand;
 use crate::server::Server;
 use crate::server::resident_bytes;
 use crate::watch::diagnosis::diagnose;
-use crate::watch::latencies::LIMITS_US;
-use crate::watch::slow_commands::SlowCommand;
 
 /// The only event of `LATENCY`: a command that `SLOWLOG` contains.
 const EVENT: &str = "command";
 
 fn slow_commands(call: &Call<'_>) -> Vec<SlowCommand> {
-    call.server.watch.slow_commands.latest(usize::MAX)
+    call.server.figures.slow_commands.latest(usize::MAX)
 }
 
 /// `LATENCY LATEST`: for each event its name, and when and how long it was last, and at most.
@@ -51,7 +51,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let is_meant = events.is_empty() || events.iter().any(|event| is_word(event, EVENT));
     let is_reset = is_meant && !slow_commands(call).is_empty();
     if is_reset {
-        call.server.watch.slow_commands.clear();
+        call.server.figures.slow_commands.clear();
     }
     call.reply().integer(is_reset.into());
     Ok(Outcome::Answered)
@@ -60,7 +60,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// `LATENCY HISTOGRAM [command …]`: for each command how often it has run, and how often it took at most each of some times.
 pub(super) fn histogram(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let wanted = &call.arguments[2..];
-    let mut all = call.server.watch.latencies.latest();
+    let mut all = call.server.figures.latencies.latest();
     all.retain(|name, _| wanted.is_empty() || wanted.iter().any(|wanted| is_word(wanted, name)));
     let mut reply = call.reply();
     reply.map(all.len());
@@ -116,7 +116,7 @@ pub(super) fn memory_stats(call: &mut Call<'_>) -> Result<Outcome, CommandError>
 fn memory_facts(server: &Server) -> Vec<(&'static str, Result<u64, f64>)> {
     let status = server.replica.status();
     let (used, data, keys) = (server.used_bytes(&status), status.memory.data_bytes, status.keys);
-    let peak = server.watch.counters.peak_bytes.get();
+    let peak = server.figures.counters.peak_bytes.get();
     let resident = resident_bytes();
     let clients = server.clients.connections.memory_bytes(&server.clients.states()) as u64;
     // As in `INFO`: the program itself needs memory, too.

@@ -12,7 +12,7 @@ const SECRET: Flags = Flags::ADMIN.and(Flags::NO_LOGIN);
 
 /// `MONITOR`.
 pub(super) fn monitor(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    call.server.note(Input::Monitor(call.client.id));
+    call.server.clients.note(Input::Monitor(call.client.id));
     call.ok()
 }
 
@@ -25,7 +25,7 @@ pub(super) fn show(call: &Call<'_>, spec: &Spec) {
     let database = clients.get(call.client.id).map_or(0, |state| state.database);
     drop(clients);
     let line = line(database, &call.client.address.to_string(), call.arguments.iter().map(|word| &word[..]));
-    call.server.note(Input::Monitored(line.as_bytes()));
+    call.server.clients.note(Input::Monitored(line.as_bytes()));
 }
 
 /// A command that a script has run, as monitors see it.

@@ -4,27 +4,18 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
-use quorate_connections::{Input, Message};
+use quorate_connections::Message;
+use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;
 
-use super::client::Client;
 use super::{Call, CommandError, Outcome, is_word};
+use crate::clients::client::{Client, Notice};
 use crate::config::{PortKind, ServeConfig};
 use crate::server::Server;
-use crate::topology;
 
 /// redis-py returns to this server after the announced time, so it has to run again by then. Not longer, because a program with redis-py
 /// cannot end before that.
 const RESTART: Duration = Duration::from_secs(30);
-
-/// What a client wants to hear before this server stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
-    /// Where to go. It gets the address that all clients are told, whatever kind it asks for.
-    Address,
-    /// Only when: it connects to the same address again, such as that of a load balancer.
-    Time,
-}
 
 const ENDPOINTS: [(&str, Notice); 5] = [
     ("internal-ip", Notice::Address),
@@ -59,7 +50,7 @@ pub(super) fn client_maint_notifications(call: &mut Call<'_>) -> Result<Outcome,
 
 /// Why this client would not hear of a stop.
 fn refusal(call: &Call<'_>, notice: Notice) -> Option<&'static str> {
-    let ServeConfig { announce_stops, stop_delay, .. } = &call.server.config;
+    let ServeConfig { announce_stops, stop_delay, .. } = &*call.server.config;
     if call.client.port != PortKind::Plain {
         Some("clients of this port learn in other ways that a server stops")
     } else if notice == Notice::Address && !announce_stops {
@@ -77,15 +68,15 @@ fn refusal(call: &Call<'_>, notice: Notice) -> Option<&'static str> {
 /// a wrong place.
 fn destinations(server: &Server) -> Vec<Address> {
     let own = server.config.client_address();
-    let others = server.topology.others(server);
-    let addresses = others.into_iter().filter_map(|id| topology::address(server, id, PortKind::Plain));
+    let others = server.topology.others();
+    let addresses = others.into_iter().filter_map(|id| server.topology.address(id, PortKind::Plain));
     addresses.filter(|other| other.port == own.port && !other.host.contains(':')).collect()
 }
 
-/// Tells the clients that have asked for it that this server stops after this delay.
-pub(crate) fn announce(server: &Server, delay: Duration) {
+/// The messages that tell the clients that have asked for it that this server stops after this delay.
+pub(crate) fn stop_messages(server: &Server, delay: Duration) -> Vec<(ConnectionId, Message)> {
     if delay.is_zero() {
-        return;
+        return Vec::new();
     }
     let destinations = destinations(server);
     // Clients ignore a number that they know already, also from before a restart.
@@ -108,11 +99,9 @@ pub(crate) fn announce(server: &Server, delay: Duration) {
         });
         Some((client.id, message))
     };
-    let messages = server.clients.connections.collect(message);
-    for (id, message) in messages {
-        // With the older protocol, it would look like an answer.
-        if server.clients.states().get(id).is_some_and(|client| client.protocol == Protocol::Resp3) {
-            server.tell(Input::Push(id, message));
-        }
-    }
+    let mut messages = server.clients.connections.collect(message);
+    // With the older protocol, it would look like an answer.
+    let states = server.clients.states();
+    messages.retain(|(id, _)| states.get(*id).is_some_and(|client| client.protocol == Protocol::Resp3));
+    messages
 }

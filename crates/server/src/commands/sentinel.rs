@@ -5,24 +5,22 @@
 //! [`Topology`]: crate::topology::Topology
 
 use std::fmt::Write as _;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_basis::address::Address;
-use quorate_connections::{Input, Message};
+use quorate_connections::Message;
 use quorate_keyspace::{Spec, matches};
 use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;
-use tokio::time::{MissedTickBehavior, interval};
 
-use super::client::Client;
 use super::table::{Found, port_spec};
 use super::{Call, CommandError, Handler, Outcome, identity};
+use crate::clients::client::{Client, Subscription};
 use crate::config::PortKind;
 use crate::server::{REDIS_VERSION, Server};
-use crate::topology::{LOOK_EVERY, Switch, address};
+use crate::topology::Switch;
 
 /// Channels and patterns that one client can subscribe to, and the bytes of each name. Clients need three.
 const SUBSCRIPTIONS_MAX: usize = 64;
@@ -53,13 +51,6 @@ static ROWS: [(Spec, Handler); 16] = [
     row("sentinel|sentinels", 3, sentinels),
     row("sentinel|slaves", 3, replicas),
 ];
-
-/// A channel or a pattern that a client has subscribed to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Subscription {
-    is_pattern: bool,
-    name: Bytes,
-}
 
 /// Whether the command is meant for a Sentinel. A replica has it, too.
 fn is_for_sentinel(client: &Client, name: &str, arguments: &[Bytes]) -> bool {
@@ -132,7 +123,7 @@ fn get_master_addr_by_name(call: &mut Call<'_>) -> Result<Outcome, CommandError>
         .topology
         .master()
         .filter(|_| is_name(call))
-        .and_then(|id| address(server, id, PortKind::Plain));
+        .and_then(|id| server.topology.address(id, PortKind::Plain));
     let mut reply = call.reply();
     match master {
         None => reply.null_array(),
@@ -176,7 +167,8 @@ fn put(call: &mut Call<'_>, fields: &Fields) {
 
 /// The master under each of its names. Empty if this server knows none.
 fn master_entries(server: &Server) -> Vec<Fields> {
-    let master = server.topology.master().and_then(|id| Some((id, address(server, id, PortKind::Plain)?)));
+    let master =
+        server.topology.master().and_then(|id| Some((id, server.topology.address(id, PortKind::Plain)?)));
     let Some((id, address)) = master else { return Vec::new() };
     let replicas = server.topology.replicas().len();
     let of_name = |name: &String| {
@@ -225,15 +217,16 @@ fn no_majority() -> CommandError {
 
 /// The port on which a server answers as a replica. Earlier versions have none, and some clients accept the one for a master.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
-    let has_own = id == server.config.id || server.watch.reports.has_replica_port(id);
-    address(server, id, if has_own { PortKind::Sentinel } else { PortKind::Plain })
+    let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
+    server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain })
 }
 
 /// `SENTINEL REPLICAS name` and `SENTINEL SLAVES name`.
 fn replicas(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     check_name(call)?;
     let server = call.server;
-    let Some(master) = server.topology.master().and_then(|id| address(server, id, PortKind::Plain)) else {
+    let Some(master) = server.topology.master().and_then(|id| server.topology.address(id, PortKind::Plain))
+    else {
         return put_all(call, &[]);
     };
     let replicas =
@@ -260,7 +253,7 @@ fn replicas(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 fn other_sentinels(server: &Server) -> Vec<(NodeId, Address)> {
     let living = server.topology.master().into_iter().chain(server.topology.replicas());
     let others = living.filter(|id| *id != server.config.id);
-    others.filter_map(|id| Some((id, address(server, id, PortKind::Sentinel)?))).collect()
+    others.filter_map(|id| Some((id, server.topology.address(id, PortKind::Sentinel)?))).collect()
 }
 
 /// `SENTINEL SENTINELS name`.
@@ -403,40 +396,18 @@ fn confirm(call: &mut Call<'_>, word: &str, name: Option<&Bytes>) {
     reply.integer(count);
 }
 
-/// Looks at the servers as long as this one runs.
-pub(crate) async fn follow(server: Rc<Server>) {
-    let mut looks = interval(LOOK_EVERY);
-    // Silence that this process slept through does not mean that the leader is dead.
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let is_regular = tokio::select! {
-            _ = looks.tick() => true,
-            () = server.topology.has_lost.notified() => false,
-        };
-        look(&server, is_regular);
-    }
-}
-
-/// Looks at the servers, and tells clients if they must leave one.
-pub(crate) fn look(server: &Server, is_regular: bool) {
-    if let Some(switch) = server.topology.look(server, is_regular) {
-        publish(server, switch);
-    }
-}
-
-/// Tells the clients of this port that they must go to another server.
-fn publish(server: &Server, Switch { from, to }: Switch) {
+/// The messages that tell the clients of this port to go to another server.
+pub(crate) fn switch_messages(server: &Server, Switch { from, to }: Switch) -> Vec<(ConnectionId, Message)> {
     let (Some(from), Some(to)) =
-        (address(server, from, PortKind::Plain), address(server, to, PortKind::Plain))
+        (server.topology.address(from, PortKind::Plain), server.topology.address(to, PortKind::Plain))
     else {
-        return;
+        return Vec::new();
     };
-    for name in &server.config.sentinel_names {
+    let messages = |name| {
         let text = format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port);
-        for (id, message) in server.clients.connections.collect(|client| message(server, client, &text)) {
-            server.tell(Input::Push(id, message));
-        }
-    }
+        server.clients.connections.collect(|client| message(server, client, &text))
+    };
+    server.config.sentinel_names.iter().flat_map(messages).collect()
 }
 
 /// What this client hears of the message.

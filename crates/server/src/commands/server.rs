@@ -9,8 +9,8 @@ use quorate_replica::{Event, Standing};
 
 use super::{Call, CommandError, Outcome, integer, is_word, watcher};
 use crate::config::PortKind;
+use crate::figures::slow_commands::SlowCommand;
 use crate::server::Server;
-use crate::watch::slow_commands::SlowCommand;
 
 /// `ROLE`. Some clients of Sentinels accept only a master, and others only a replica. Every server accepts every command, so the port decides: that
 /// for clients belongs to a master, unless Redis Sentinels say otherwise, and that of `--sentinel-listen` to a replica.
@@ -165,7 +165,7 @@ pub(super) fn slowlog_get(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
         return Err(CommandError::err("count should be greater than or equal to -1"));
     }
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let commands: Vec<SlowCommand> = call.server.watch.slow_commands.latest(count);
+    let commands: Vec<SlowCommand> = call.server.figures.slow_commands.latest(count);
     let mut reply = call.reply();
     reply.array(commands.len());
     for command in commands {
@@ -183,13 +183,13 @@ pub(super) fn slowlog_get(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
 
 /// `SLOWLOG LEN`.
 pub(super) fn slowlog_len(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let count = i64::try_from(call.server.watch.slow_commands.latest(usize::MAX).len()).unwrap_or(i64::MAX);
+    let count = i64::try_from(call.server.figures.slow_commands.latest(usize::MAX).len()).unwrap_or(i64::MAX);
     call.reply().integer(count);
     Ok(Outcome::Answered)
 }
 
 /// `SLOWLOG RESET`.
 pub(super) fn slowlog_reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    call.server.watch.slow_commands.clear();
+    call.server.figures.slow_commands.clear();
     call.ok()
 }

@@ -8,8 +8,9 @@ use quorate_raft::NodeId;
 use serde::Serialize;
 
 use super::{Call, CommandError, Outcome};
+use crate::peers::reports::Report;
 use crate::watch::diagnosis::{diagnose, verdict};
-use crate::watch::reports::Report;
+use crate::watch::own_report;
 
 /// The answer to `SERVERS`.
 #[derive(Serialize)]
@@ -45,22 +46,22 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let status = server.replica.status();
     let problems = diagnose(server, &status);
     let (sentence, is_serving) = verdict(server, &status, &problems);
-    let (heard, addresses) = (server.watch.reports.all(), server.peers.addresses());
+    let (heard, addresses) = (server.peers.reports.all(), server.peers.addresses());
     let all: BTreeSet<NodeId> = [status.id]
         .into_iter()
         .chain(status.members.iter().copied())
         .chain(addresses.keys().copied())
-        .chain(heard.keys().copied().filter(|id| !server.watch.reports.is_silent(*id)))
+        .chain(heard.keys().copied().filter(|id| !server.peers.reports.is_silent(*id)))
         .collect();
     let describe = |id: NodeId| {
         let is_own = id == status.id;
         let heard = heard.get(&id);
-        let own = is_own.then(|| Report::own(server, &status, &problems));
+        let own = is_own.then(|| own_report::of(server, &status, &problems));
         ServerView {
             id: id.get(),
             is_voter: status.members.contains(&id),
             is_connected: is_own || server.peers.is_connected(id),
-            is_silent: !is_own && server.watch.reports.is_silent(id),
+            is_silent: !is_own && server.peers.reports.is_silent(id),
             failure: server.peers.failure(id),
             address: if is_own {
                 Some(server.config.peer_advertise().to_string())
@@ -93,7 +94,7 @@ pub(super) fn history(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         [last] => u64::try_from(super::integer(last)?).map_err(|_| CommandError::NotAnInteger)?,
         _ => return Err(CommandError::Syntax),
     };
-    let page = call.server.watch.history.after(after);
+    let page = call.server.figures.history.after(after);
     answer(call, &page)
 }
 

@@ -1,9 +1,10 @@
 //! `CLIENT TRACKING` and its relatives. What each client has read is in `quorate-connections`.
 
-use quorate_connections::{Mode, Order, Tracker};
+use quorate_connections::{Mode, Order};
 use quorate_keyspace::commands;
 
 use super::{Call, CommandError, Outcome, identity, is_word};
+use crate::clients::client::redirect;
 
 /// `CLIENT TRACKING ON | OFF [REDIRECT client-id] [PREFIX prefix …] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`.
 pub(super) fn client_tracking(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -40,11 +41,6 @@ pub(super) fn client_getredir(call: &mut Call<'_>) -> Result<Outcome, CommandErr
     let redirect = call.server.clients.states().tracking().of_client(call.client.id).map_or(-1, redirect);
     call.reply().integer(redirect);
     Ok(Outcome::Answered)
-}
-
-/// The client that is told instead of this one; 0 if it is told itself.
-pub(super) fn redirect(tracker: &Tracker) -> i64 {
-    tracker.redirect.map_or(0, |id| i64::try_from(id.0).unwrap_or(i64::MAX))
 }
 
 /// `CLIENT TRACKINGINFO`.

@@ -2,17 +2,14 @@
 //! that it names dies, it chooses a replica and makes it the master. Here, every server accepts all commands, so each one only remembers
 //! what the Sentinels want it to be, and tells it to them and to clients.
 
-use std::cell::{Cell, RefCell};
-use std::time::{Duration, Instant};
-
 use quorate_basis::address::Address;
 use quorate_keyspace::{Flags, Spec};
 use quorate_replica::Status;
 
-use super::client::Client;
 use super::info::line;
 use super::table::Found;
 use super::{Call, CommandError, Handler, Outcome, is_word};
+use crate::clients::client::Client;
 use crate::config::PortKind;
 use crate::server::Server;
 
@@ -21,25 +18,11 @@ const NAME: &[u8] = b"sentinel-";
 /// The longest name of a host.
 const HOST_BYTES_MAX: usize = 255;
 
-/// Sentinels ask each server every ten seconds. After this silence, they are gone. Then their role for this server does not count, because none of
-/// them would change it when the master dies.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// What Sentinels want this server to be.
-#[derive(Default)]
-pub(crate) struct GivenRole {
-    /// `None` if it is the master.
-    master: RefCell<Option<Address>>,
-    /// When a Sentinel has asked for the role.
-    asked: Cell<Option<Instant>>,
-}
-
 /// The master that clients see; `None` if it is this server. Those that come from the port of `--sentinel-listen` expect a master, whatever
 /// other Sentinels say.
 pub(super) fn master(server: &Server) -> Option<Address> {
-    let GivenRole { master, asked } = &server.given_role;
-    let is_watched = asked.get().is_some_and(|asked| asked.elapsed() < SILENCE_MAX);
-    master.borrow().clone().filter(|_| is_watched && server.config.sentinel_listen.is_none())
+    let role = &server.given_role;
+    role.master().filter(|_| role.is_watched() && server.config.sentinel_listen.is_none())
 }
 
 /// Sentinels send them in a transaction, with other commands that are not allowed in one.
@@ -76,8 +59,7 @@ fn replicaof(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
         Some(Address { host, port })
     };
-    call.server.given_role.master.replace(master);
-    call.server.given_role.asked.set(Some(Instant::now()));
+    call.server.given_role.give(master);
     call.ok()
 }
 
@@ -85,12 +67,12 @@ fn replicaof(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 pub(super) fn replication(server: &Server, client: &Client) -> Option<fn(&Server, &Status, &mut String)> {
     let is_watcher = is_watcher(client);
     if is_watcher {
-        server.given_role.asked.set(Some(Instant::now()));
+        server.given_role.note_question();
     }
     (is_watcher || master(server).is_some()).then_some(|server, status, text| {
-        let master = server.given_role.master.borrow();
+        let master = server.given_role.master();
         line(text, "role", if master.is_some() { "slave" } else { "master" });
-        if let Some(Address { host, port }) = &*master {
+        if let Some(Address { host, port }) = &master {
             line(text, "master_host", host);
             line(text, "master_port", port);
             line(text, "master_link_status", "up");

@@ -24,10 +24,10 @@ use tokio::time::timeout;
 
 use super::access::Visitor;
 use super::{Answer, text, with_type};
-use crate::clients::connection;
 use crate::commands::find;
-use crate::commands::identity::Identity;
+use crate::dispatch;
 use crate::server::Server;
+use crate::users::identity::Identity;
 
 /// All that the console needs. None of them changes anything, and none returns a value. Those with `true` look at thousands of things, so
 /// each is possible once in a request.
@@ -186,7 +186,7 @@ async fn exchange(server: &Rc<Server>, visitor: &Visitor<'_>, commands: &[Words]
     let (mut here, there) = UnixStream::pair()?;
     // A connected socket is read and written in the same way, whatever its kind.
     let there = TcpStream::from_std(std::net::TcpStream::from(OwnedFd::from(there.into_std()?)))?;
-    connection::serve_here(server, ClientStream::new(there, None), Identity::stranger(), visitor.client);
+    dispatch::serve_here(server, ClientStream::new(there, None), Identity::stranger(), visitor.client);
     let mut request = BytesMut::new();
     let mut missing = commands.len() + 1;
     if let Some((user, password)) = visitor.login() {

@@ -14,8 +14,8 @@ use quorate_replica::wire::PeerEnvelope;
 use quorate_storage::{Disk, DiskError, HeldWrites, Identity, KnownBoots, Wal, WriteError, identity, reinit};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::figures::disk_watch::DiskWatch;
 use crate::server::Server;
-use crate::watch::disk_watch::DiskWatch;
 
 /// Idle time after which the log is marked as synced. Later damage can then be told from an unfinished write.
 const MARK_AFTER: Duration = Duration::from_millis(10);
@@ -88,7 +88,7 @@ impl DiskThread {
             folder: server.config.data.clone(),
             disk,
             wal,
-            watch: Arc::clone(&server.watch.disk),
+            watch: Arc::clone(&server.figures.disk),
             jobs: waiting,
             report,
             queue,

@@ -14,11 +14,12 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 use crate::commands::identity;
+use crate::dispatch::{effects, turns};
+use crate::figures::counters::Counters;
 use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::SnapshotThread;
 use crate::server::Server;
-use crate::watch::counters::Counters;
 
 /// Why the loop has ended.
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl<'a> ReplicaLoop<'a> {
                 continue;
             }
             let begun = Instant::now();
-            let actions = self.server.replica.step(now(), &mut self.events, &self.server.watch.log_times);
+            let actions = self.server.replica.step(now(), &mut self.events, &self.server.figures.log_times);
             self.events.clear();
             let stepped = Instant::now();
             if let Some(ended) = self.execute(actions) {
@@ -99,7 +100,7 @@ impl<'a> ReplicaLoop<'a> {
             }
             self.slow_log.check("one step of the replica", stepped - begun);
             self.slow_log.check("executing the actions of one step", stepped.elapsed());
-            Counters::note_longest(&self.server.watch.counters.longest_turn_us, begun.elapsed());
+            Counters::note_longest(&self.server.figures.counters.longest_turn_us, begun.elapsed());
         }
     }
 
@@ -107,7 +108,7 @@ impl<'a> ReplicaLoop<'a> {
     /// sync.
     fn collect_events(&mut self, context: &mut Context<'_>) -> Poll<Option<Ended>> {
         self.server.inbox.begin_turn();
-        self.has_more_commands = self.server.serve_waiting();
+        self.has_more_commands = turns::serve_waiting(self.server);
         self.server.inbox.take(&mut self.events, context);
         if let Some(sentence) = self.server.inbox.failure() {
             return Poll::Ready(Some(Ended::Halted(sentence)));
@@ -140,7 +141,7 @@ impl<'a> ReplicaLoop<'a> {
             let gap = now - std::mem::replace(&mut self.last_tick, now);
             self.slow_log.check("one tick of the main loop", gap);
             let late = gap.saturating_sub(Duration::from_millis(TICK_MS));
-            Counters::note_longest(&self.server.watch.counters.latest_tick_us, late);
+            Counters::note_longest(&self.server.figures.counters.latest_tick_us, late);
             self.events.push(Event::Tick);
         }
         let is_idle = self.events.is_empty() && !self.has_more_work && !self.has_more_commands;
@@ -151,7 +152,7 @@ impl<'a> ReplicaLoop<'a> {
     /// [`ReplicaLoop::execute`] sends them.
     fn queue_synced(&self, send_after: &[PeerEnvelope]) {
         for envelope in send_after {
-            self.server.peers.send(envelope, &self.server.watch.counters);
+            self.server.peers.send(envelope);
         }
     }
 
@@ -193,10 +194,10 @@ impl<'a> ReplicaLoop<'a> {
         actions.long_reads.into_iter().for_each(|read| self.reads.submit(read));
         // The routes first, because the messages below may need them.
         if let Some(members) = &actions.routes {
-            self.server.peers.set_members(members, self.server);
+            self.server.peers.set_members(members);
         }
         for envelope in &actions.send {
-            self.server.peers.send(envelope, &self.server.watch.counters);
+            self.server.peers.send(envelope);
         }
         for envelope in actions.announce {
             self.server.peers.announce(envelope);
@@ -204,7 +205,8 @@ impl<'a> ReplicaLoop<'a> {
         self.server.peers.flush();
         let now = Instant::now();
         // Subscriptions begin with an answer below, so they get no earlier messages.
-        self.server.tell_answers(
+        effects::tell_answers(
+            self.server,
             actions.heard,
             &actions.scripted,
             &actions.published,
@@ -212,11 +214,11 @@ impl<'a> ReplicaLoop<'a> {
             actions.answers,
         );
         for (id, lasted, number) in actions.long_writes {
-            self.server.has_run_long(id, lasted, number);
+            turns::has_run_long(self.server, id, lasted, number);
         }
-        self.server.look_for_elements(actions.changed.as_deref());
-        self.server.send_answers(now);
-        self.server.limit_memory();
+        effects::look_for_elements(self.server, actions.changed.as_deref());
+        turns::send_answers(self.server, now);
+        turns::limit_memory(self.server);
         self.server.replica.leaving.tell(actions.left);
         let has_room = self.server.replica.has_room();
         self.server.inbox.turned(has_room);

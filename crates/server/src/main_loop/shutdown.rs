@@ -1,10 +1,9 @@
 //! Shuts the server down: waits until another server leads and all clients have their answers, but not for
 //! long.
 
-use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io::Read;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -14,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::commands::{moving, sentinel};
+use crate::dispatch::announcements;
 use crate::server::Server;
 use crate::watch::monitor;
 
@@ -85,43 +84,14 @@ fn watch_stdin() -> anyhow::Result<oneshot::Receiver<()>> {
     Ok(closed)
 }
 
-/// How far the replica's shutdown is. The main loop updates it after every step.
-#[derive(Default)]
-pub(crate) struct Leaving {
-    has_begun: Cell<bool>,
-    left: Cell<Option<Shutdown>>,
-    waker: RefCell<Option<Waker>>,
-}
-
-impl Leaving {
-    /// Whether the server was told to stop.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.has_begun.get()
-    }
-
-    pub(crate) fn tell(&self, left: Option<Shutdown>) {
-        self.left.set(left);
-        if left.is_some()
-            && let Some(waker) = self.waker.take()
-        {
-            waker.wake();
-        }
-    }
-
-    fn look(&self, context: &Context<'_>) -> Option<Shutdown> {
-        *self.waker.borrow_mut() = Some(context.waker().clone());
-        self.left.get()
-    }
-}
-
 /// Serves on for `--stop-delay`, while `/readyz` says that the server is about to stop. Returns whether it must stop at once.
 pub(crate) async fn announce(server: &Server, orders: &mut Orders) -> bool {
-    server.replica.leaving.has_begun.set(true);
+    server.replica.leaving.begin();
     // The other servers must not send clients here.
     monitor::report(server);
-    sentinel::look(server, false);
+    announcements::look(server, false);
     let delay = server.config.stop_delay;
-    moving::announce(server, delay);
+    announcements::stop(server, delay);
     if delay.is_zero() {
         return false;
     }

@@ -26,9 +26,8 @@ use super::callers::{Call, Purpose};
 use super::check::Direction;
 use super::dialler::{GREETING_TIMEOUT, prepare};
 use super::greeting::{Greeting, NoGreeting};
-use crate::server::Server;
+use crate::figures::counters::Counters;
 use crate::tls::peers::unproven;
-use crate::watch::counters::Counters;
 
 /// Connections that have not sent a greeting yet. Above this, the oldest is closed. A server sends its
 /// greeting at once, so it always gets in.
@@ -49,7 +48,7 @@ struct PeerPort {
 }
 
 /// Accepts connections from other servers as long as this one runs.
-pub(crate) async fn accept(server: Rc<Server>, listener: TcpListener) {
+pub(crate) async fn accept(peers: Rc<Peers>, listener: TcpListener) {
     let port = Rc::new(PeerPort::default());
     for serial in 0_u64.. {
         let (stream, address) = match listener.accept().await {
@@ -64,28 +63,28 @@ pub(crate) async fn accept(server: Rc<Server>, listener: TcpListener) {
             }
         };
         let task = tokio::task::spawn_local({
-            let (server, port) = (Rc::clone(&server), Rc::clone(&port));
+            let (peers, port) = (Rc::clone(&peers), Rc::clone(&port));
             async move {
-                if let Err(problem) = serve(&server, &port, serial, stream, address).await {
-                    port.refuse(&server, address, &problem);
+                if let Err(problem) = serve(&peers, &port, serial, stream, address).await {
+                    port.refuse(&peers, address, &problem);
                 }
             }
         });
-        port.add(&server, serial, address, task.abort_handle());
+        port.add(&peers, serial, address, task.abort_handle());
         // The greeting has usually arrived already. Read it before newer connections can displace this one.
         tokio::task::yield_now().await;
     }
 }
 
 impl PeerPort {
-    fn add(&self, server: &Server, serial: u64, address: SocketAddr, task: AbortHandle) {
+    fn add(&self, peers: &Peers, serial: u64, address: SocketAddr, task: AbortHandle) {
         let mut unidentified = self.unidentified.borrow_mut();
         unidentified.insert(serial, (address, task));
         if unidentified.len() > UNIDENTIFIED_MAX
             && let Some((_, (oldest, task))) = unidentified.pop_first()
         {
             task.abort();
-            self.refuse(server, oldest, "too many connections that have not identified themselves");
+            self.refuse(peers, oldest, "too many connections that have not identified themselves");
         }
     }
 
@@ -96,22 +95,22 @@ impl PeerPort {
         }
     }
 
-    fn refuse(&self, server: &Server, address: SocketAddr, problem: &str) {
-        Counters::count(&server.watch.counters.peers_refused);
+    fn refuse(&self, peers: &Peers, address: SocketAddr, problem: &str) {
+        Counters::count(&peers.figures.counters.peers_refused);
         self.log.warn(format_args!("closed a connection to the peer port from {address}: {problem}"));
     }
 }
 
 /// Serves one connection. An error describes what the other side did wrong.
 async fn serve(
-    server: &Rc<Server>,
+    peers: &Rc<Peers>,
     port: &PeerPort,
     serial: u64,
     stream: TcpStream,
     address: SocketAddr,
 ) -> Result<(), String> {
     prepare(&stream).map_err(|error| error.to_string())?;
-    let tls = server.tls.peers();
+    let tls = peers.tls.peers();
     let mut buffer = BytesMut::new();
     let greeting = timeout(GREETING_TIMEOUT, async {
         let mut stream = tls.clone().accept(stream).await?;
@@ -127,19 +126,19 @@ async fn serve(
         Err(problem) if problem.is_of_a_server => None,
         Err(problem) => return Err(problem.text.clone()),
     };
-    let own = server.peers.own_greeting(speaker, server);
+    let own = peers.own_greeting(speaker);
     stream.write_all(&own.encode()).await.map_err(|error| error.to_string())?;
     let greeting = greeting.map_err(|problem| problem.text)?;
     tls.check_node(stream.get_ref().1.peer_certificates(), greeting.from)?;
-    server.peers.check(&greeting, Direction::Accepted, address.ip(), server)?;
+    peers.check(&greeting, Direction::Accepted, address.ip())?;
     let (from, purpose) = (greeting.from, Purpose::of(&greeting));
-    let Call { serial, is_over, has_sent } = server.peers.begin_call(from, purpose);
+    let Call { serial, is_over, has_sent } = peers.begin_call(from, purpose);
     let result = tokio::select! {
-        result = receive(server, from, (&mut stream, &has_sent), &mut buffer) => result,
+        result = receive(peers, from, (&mut stream, &has_sent), &mut buffer) => result,
         // The server has connected again, and this connection is obsolete.
         _ = is_over => Ok(()),
     };
-    server.peers.end_call(from, serial, server);
+    peers.end_call(from, serial);
     result
 }
 
@@ -195,7 +194,7 @@ impl Peers {
     }
 
     /// The connection has ended.
-    fn end_call(&self, from: NodeId, serial: u64, server: &Rc<Server>) {
+    fn end_call(self: &Rc<Self>, from: NodeId, serial: u64) {
         let mut state = self.state.borrow_mut();
         if state.callers.remove(from, serial) {
             if state.routes.gone(from) {
@@ -203,7 +202,7 @@ impl Peers {
                 state.told_addresses.remove(&from);
             }
             drop(state);
-            self.redial(server);
+            self.redial();
         }
     }
 }
@@ -217,14 +216,14 @@ impl Purpose {
 
 /// Receives messages from one server until the connection ends.
 async fn receive(
-    server: &Rc<Server>,
+    peers: &Rc<Peers>,
     peer: NodeId,
     (stream, has_sent): (&mut (impl AsyncRead + Unpin), &Cell<bool>),
     buffer: &mut BytesMut,
 ) -> Result<(), String> {
     let mut read = 0;
     loop {
-        while let Some(missing) = hand_on(server, peer, buffer)? {
+        while let Some(missing) = hand_on(peers, peer, buffer)? {
             if read >= READ_BYTES_PER_TURN {
                 read = 0;
                 tokio::task::yield_now().await;
@@ -241,10 +240,10 @@ async fn receive(
             }
         }
         poll_fn(|context| {
-            if server.inbox.takes_peers() {
+            if peers.inbox.takes_peers() {
                 return Poll::Ready(());
             }
-            server.inbox.wait_as_peer(context);
+            peers.inbox.wait_as_peer(context);
             Poll::Pending
         })
         .await;
@@ -253,7 +252,7 @@ async fn receive(
 
 /// Handles all whole frames. Returns how many bytes the next one still needs, or `None` if the main loop must
 /// catch up first.
-fn hand_on(server: &Server, peer: NodeId, buffer: &mut BytesMut) -> Result<Option<usize>, String> {
+fn hand_on(peers: &Peers, peer: NodeId, buffer: &mut BytesMut) -> Result<Option<usize>, String> {
     const PREFIX: usize = size_of::<u32>();
     loop {
         let Some(prefix) = buffer.first_chunk::<PREFIX>() else { return Ok(Some(PREFIX)) };
@@ -267,7 +266,7 @@ fn hand_on(server: &Server, peer: NodeId, buffer: &mut BytesMut) -> Result<Optio
         if buffer.len() < PREFIX + length {
             return Ok(Some(PREFIX + length - buffer.len()));
         }
-        if !server.inbox.takes_peers() {
+        if !peers.inbox.takes_peers() {
             return Ok(None);
         }
         buffer.advance(PREFIX);
@@ -276,7 +275,7 @@ fn hand_on(server: &Server, peer: NodeId, buffer: &mut BytesMut) -> Result<Optio
         buffer.advance(length);
         let envelope = wire::decode(&frame)
             .map_err(|error| format!("node {} sent an invalid message: {}", peer.get(), error.0))?;
-        if envelope.from != peer || envelope.to != server.config.id {
+        if envelope.from != peer || envelope.to != peers.config.id {
             return Err(format!(
                 "node {} sends a message from node {} to node {}",
                 peer.get(),
@@ -285,11 +284,11 @@ fn hand_on(server: &Server, peer: NodeId, buffer: &mut BytesMut) -> Result<Optio
             ));
         }
         if let PeerMessage::Service(ServiceMessage::ServerReport { json }) = &envelope.message {
-            if let Some(report) = server.watch.reports.note(peer, json) {
-                server.inbox.event(Event::Reported(report));
+            if let Some(report) = peers.reports.note(peer, json) {
+                peers.inbox.event(Event::Reported(report));
             }
         } else {
-            server.inbox.peer(Event::Peer(envelope), length);
+            peers.inbox.peer(Event::Peer(envelope), length);
         }
     }
 }

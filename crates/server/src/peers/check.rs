@@ -7,10 +7,9 @@ use quorate_raft::NodeId;
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::replica::Event;
 
+use super::Peers;
 use super::callers::Purpose;
 use super::greeting::{Greeting, told_address};
-use super::{Peers, own_cluster};
-use crate::server::Server;
 
 /// Which side opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,20 +24,19 @@ pub(super) enum Direction {
 impl Peers {
     /// Accepts a greeting, or returns what is wrong with it.
     pub(super) fn check(
-        &self,
+        self: &Rc<Self>,
         greeting: &Greeting,
         direction: Direction,
         heard_from: IpAddr,
-        server: &Rc<Server>,
     ) -> Result<(), String> {
         let name = format!("node {}", greeting.from.get());
-        let own = self.own_greeting(Some(greeting.from), server).versions;
+        let own = self.own_greeting(Some(greeting.from)).versions;
         let protocol = own.meet(&greeting.versions, &name)?;
-        self.check_names(greeting, direction, server)?;
-        self.check_cluster(greeting, direction, server)?;
-        self.take_note(greeting, direction, heard_from, server)?;
-        self.redial(server);
-        server.inbox.event(Event::Greeted(Greeted {
+        self.check_names(greeting, direction)?;
+        self.check_cluster(greeting, direction)?;
+        self.take_note(greeting, direction, heard_from)?;
+        self.redial();
+        self.inbox.event(Event::Greeted(Greeted {
             node: greeting.from,
             incarnation: greeting.incarnation,
             address: greeting.peer_address.as_str().into(),
@@ -55,17 +53,17 @@ impl Peers {
     }
 
     /// Checks that each server is the one that the other looked for.
-    fn check_names(&self, greeting: &Greeting, direction: Direction, server: &Server) -> Result<(), String> {
-        let (from, own) = (greeting.from.get(), self.id.get());
-        if greeting.from == self.id {
-            return Err(match greeting.incarnation == server.replica.status().incarnation {
+    fn check_names(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
+        let (from, own) = (greeting.from.get(), self.config.id.get());
+        if greeting.from == self.config.id {
+            return Err(match greeting.incarnation == self.replica.status().incarnation {
                 true => "this server has connected to itself".to_owned(),
                 false => {
                     format!("another server is also node {own}: every server needs its own --id")
                 }
             });
         }
-        if let Some(to) = greeting.to.filter(|to| *to != self.id) {
+        if let Some(to) = greeting.to.filter(|to| *to != self.config.id) {
             return Err(format!(
                 "node {from} expects node {} here, but this is node {own}: its --peers or the cluster has a wrong \
                  address",
@@ -87,14 +85,9 @@ impl Peers {
     /// Checks that both belong to the same cluster. Only a server at an address in our own `--peers` can
     /// prove that *we* have the wrong data folder. A server that connects to us may just have a wrong
     /// address.
-    fn check_cluster(
-        &self,
-        greeting: &Greeting,
-        direction: Direction,
-        server: &Server,
-    ) -> Result<(), String> {
+    fn check_cluster(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
         let state = &mut *self.state.borrow_mut();
-        let (Some(own), Some(other)) = (own_cluster(server), greeting.cluster) else { return Ok(()) };
+        let (Some(own), Some(other)) = (self.own_cluster(), greeting.cluster) else { return Ok(()) };
         if own == other {
             state.foreign.remove(&greeting.from);
             return Ok(());
@@ -107,28 +100,22 @@ impl Peers {
         // If most servers of --peers are in one other cluster, this server is the one that does not belong
         // there.
         if agreeing * 2 > state.routes.configured() + 1 {
-            server.inbox.fail(format!(
+            self.inbox.fail(format!(
                 "the data folder {} belongs to cluster {own}, but most servers of --peers to cluster {other}: start \
                  this server with the --data folder of that cluster, or with the --peers of its own",
-                server.config.data.display()
+                self.config.data.display()
             ));
         }
         Err(format!(
             "node {} belongs to cluster {other}, but the data folder {} to cluster {own}: one of the two servers was \
              started with the data of another cluster",
             greeting.from.get(),
-            server.config.data.display()
+            self.config.data.display()
         ))
     }
 
     /// Remembers the server's addresses. Refuses servers that cannot be members.
-    fn take_note(
-        &self,
-        greeting: &Greeting,
-        direction: Direction,
-        heard_from: IpAddr,
-        server: &Server,
-    ) -> Result<(), String> {
+    fn take_note(&self, greeting: &Greeting, direction: Direction, heard_from: IpAddr) -> Result<(), String> {
         let from = greeting.from;
         let state = &mut *self.state.borrow_mut();
         let told = told_address(&greeting.peer_address, heard_from);
@@ -137,7 +124,7 @@ impl Peers {
             | (Direction::Dialled { looked_for: None }, None) => {}
             (Direction::Dialled { looked_for: None }, Some(address)) => state.routes.learned(from, address),
             (Direction::Accepted, told) => {
-                let founds = own_cluster(server).is_none() && self.join.is_empty();
+                let founds = self.own_cluster().is_none() && self.config.join.is_empty();
                 if founds && !state.routes.is_member(from) {
                     return Err(format!("node {} is not in --peers", from.get()));
                 }

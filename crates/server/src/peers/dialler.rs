@@ -16,11 +16,11 @@ use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tracing::info;
 
+use super::Peers;
 use super::acceptor::read_greeting;
 use super::check::Direction;
 use super::link::Link;
-use crate::server::Server;
-use crate::watch::counters::Counters;
+use crate::figures::counters::Counters;
 
 /// How long resolving a name may take.
 const NAME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,12 +39,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const _: () = assert!(PAUSE_MIN.as_millis() < PAUSE_MAX.as_millis());
 
 /// Keeps this link connected until it is closed.
-pub(super) async fn keep_up(server: Rc<Server>, link: Rc<Link>) {
+pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
     let mut pause = PAUSE_MIN;
     loop {
-        let connected = connect(&server, &link).await;
+        let connected = connect(&peers, &link).await;
         link.is_tried.set(true);
-        server.peers.tried.notify_one();
+        peers.tried.notify_one();
         match connected {
             Ok((peer, stream)) => {
                 pause = PAUSE_MIN;
@@ -52,12 +52,12 @@ pub(super) async fn keep_up(server: Rc<Server>, link: Rc<Link>) {
                 link.opened(peer, stream);
                 // With --join, several links may lead to the same server.
                 if link.peer.is_some() {
-                    server.inbox.event(Event::LinkUp(peer));
+                    peers.inbox.event(Event::LinkUp(peer));
                 }
                 let error = link.carry().await;
-                server.topology.has_lost.notify_one();
+                peers.has_lost.notify_one();
                 if link.peer.is_some() {
-                    server.inbox.event(Event::LinkDown(peer));
+                    peers.inbox.event(Event::LinkDown(peer));
                 }
                 // The text of the TLS library is about its protocol.
                 let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
@@ -76,15 +76,15 @@ pub(super) async fn keep_up(server: Rc<Server>, link: Rc<Link>) {
 }
 
 /// Connects and exchanges greetings.
-async fn connect(server: &Rc<Server>, link: &Link) -> Result<(NodeId, TlsStream<TcpStream>), String> {
+async fn connect(peers: &Rc<Peers>, link: &Link) -> Result<(NodeId, TlsStream<TcpStream>), String> {
     // Only this address counts: a process that answers anywhere else may run on a copy of the data folder.
     let stream = reach(&link.address, resolve).await?;
     prepare(&stream).map_err(|error| error.to_string())?;
     let heard_from = stream.peer_addr().map_err(|error| error.to_string())?.ip();
-    let tls = server.tls.peers();
+    let tls = peers.tls.peers();
     let secured = timeout(GREETING_TIMEOUT, tls.clone().connect(stream)).await;
     let mut stream = secured.map_err(|_| "it did not answer in time".to_owned())??;
-    let own = server.peers.own_greeting(link.peer, server);
+    let own = peers.own_greeting(link.peer);
     let greeting = timeout(GREETING_TIMEOUT, async {
         stream.write_all(&own.encode()).await.map_err(|error| error.to_string())?;
         let mut buffer = BytesMut::new();
@@ -92,8 +92,8 @@ async fn connect(server: &Rc<Server>, link: &Link) -> Result<(NodeId, TlsStream<
     });
     let greeting = greeting.await.map_err(|_| "it sent no greeting in time".to_owned())??;
     let direction = Direction::Dialled { looked_for: link.peer };
-    server.peers.check(&greeting, direction, heard_from, server).inspect_err(|_| {
-        Counters::count(&server.watch.counters.peers_refused);
+    peers.check(&greeting, direction, heard_from).inspect_err(|_| {
+        Counters::count(&peers.figures.counters.peers_refused);
     })?;
     tls.check_node(stream.get_ref().1.peer_certificates(), greeting.from)?;
     Ok((greeting.from, stream))

@@ -55,7 +55,7 @@ pub(crate) struct Link {
 
 /// The connection of a link. The main thread sends on it, and another one while a write keeps the main thread busy.
 #[derive(Clone, Default)]
-pub(crate) struct Line(Arc<Mutex<LinkState>>);
+pub(super) struct Line(Arc<Mutex<LinkState>>);
 
 impl Line {
     fn lock(&self) -> MutexGuard<'_, LinkState> {
@@ -63,7 +63,7 @@ impl Line {
     }
 
     /// Sends a message at once, if the connection is open and takes it.
-    pub(crate) fn say(&self, envelope: &PeerEnvelope) {
+    pub(super) fn say(&self, envelope: &PeerEnvelope) {
         let mut state = self.lock();
         if state.queue(envelope) == Ok(true) {
             state.flush();

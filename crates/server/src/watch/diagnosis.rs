@@ -12,10 +12,12 @@ use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 use quorate_replica::{EvictionPolicy, Standing, Status};
 
+use crate::clients::session_shares::SESSIONS_PART;
+use crate::peers::OneWay;
+use crate::peers::reports::Heard;
+use crate::problem::{Kind, Problem};
 use crate::server::Server;
-use crate::watch::problem::{Kind, Problem};
-use crate::watch::reach::{OneWay, Reach};
-use crate::watch::reports::Heard;
+use crate::watch::reach::Reach;
 
 /// Of the memory limit, this part may be used before there is a warning.
 const MEMORY_PART: (u64, u64) = (9, 10);
@@ -26,8 +28,6 @@ const LIMITS_DIFFERENCE_PART: u64 = 10;
 const FILES_NEEDED: u64 = 100;
 /// Of `--max-connections`, this part may be open before there is a warning.
 const CONNECTIONS_PART: (usize, usize) = (9, 10);
-/// Of the sessions that are possible, this part may be open before there is a warning.
-pub(crate) const SESSIONS_PART: (u64, u64) = (9, 10);
 /// A disk is slow if the latest sync took at least this long, or one is under way for so long.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
 /// Clocks may differ by this much, in milliseconds. Reports of a busy server arrive late.
@@ -57,7 +57,7 @@ pub(crate) fn verdict(server: &Server, status: &Status, problems: &[Problem]) ->
         count => count.to_string(),
     };
     let verb = if all == 1 { "is" } else { "are" };
-    let others = server.watch.reports.all();
+    let others = server.peers.reports.all();
     let is_well = |id: &NodeId| others.get(id).is_none_or(|heard| heard.report.problems.is_empty());
     let is_healthy = problems.is_empty() && missing == 0 && status.members.iter().all(is_well);
     let word = if is_healthy { "Healthy" } else { "Degraded" };
@@ -115,7 +115,7 @@ fn disconnected(server: &Server, status: &Status) -> Vec<NodeId> {
 
 /// The other voters that take no part. A server that hangs keeps its connections, and one that has lost its data connects, too.
 pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
-    let reports = &server.watch.reports;
+    let reports = &server.peers.reports;
     let is_missing = |id: NodeId| {
         !server.peers.is_connected(id) || reports.is_silent(id) || reports.excluded(id).is_some()
     };
@@ -125,8 +125,8 @@ pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
 /// `server 3`, and `connection refused`.
 fn with_reasons(server: &Server, ids: &[NodeId]) -> (String, String) {
     let reason = |id: &NodeId| match server.peers.is_connected(*id) {
-        true => match server.watch.reports.excluded(*id) {
-            Some(problem) if !server.watch.reports.is_silent(*id) => problem.name,
+        true => match server.peers.reports.excluded(*id) {
+            Some(problem) if !server.peers.reports.is_silent(*id) => problem.name,
             _ => "connected, but without an answer".to_owned(),
         },
         false => server.peers.failure(*id).unwrap_or_else(|| "not connected yet".to_owned()),
@@ -158,7 +158,7 @@ fn next_step(server: &Server, ids: &[NodeId]) -> Option<String> {
         });
     }
     let is_mute =
-        |id: &NodeId| server.peers.is_connected(*id) && server.watch.reports.excluded(*id).is_none();
+        |id: &NodeId| server.peers.is_connected(*id) && server.peers.reports.excluded(*id).is_none();
     ids.iter().all(is_mute).then(|| {
         format!(
             "End the process if it hangs. Otherwise, it cannot connect to this server at {}: repair the network, or this address in \
@@ -201,13 +201,13 @@ fn data_refused(status: &Status) -> Option<Problem> {
 /// Half of the memory of similar machines differs a little.
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     let own = status.memory_bytes_max;
-    let others = server.watch.reports.all();
+    let others = server.peers.reports.all();
     let is_other = |theirs: u64| {
         let (low, high) = (own.min(theirs), own.max(theirs));
         (low == 0) != (high == 0) || high - low > high / LIMITS_DIFFERENCE_PART
     };
     // A server that waits to be rebuilt has no limit yet.
-    let counts = |id: &NodeId| status.members.contains(id) && server.watch.reports.excluded(*id).is_none();
+    let counts = |id: &NodeId| status.members.contains(id) && server.peers.reports.excluded(*id).is_none();
     let (id, heard) =
         others.iter().find(|(id, heard)| counts(id) && is_other(heard.report.memory_bytes_max))?;
     let text = format!(
@@ -228,7 +228,7 @@ fn servers_missing(server: &Server, status: &Status) -> Option<Problem> {
     let is_majority = status.members.len() - missing.len() >= quorum(status.members.len());
     let (servers, reasons) = with_reasons(server, &missing);
     let excluded = |id: &NodeId| {
-        let problem = server.watch.reports.excluded(*id).filter(|_| server.peers.is_connected(*id))?;
+        let problem = server.peers.reports.excluded(*id).filter(|_| server.peers.is_connected(*id))?;
         Some(format!("server {} takes no part: {}", id.get(), problem.text))
     };
     let text = missing.iter().find_map(excluded);
@@ -245,7 +245,7 @@ fn disk_full(server: &Server, status: &Status) -> Option<Problem> {
     let (free, folder, reserve) = (Bytes(disk.free_bytes), &disk.folder, Bytes(disk.reserve_bytes));
     let text = match disk.free_bytes < disk.reserve_bytes {
         true => format!("disk full: {free} are free for {folder}, and --disk-reserve is {reserve}"),
-        false if server.watch.disk.files_left() == Some(0) => format!(
+        false if server.figures.disk.files_left() == Some(0) => format!(
             "disk full: {free} are free for {folder}, but its file system cannot have more files (`df -i`). Delete unneeded files"
         ),
         false => format!(
@@ -258,7 +258,7 @@ fn disk_full(server: &Server, status: &Status) -> Option<Problem> {
 /// There is still room for writes, but not for the next snapshot and the log until then.
 fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     let disk = status.disk.as_ref()?;
-    if let Some(files) = server.watch.disk.files_left().filter(|files| *files < FILES_NEEDED) {
+    if let Some(files) = server.figures.disk.files_left().filter(|files| *files < FILES_NEEDED) {
         let text = format!(
             "the disk will soon be full: the file system of {} can have only {files} more files (`df -i`). Delete unneeded files",
             disk.folder
@@ -292,7 +292,7 @@ fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
 }
 
 fn disk_slow(server: &Server) -> Option<Problem> {
-    let took = server.watch.disk.slowest_recently();
+    let took = server.figures.disk.slowest_recently();
     let text = format!(
         "the disk of {} needs {} ms to sync. Look for other programs that use it, or move the data to a faster one",
         server.config.data.display(),
@@ -393,8 +393,8 @@ fn is_archive_late(age_ms: u64, silent_ms: u64) -> bool {
 
 /// With only two servers, both report it: neither can know which clock is right.
 fn clock_wrong(server: &Server) -> Option<Problem> {
-    let heard = server.watch.reports.all();
-    let current: Vec<_> = heard.iter().filter(|(id, _)| !server.watch.reports.is_silent(**id)).collect();
+    let heard = server.peers.reports.all();
+    let current: Vec<_> = heard.iter().filter(|(id, _)| !server.peers.reports.is_silent(**id)).collect();
     let is_off =
         |(_, heard): &&(&NodeId, &Heard)| heard.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MS_MAX;
     let off: Vec<_> = current.iter().filter(is_off).collect();

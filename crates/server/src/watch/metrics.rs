@@ -11,10 +11,10 @@ use quorate_moving::Move;
 use quorate_raft::Role;
 use quorate_replica::Status;
 
+use crate::figures::latencies::{LIMITS_US, Latency};
+use crate::problem::Kind;
 use crate::server::Server;
 use crate::watch::diagnosis::diagnose;
-use crate::watch::latencies::{LIMITS_US, Latency};
-use crate::watch::problem::Kind;
 
 /// The newer of the two text formats. Readers that know it ask for it.
 const OPEN_METRICS: &str = "application/openmetrics-text";
@@ -88,7 +88,7 @@ fn metrics(server: &Server) -> Vec<Metric> {
 }
 
 fn histograms(server: &Server) -> Vec<Histogram> {
-    let by_command = server.watch.latencies.all().into_iter();
+    let by_command = server.figures.latencies.all().into_iter();
     vec![
         Histogram {
             name: "command_seconds",
@@ -98,12 +98,12 @@ fn histograms(server: &Server) -> Vec<Histogram> {
         Histogram {
             name: "sync_seconds",
             help: "Time that the disk needs to sync the log",
-            values: vec![(Vec::new(), server.watch.disk.all())],
+            values: vec![(Vec::new(), server.figures.disk.all())],
         },
         Histogram {
             name: "commit_seconds",
             help: "Time on the leader from writing an entry to the log until a majority has it; a sample",
-            values: vec![(Vec::new(), server.watch.log_times.commits())],
+            values: vec![(Vec::new(), server.figures.log_times.commits())],
         },
     ]
 }
@@ -204,7 +204,7 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
 }
 
 fn counters(server: &Server, status: &Status) -> Vec<Metric> {
-    let counters = &server.watch.counters;
+    let counters = &server.figures.counters;
     let [logins, commands, keys, channels] = server.users.denials.counts();
     let refusals = vec![
         of("reason", "login", logins),

@@ -11,13 +11,13 @@ use quorate_replica::Status;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::{info, warn};
 
+use crate::figures::counters::Counters;
+use crate::figures::history::{Event, SAMPLE_EVERY_S, Sample};
+use crate::figures::latencies::Latency;
+use crate::problem::{Kind, Problem};
 use crate::server::Server;
-use crate::watch::counters::Counters;
 use crate::watch::diagnosis::diagnose;
-use crate::watch::history::{Event, SAMPLE_EVERY_S, Sample};
-use crate::watch::latencies::Latency;
-use crate::watch::problem::{Kind, Problem};
-use crate::watch::reports::Report;
+use crate::watch::own_report;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -55,29 +55,29 @@ pub(crate) async fn run(server: Rc<Server>) {
 /// Tells the other servers at once what has changed.
 pub(crate) fn report(server: &Server) {
     let status = server.replica.status();
-    Report::own(server, &status, &diagnose(server, &status)).announce(server, &status);
+    server.peers.report(&own_report::of(server, &status, &diagnose(server, &status)), &status);
 }
 
 fn tell(server: &Server, event: &'static str, text: String) {
-    server.watch.history.add_event(Event { time_ms: now_ms(), event, text });
+    server.figures.history.add_event(Event { time_ms: now_ms(), event, text });
 }
 
 impl Monitor {
     fn look(&mut self, server: &Server) {
         let status = server.replica.status();
-        server.watch.reports.tick(status.members.iter().filter(|id| **id != status.id));
+        server.peers.reports.tick(status.members.iter().filter(|id| **id != status.id));
         let problems = diagnose(server, &status);
         self.compare(server, &problems);
         if open_files::are_used_up() {
-            server.clients.connections.make_room(&server.watch.counters);
+            server.clients.connections.make_room(&server.figures.counters);
         }
         self.note_leader(server, &status);
-        Report::own(server, &status, &problems).announce(server, &status);
+        server.peers.report(&own_report::of(server, &status, &problems), &status);
         if self.looks.is_multiple_of(SAMPLE_EVERY_S) {
             self.sample(server, &status);
         }
         self.looks += 1;
-        let counters = &server.watch.counters;
+        let counters = &server.figures.counters;
         let counted = std::mem::replace(&mut self.counted, counters.commands.get());
         // `CONFIG RESETSTAT` begins again with 0.
         counters.commands_per_s.set(self.counted.saturating_sub(counted));
@@ -111,15 +111,15 @@ impl Monitor {
             tell(server, LEADER_CHANGED, format!("server {} leads", id.get()));
         }
         if self.leader.is_some() {
-            Counters::count(&server.watch.counters.leader_changes);
+            Counters::count(&server.figures.counters.leader_changes);
         }
         self.leader = leader;
     }
 
     fn sample(&mut self, server: &Server, status: &Status) {
-        let (commands, syncs) = (server.watch.latencies.total(), server.watch.disk.all());
+        let (commands, syncs) = (server.figures.latencies.total(), server.figures.disk.all());
         let new = commands.since(&self.commands);
-        server.watch.history.add_sample(Sample {
+        server.figures.history.add_sample(Sample {
             time_ms: now_ms(),
             commands_per_s: new.count() / SAMPLE_EVERY_S,
             median_us: new.quantile_us(500),

@@ -2,27 +2,17 @@
 
 use std::time::Duration;
 
-use quorate_basis::address::Address;
 use quorate_basis::wording;
 use quorate_raft::NodeId;
 use quorate_replica::Status;
 use quorate_replica::cluster::members::quorum;
 
+use crate::peers::reports::Heard;
 use crate::server::Server;
 use crate::watch::diagnosis::missing;
-use crate::watch::reports::Heard;
 
 /// All servers have connected to one that has started, and have reported it.
 const FOUND_WITHIN: Duration = Duration::from_secs(4);
-
-/// Messages arrive from a server, but none can be sent to it.
-pub(crate) struct OneWay {
-    pub(crate) looked_for: Address,
-    /// The address that the server itself has told.
-    pub(crate) told: Address,
-    /// Whether `looked_for` comes from `--peers`.
-    pub(crate) is_configured: bool,
-}
 
 /// The voters that take part, and which of them reach each other.
 pub(crate) struct Reach {
@@ -47,7 +37,7 @@ impl Reach {
     pub(crate) fn of(server: &Server, status: &Status) -> Self {
         let lost = missing(server, status);
         let up = status.members.iter().copied().filter(|id| !lost.contains(id)).collect();
-        let reports = server.watch.reports.all();
+        let reports = server.peers.reports.all();
         let reaches = |from: NodeId, to: NodeId| {
             let told = reports.get(&from).and_then(|heard| heard.report.reaches.as_ref());
             // After a start, the others need a moment to find it, and to say so.

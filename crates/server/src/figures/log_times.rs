@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_raft::{Node, Role};
 
-use crate::watch::latencies::Latency;
+use crate::figures::latencies::Latency;
 
 /// Marks that are closer together become one.
 const MARK_EVERY: Duration = Duration::from_millis(1);

@@ -4,14 +4,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_connections::{Client as State, Clients, Kind};
+use quorate_connections::{Client as State, Clients, Kind, Tracker};
 use quorate_replica::replica::ConnectionId;
 
-use super::identity::Identity;
-use super::moving::Notice;
-use super::sentinel::Subscription;
-use super::tracking;
 use crate::config::PortKind;
+use crate::users::identity::Identity;
 
 /// A connected client.
 #[derive(Debug)]
@@ -35,17 +32,33 @@ pub(crate) struct Client {
     /// The port to which it has connected.
     pub(crate) port: PortKind,
     /// `CLIENT MAINT_NOTIFICATIONS`.
-    pub(super) notice: Option<Notice>,
+    pub(crate) notice: Option<Notice>,
     /// It has sent `SENTINEL` to the Sentinel port.
-    pub(super) asks_sentinel: bool,
+    pub(crate) asks_sentinel: bool,
     /// What it hears on the Sentinel port.
-    pub(super) hears: Vec<Subscription>,
+    pub(crate) hears: Vec<Subscription>,
     /// When it last sent something.
     pub(crate) active: Instant,
     /// The same since the start of the server.
     pub(crate) arrived: Duration,
     /// The name of its last command.
     pub(crate) last: &'static str,
+}
+
+/// What a client wants to hear before this server stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Notice {
+    /// Where to go. It gets the address that all clients are told, whatever kind it asks for.
+    Address,
+    /// Only when: it connects to the same address again, such as that of a load balancer.
+    Time,
+}
+
+/// A channel or a pattern that a client has subscribed to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Subscription {
+    pub(crate) is_pattern: bool,
+    pub(crate) name: Bytes,
 }
 
 impl Client {
@@ -82,7 +95,7 @@ impl Client {
     }
 
     /// `RESET`: the state of a new connection, but the client library is the same.
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.identity = Identity::stranger();
         self.name = Bytes::new();
         self.is_protected = false;
@@ -121,10 +134,15 @@ impl Client {
             watched,
             self.last,
             self.identity.name().escape_ascii(),
-            tracker.map_or(-1, tracking::redirect),
+            tracker.map_or(-1, redirect),
             state.map(|state| state.protocol).unwrap_or_default().number(),
             text(&self.library),
             text(&self.library_version),
         )
     }
+}
+
+/// The client that is told instead of this one; 0 if it is told itself.
+pub(crate) fn redirect(tracker: &Tracker) -> i64 {
+    tracker.redirect.map_or(0, |id| i64::try_from(id.0).unwrap_or(i64::MAX))
 }

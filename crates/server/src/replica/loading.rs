@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tracing::info;
 
 use crate::config::ServeConfig;
-use crate::main_loop::load_workers;
+use crate::replica::load_workers;
 
 /// The log has at least this many segments when it reaches its maximum size.
 const SEGMENTS_PER_LOG: u64 = 8;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::watch::latencies::Latency;
+use crate::figures::latencies::Latency;
 
 /// For this long, a slow sync counts as recent.
 const RECENT: Duration = Duration::from_secs(10);

@@ -1,6 +1,13 @@
 //! The replica of this server. Only the main loop steps it; all tasks of the main thread may look at it, but nothing may stay
 //! borrowed across an `await`.
 
+pub(crate) mod inbox;
+mod leaving;
+mod load_workers;
+pub(crate) mod loading;
+mod pulse;
+pub(crate) mod running_write;
+
 use std::cell::{OnceCell, Ref, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,11 +17,12 @@ use quorate_raft::{NodeId, SignsOfLife};
 use quorate_replica::replica::{Actions, Now};
 use quorate_replica::{Event, Replica, Status};
 
-use super::loading::LoadProgress;
-use super::pulse::Pulse;
-use super::running_write::RunningWrite;
-use super::shutdown::Leaving;
-use crate::watch::log_times::LogTimes;
+use leaving::Leaving;
+use loading::LoadProgress;
+use pulse::Pulse;
+use running_write::RunningWrite;
+
+use crate::figures::log_times::LogTimes;
 
 pub(crate) struct OwnReplica {
     id: NodeId,

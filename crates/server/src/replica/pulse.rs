@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use quorate_raft::{Node, SignsOfLife};
 use quorate_replica::Replica;
 use quorate_replica::signs::Signs;
+use quorate_replica::wire::PeerEnvelope;
 
 use super::running_write::{RunningWrite, processor_ticks};
-use crate::peers::Lines;
 
 /// Time between two looks at the running write, and between two signs of life.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -23,8 +23,12 @@ const TICKS_MAX: u64 = 100;
 pub(crate) struct Pulse(Mutex<Option<Signs>>);
 
 impl Pulse {
-    /// Starts the thread.
-    pub(crate) fn start(self: &Arc<Self>, running: Arc<RunningWrite>, lines: Lines) -> std::io::Result<()> {
+    /// Starts the thread. `say` sends a message at once.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        running: Arc<RunningWrite>,
+        say: impl Fn(&PeerEnvelope) + Send + 'static,
+    ) -> std::io::Result<()> {
         let pulse = Arc::clone(self);
         let speak = move || {
             let mut seen = None;
@@ -47,11 +51,8 @@ impl Pulse {
                     && let Some(position) = running.position(place)
                 {
                     let signs = pulse.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                    let lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
                     for envelope in signs.iter().flat_map(|signs| signs.while_applying(position)) {
-                        if let Some(line) = lines.get(&envelope.to) {
-                            line.say(&envelope);
-                        }
+                        say(&envelope);
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_connections::Asked;
 
-use crate::watch::log_times::{LogTimes, Parts};
+use crate::figures::log_times::{LogTimes, Parts};
 
 /// Default of `slowlog-log-slower-than`, in microseconds. More than in Redis, which does not count the time that
 /// a write needs to become durable.

@@ -15,9 +15,9 @@ use quorate_basis::owner_path::{NAME, OwnerPath};
 use quorate_sockets::ClientStream;
 use quorate_sockets::listener::ACCEPT_PAUSE;
 
-use crate::clients::connection;
-use crate::commands::identity::Identity;
+use super::serve_here;
 use crate::server::Server;
+use crate::users::identity::Identity;
 
 /// Serves the owner as long as the server runs. The data folder must be locked.
 pub(crate) async fn accept(server: Rc<Server>) {
@@ -37,7 +37,7 @@ pub(crate) async fn accept(server: Rc<Server>) {
         match listener.accept().await.and_then(|(stream, _)| to_client_stream(stream)) {
             Ok(stream) => {
                 let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-                connection::serve_here(&server, stream, Identity::owner(), address);
+                serve_here(&server, stream, Identity::owner(), address);
             }
             Err(error) => {
                 warn!("refused a connection to {}: {error}", path.display());

@@ -9,11 +9,12 @@ use quorate_sockets::{ClientStream, FIRST_BYTE};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-use super::connection;
-use crate::commands::identity::{Identity, is_local};
+use super::serve;
+use crate::commands::identity::is_local;
 use crate::config::PortKind;
+use crate::figures::counters::Counters;
 use crate::server::Server;
-use crate::watch::counters::Counters;
+use crate::users::identity::Identity;
 
 /// The answer to a client that must use TLS and does not.
 const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connections: use TLS (rediss://)\r\n";
@@ -35,12 +36,12 @@ pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpL
         let is_greedy = places.of_address(ip) >= (3 * most).div_ceil(4) && !is_local(address);
         let open = places.taken();
         if open >= most || is_greedy || open_files::is_kept(&stream, open, Purpose::Client) {
-            Counters::count(&server.watch.counters.rejected_connections);
+            Counters::count(&server.figures.counters.rejected_connections);
             // If this fails, the client is gone already.
             let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
             continue;
         }
-        Counters::count(&server.watch.counters.connections);
+        Counters::count(&server.figures.counters.connections);
         if prepare(&stream).is_ok() {
             let (server, place) = (Rc::clone(&server), places.take(Some(ip)));
             tokio::task::spawn_local(async move {
@@ -65,14 +66,14 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, address: SocketAddr, kin
     match secured {
         Ok(stream) if is_encrypted => {
             server.clients.connections.count_encrypted(true);
-            connection::serve(Rc::clone(&server), stream, Identity::stranger(), addresses, kind).await;
+            serve(Rc::clone(&server), stream, Identity::stranger(), addresses, kind).await;
             server.clients.connections.count_encrypted(false);
         }
         Ok(stream) if server.config.requires_tls() || !server.config.plain_clients && !is_local(address) => {
             // If this fails, the client is gone already.
             let _ = stream.try_write(NOT_ENCRYPTED, &[]);
         }
-        Ok(stream) => connection::serve(server, stream, Identity::stranger(), addresses, kind).await,
+        Ok(stream) => serve(server, stream, Identity::stranger(), addresses, kind).await,
         Err(error) => {
             server.clients.log.warn(format_args!("no connection to client {address}: {error}"));
         }

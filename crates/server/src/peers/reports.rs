@@ -9,15 +9,15 @@ use bytes::Bytes;
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
 use quorate_raft::NodeId;
+use quorate_replica::Status;
 use quorate_replica::replica::PeerReport;
 use quorate_replica::wire::{PeerEnvelope, PeerMessage, SERVER_REPORT_BYTES_MAX, ServiceMessage};
-use quorate_replica::{Standing, Status};
 use quorate_storage::ClusterId;
 use serde::{Deserialize, Serialize};
 
+use super::Peers;
 use crate::config::PortKind;
-use crate::server::Server;
-use crate::watch::problem::{Kind, Problem};
+use crate::problem::Kind;
 
 /// Servers whose reports are kept: the members, and room for others.
 const SERVERS_MAX: usize = 64;
@@ -29,8 +29,6 @@ const REPLACED_AFTER: Duration = Duration::from_secs(3);
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// So many reports tell how far the clock of a server is ahead: any one of them may have been delayed.
 const CLOCK_READINGS: usize = 10;
-/// Characters of a problem that the others are told.
-const PROBLEM_CHARS_MAX: usize = 1_000;
 
 /// The state of one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -206,56 +204,14 @@ impl Reports {
     }
 }
 
-impl Report {
-    pub(crate) fn own(server: &Server, status: &Status, problems: &[Problem]) -> Self {
-        let disk = status.disk.as_ref();
-        let reports = &server.watch.reports;
-        let is_reached = |id: &&NodeId| {
-            server.peers.is_connected(**id) && !reports.is_silent(**id) && reports.excluded(**id).is_none()
-        };
-        let reached = status.members.iter().filter(is_reached);
-        let told = |problem: &Problem| ReportedProblem {
-            name: problem.kind.name().to_owned(),
-            text: problem.text.chars().take(PROBLEM_CHARS_MAX).collect(),
-        };
-        let address = |port| server.config.port_address(port).map_or_else(String::new, |it| it.to_string());
-        Self {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_s: server.process.started.elapsed().as_secs(),
-            clock_ms: now_ms(),
-            role: status.role.to_string(),
-            term: status.term.0,
-            leader: status.leader.map_or(0, NodeId::get),
-            commit: status.commit,
-            applied: status.applied,
-            keys: status.keys,
-            clients: server.clients.connections.count() as u64,
-            memory_bytes: status.memory.total(),
-            memory_bytes_max: status.memory_bytes_max,
-            disk_free_bytes: disk.map_or(0, |disk| disk.free_bytes),
-            disk_reserve_bytes: disk.map_or(0, |disk| disk.reserve_bytes),
-            data: server.config.data.display().to_string(),
-            address: server.config.client_address().to_string(),
-            http_address: server.config.http_address().map(|address| address.to_string()).unwrap_or_default(),
-            is_member: status.standing == Standing::Member,
-            problems: problems.iter().map(told).collect(),
-            snapshots_failed: status.snapshots.failed,
-            is_replaying: status.replay_percent.is_some(),
-            is_leaving: server.replica.leaving.has_begun(),
-            cluster_address: address(PortKind::Cluster),
-            sentinel_address: address(PortKind::Sentinel),
-            has_replica_port: server.config.sentinel_listen.is_some(),
-            reaches: Some(reached.map(|id| id.get()).collect()),
-        }
-    }
-
-    /// Sends it to all connected servers.
-    pub(crate) fn announce(&self, server: &Server, status: &Status) {
-        let json = serde_json::to_vec(self).expect("a report is valid JSON");
+impl Peers {
+    /// Sends the report of this server to all connected servers.
+    pub(crate) fn report(&self, report: &Report, status: &Status) {
+        let json = serde_json::to_vec(report).expect("a report is valid JSON");
         if json.len() > SERVER_REPORT_BYTES_MAX {
             return;
         }
-        server.peers.announce(PeerEnvelope {
+        self.announce(PeerEnvelope {
             cluster: status.cluster.as_deref().and_then(ClusterId::parse),
             from: status.id,
             to: status.id,
@@ -263,7 +219,7 @@ impl Report {
             boot: status.boot,
             message: PeerMessage::Service(ServiceMessage::ServerReport { json: Bytes::from(json) }),
         });
-        server.peers.flush();
+        self.flush();
     }
 }
 

@@ -1,0 +1,55 @@
+//! Accepts clients, runs their commands in turns, and sends the answers. What an answer does to a client is decided in
+//! `quorate-connections`; `effects` passes on what that core and the replica tell each other.
+
+pub(crate) mod announcements;
+pub(crate) mod effects;
+pub(crate) mod listener;
+pub(crate) mod owner_socket;
+pub(crate) mod turns;
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Instant;
+
+use effects::tell;
+use quorate_connections::Input;
+use quorate_sockets::ClientStream;
+use turns::ServedClient;
+
+use crate::clients::client::Client;
+use crate::clients::connection::Connection;
+use crate::config::PortKind;
+use crate::server::Server;
+use crate::users::identity::Identity;
+
+/// Serves one client until its connection ends.
+async fn serve(
+    server: Rc<Server>,
+    stream: ClientStream,
+    identity: Identity,
+    addresses: (SocketAddr, SocketAddr),
+    port: PortKind,
+) {
+    let id = server.clients.connections.next_id();
+    let mut client = Client::new(id, identity, addresses, port, Instant::now());
+    let reading = turns::reading(&server, &mut client);
+    let socket = server.clients.sockets.open(stream, reading);
+    let connection = Rc::new(Connection::new(client, Rc::clone(&socket), reading));
+    server.clients.connections.add(Rc::clone(&connection));
+    tell(&server, Input::Connected(id));
+    let client = ServedClient { server, connection };
+    let why = socket.serve(&client).await;
+    turns::closed(&client.server, &client.connection, why);
+    drop(client);
+    socket.linger().await;
+}
+
+/// Serves a client on this machine in a task of its own.
+pub(crate) fn serve_here(server: &Rc<Server>, stream: ClientStream, identity: Identity, address: SocketAddr) {
+    let place = server.clients.places.take(None);
+    let client = serve(Rc::clone(server), stream, identity, (address, address), PortKind::Plain);
+    tokio::task::spawn_local(async move {
+        client.await;
+        drop(place);
+    });
+}

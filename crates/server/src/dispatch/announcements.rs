@@ -1,0 +1,44 @@
+//! Tells clients that they must go to another server.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_connections::{ConnectionId, Input, Message};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::effects::tell;
+use crate::commands::{moving, sentinel};
+use crate::server::Server;
+use crate::topology::LOOK_EVERY;
+
+/// Looks at the servers as long as this one runs.
+pub(crate) async fn follow(server: Rc<Server>) {
+    let mut looks = interval(LOOK_EVERY);
+    // Silence that this process slept through does not mean that the leader is dead.
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let is_regular = tokio::select! {
+            _ = looks.tick() => true,
+            () = server.peers.has_lost.notified() => false,
+        };
+        look(&server, is_regular);
+    }
+}
+
+/// Looks at the servers, and tells clients if they must leave one.
+pub(crate) fn look(server: &Server, is_regular: bool) {
+    if let Some(switch) = server.topology.look(is_regular) {
+        push(server, sentinel::switch_messages(server, switch));
+    }
+}
+
+/// This server stops after this delay.
+pub(crate) fn stop(server: &Server, delay: Duration) {
+    push(server, moving::stop_messages(server, delay));
+}
+
+fn push(server: &Server, messages: Vec<(ConnectionId, Message)>) {
+    for (id, message) in messages {
+        tell(server, Input::Push(id, message));
+    }
+}

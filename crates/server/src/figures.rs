@@ -1,0 +1,31 @@
+//! What this server has counted and measured since its start. All other parts write here, and `watch` and `INFO` show it.
+
+pub(crate) mod counters;
+pub(crate) mod disk_watch;
+pub(crate) mod failures;
+pub(crate) mod history;
+pub(crate) mod latencies;
+pub(crate) mod log_times;
+pub(crate) mod slow_commands;
+
+use std::sync::Arc;
+
+use counters::Counters;
+use disk_watch::DiskWatch;
+use failures::Failures;
+use history::History;
+use latencies::Latencies;
+use log_times::LogTimes;
+use slow_commands::SlowCommands;
+
+/// All figures of this server.
+#[derive(Default)]
+pub(crate) struct Figures {
+    pub(crate) counters: Counters,
+    pub(crate) slow_commands: SlowCommands,
+    pub(crate) latencies: Latencies,
+    pub(crate) failures: Failures,
+    pub(crate) log_times: LogTimes,
+    pub(crate) disk: Arc<DiskWatch>,
+    pub(crate) history: History,
+}

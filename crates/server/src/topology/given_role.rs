@@ -1,0 +1,42 @@
+//! The role that Redis Sentinels have given to this server. It changes only what they and their clients are told.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use quorate_basis::address::Address;
+
+/// Sentinels ask each server every ten seconds. After this silence, they are gone. Then their role for this server does not count, because none of
+/// them would change it when the master dies.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// What Sentinels want this server to be.
+#[derive(Default)]
+pub(crate) struct GivenRole {
+    /// `None` if it is the master.
+    master: RefCell<Option<Address>>,
+    /// When a Sentinel has asked for the role.
+    asked: Cell<Option<Instant>>,
+}
+
+impl GivenRole {
+    /// `None` makes this server the master.
+    pub(crate) fn give(&self, master: Option<Address>) {
+        self.master.replace(master);
+        self.note_question();
+    }
+
+    /// A Sentinel asks for the role.
+    pub(crate) fn note_question(&self) {
+        self.asked.set(Some(Instant::now()));
+    }
+
+    /// The master that was named last; `None` if it is this server.
+    pub(crate) fn master(&self) -> Option<Address> {
+        self.master.borrow().clone()
+    }
+
+    /// Whether the Sentinels are still there.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.asked.get().is_some_and(|asked| asked.elapsed() < SILENCE_MAX)
+    }
+}

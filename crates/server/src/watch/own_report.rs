@@ -1,0 +1,55 @@
+//! What this server tells the others about itself.
+
+use quorate_basis::clock::now_ms;
+use quorate_raft::NodeId;
+use quorate_replica::{Standing, Status};
+
+use crate::config::PortKind;
+use crate::peers::reports::{Report, ReportedProblem};
+use crate::problem::Problem;
+use crate::server::Server;
+
+/// Characters of a problem that the others are told.
+const PROBLEM_CHARS_MAX: usize = 1_000;
+
+pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Report {
+    let disk = status.disk.as_ref();
+    let reports = &server.peers.reports;
+    let is_reached = |id: &&NodeId| {
+        server.peers.is_connected(**id) && !reports.is_silent(**id) && reports.excluded(**id).is_none()
+    };
+    let reached = status.members.iter().filter(is_reached);
+    let told = |problem: &Problem| ReportedProblem {
+        name: problem.kind.name().to_owned(),
+        text: problem.text.chars().take(PROBLEM_CHARS_MAX).collect(),
+    };
+    let address = |port| server.config.port_address(port).map_or_else(String::new, |it| it.to_string());
+    Report {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_s: server.process.started.elapsed().as_secs(),
+        clock_ms: now_ms(),
+        role: status.role.to_string(),
+        term: status.term.0,
+        leader: status.leader.map_or(0, NodeId::get),
+        commit: status.commit,
+        applied: status.applied,
+        keys: status.keys,
+        clients: server.clients.connections.count() as u64,
+        memory_bytes: status.memory.total(),
+        memory_bytes_max: status.memory_bytes_max,
+        disk_free_bytes: disk.map_or(0, |disk| disk.free_bytes),
+        disk_reserve_bytes: disk.map_or(0, |disk| disk.reserve_bytes),
+        data: server.config.data.display().to_string(),
+        address: server.config.client_address().to_string(),
+        http_address: server.config.http_address().map(|address| address.to_string()).unwrap_or_default(),
+        is_member: status.standing == Standing::Member,
+        problems: problems.iter().map(told).collect(),
+        snapshots_failed: status.snapshots.failed,
+        is_replaying: status.replay_percent.is_some(),
+        is_leaving: server.replica.leaving.has_begun(),
+        cluster_address: address(PortKind::Cluster),
+        sentinel_address: address(PortKind::Sentinel),
+        has_replica_port: server.config.sentinel_listen.is_some(),
+        reaches: Some(reached.map(|id| id.get()).collect()),
+    }
+}
