@@ -1,4 +1,30 @@
-//! The results, as they are written to JSON (`docs/bench.md` describes the fields) and shown as text.
+//! The results, as they are written to JSON and shown as text.
+//!
+//! The JSON is one object. Latencies are in milliseconds.
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `program`, `started` | version of the program; start time in UTC |
+//! | `server`, `servers` | what the first server calls itself, such as `Redis 7.0.15`; all addresses |
+//! | `machine` | the machine that sent the requests |
+//! | `settings` | `protocol`, `connections`, `pipeline`, `rate`, `keys`, `value_size`, `wait`, `requests` |
+//! | `runs` | one object for each workload, in order |
+//!
+//! Each run:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `workload` | `set`, `set=1,get=9` |
+//! | `seconds` | from the end of the warm-up to the last reply |
+//! | `requests`, `requests_per_second` | successful requests |
+//! | `latency_ms` | `mean`, `p50`, `p90`, `p99`, `p99_9`, `max`; all 0 if nothing succeeded |
+//! | `commands` | the same three for each of `set`, `get`, `append` |
+//! | `not_found` | replies that there is no such key |
+//! | `errors`, `error_classes` | failed requests; by class, each with `count` and `example` |
+//! | `longest_pause_ms`, `longest_pause_at_seconds` | the longest time without a successful reply, and when it began |
+//! | `cpu_seconds` | CPU time of `quorate-bench`, with the warm-up |
+//! | `intervals` | the run over time, in at most 600 steps: `at_seconds`, `seconds`, `requests`, `errors`, `p50_ms`, `p99_ms`, `max_ms` |
+//! | `percentiles` | points of `percent` and `ms` |
 
 use std::collections::BTreeMap;
 
