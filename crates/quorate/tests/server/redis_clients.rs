@@ -45,14 +45,14 @@ pub(crate) fn run(command: &mut Command) -> String {
 /// Installs a package in its own folder, and keeps it for the next run.
 pub(crate) fn installed(name: &str, install: impl FnOnce(&Path)) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients").join(name.replace(['=', '@'], "-"));
+    std::fs::create_dir_all(folder.parent().unwrap()).unwrap();
+    // Tests that need the same package wait for the first of them.
+    let lock = std::fs::File::create(folder.with_added_extension("lock")).unwrap();
+    lock.lock().unwrap();
     if !folder.exists() {
-        std::fs::create_dir_all(folder.parent().unwrap()).unwrap();
         let aside = tempfile::tempdir_in(folder.parent().unwrap()).unwrap();
         install(aside.path());
-        // If another test process was faster, its folder is used.
-        if std::fs::rename(aside.path(), &folder).is_err() {
-            assert!(folder.exists());
-        }
+        std::fs::rename(aside.path(), &folder).unwrap();
     }
     folder
 }
@@ -93,7 +93,9 @@ fn node(package: &str, name: &str, expected: &str) {
 
 pub(crate) fn python_packages(name: &str, packages: &[&str]) -> PathBuf {
     installed(name, |folder| {
-        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--target"];
+        // Python compiles the few modules that a test imports.
+        let pip =
+            ["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "--target"];
         run(Command::new("python3").args(pip).arg(folder).args(packages));
     })
 }
