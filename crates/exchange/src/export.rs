@@ -19,7 +19,7 @@ use quorate_basis::address::Address;
 use quorate_basis::log_output;
 use quorate_basis::progress::Progress;
 use quorate_keyspace::dump::Dialect;
-use quorate_keyspace::{DATABASES, Keyspace, REDIS_VERSION, Value, dump};
+use quorate_keyspace::{DATABASES, Keyspace, REDIS_VERSION, Record, dump};
 use quorate_rdb::Writer;
 
 use super::import::{self, Connecting, Exporter, Source};
@@ -172,14 +172,14 @@ fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(
     import::give_back(old, &args.connecting, &args.target, (exporter, args.sentinel.as_ref()))
 }
 
-fn values(keyspace: &Keyspace) -> impl Iterator<Item = (u8, &Value)> {
+fn values(keyspace: &Keyspace) -> impl Iterator<Item = (u8, Record<'_>)> {
     (0..DATABASES as u8).flat_map(|number| keyspace.iter(number).map(move |(_, value)| (number, value)))
 }
 
 /// Whether there is something that Redis 6.2 does not know.
 fn has_more(keyspace: &Keyspace) -> bool {
     let expires =
-        |value: &Value| dump::version(Dialect::Redis, value, keyspace.seed()) > VERSION_OF_LIBRARIES;
+        |value: Record<'_>| dump::version(Dialect::Redis, value, keyspace.seed()) > VERSION_OF_LIBRARIES;
     keyspace.scripts().library_texts().next().is_some() || values(keyspace).any(|(_, value)| expires(value))
 }
 

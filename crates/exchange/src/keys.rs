@@ -84,7 +84,7 @@ pub(crate) struct Value {
 
 impl Value {
     /// A value of the cluster, with its payload.
-    pub(crate) fn new(value: &keyspace::Value, payload: Vec<u8>) -> Self {
+    pub(crate) fn new(value: keyspace::Record<'_>, payload: Vec<u8>) -> Self {
         Self { payload: payload.into(), due_ms: value.meta().deadline_ms }
     }
 

@@ -5,7 +5,7 @@ use std::io::{BufWriter, Seek as _};
 
 use anyhow::Context as _;
 use quorate_basis::progress::Progress;
-use quorate_keyspace::{DATABASES, Keyspace, Value, dump, matches};
+use quorate_keyspace::{DATABASES, Keyspace, Record, dump, matches};
 use quorate_rdb::Writer;
 use quorate_replica::Machine;
 
@@ -86,18 +86,19 @@ impl PutBack<'_> {
         let now = now.keyspace();
         let is_match = |key: &[u8]| matches(self.pattern.as_bytes(), key);
         // Some keys have expired, and are not removed yet.
-        let lives = |keyspace: &Keyspace, value: &Value| {
+        let lives = |keyspace: &Keyspace, value: Record<'_>| {
             let deadline_ms = value.meta().deadline_ms;
             deadline_ms == 0 || deadline_ms > keyspace.now_ms()
         };
-        let content = |keyspace: &Keyspace, value: &Value| {
+        let content = |keyspace: &Keyspace, value: Record<'_>| {
             (dump::dump(value, keyspace.seed()), value.meta().deadline_ms > 0)
         };
         let mut found = Differences::default();
         for database in 0..DATABASES as u8 {
-            for (key, value) in then.iter(database).filter(|(key, value)| is_match(key) && lives(then, value))
+            for (key, value) in
+                then.iter(database).filter(|(key, value)| is_match(key) && lives(then, *value))
             {
-                match now.get(database, key).filter(|value| lives(now, value)) {
+                match now.get(database, key).filter(|value| lives(now, *value)) {
                     None => found.missing.push((database, key.to_vec())),
                     Some(other) if content(then, value) != content(now, other) => {
                         found.changed.push((database, key.to_vec()));
@@ -107,7 +108,7 @@ impl PutBack<'_> {
             }
             let is_new = |key: &[u8]| then.get(database, key).is_none_or(|value| !lives(then, value));
             let newer =
-                now.iter(database).filter(|(key, value)| is_match(key) && lives(now, value) && is_new(key));
+                now.iter(database).filter(|(key, value)| is_match(key) && lives(now, *value) && is_new(key));
             found.newer.extend(newer.map(|(key, _)| (database, key.to_vec())));
         }
         Ok(found)

@@ -17,7 +17,7 @@ use crate::fuse::pay_ns;
 use crate::prices::{
     CHANGED_ITEM_NS, CHANGED_SCORE_NS, FOUND_NS, Paid, SMALL_SET_NS, SORTED_KEY_NS, pay_for, pay_for_next,
 };
-use crate::tree::{Pair, Pairs, Tree, pair_bytes};
+use crate::tree::{Pair, Pairs, Tree, pair_bytes, put_length};
 use crate::value::mix;
 pub(crate) use deadlines::DEADLINE_MS_MAX;
 pub(crate) use found::Found;
@@ -56,8 +56,9 @@ impl Kind {
     }
 
     /// The type with this number in snapshots.
+    #[inline]
     pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| *kind as u8 == number)
+        Self::ALL.get(usize::from(number).wrapping_sub(1)).copied()
     }
 }
 
@@ -67,8 +68,6 @@ pub const COLLECTION_BYTES_MAX: u64 = 256 << 20;
 pub const DELIVERED_BYTES_MAX: u64 = 2 * COLLECTION_BYTES_MAX;
 /// A snapshot with a larger collection is malformed. No command comes near it.
 pub const LOADED_BYTES_MAX: u64 = 2 * DELIVERED_BYTES_MAX;
-/// Memory of an empty collection besides its key.
-const EMPTY_BYTES: usize = 160;
 /// Before a name stands its hash. So the order is arbitrary, and the hash can be the cursor of a scan.
 const HASH_BYTES: usize = 4;
 /// Before a member of a sorted set stands its score, in a form whose bytes have the order of the numbers.
@@ -140,7 +139,10 @@ fn hash_of(hasher: Hasher, name: &[u8]) -> [u8; HASH_BYTES] {
 }
 
 fn with_hash(seed: u64, name: &[u8]) -> Vec<u8> {
-    [&hash_of(Hasher::new(seed), name), name].concat()
+    let mut key = Vec::with_capacity(HASH_BYTES + name.len());
+    key.extend_from_slice(&hash_of(Hasher::new(seed), name));
+    key.extend_from_slice(name);
+    key
 }
 
 /// The digest of a collection whose items have this one.
@@ -162,6 +164,9 @@ pub(crate) fn score_from_bytes(bytes: &[u8]) -> f64 {
 }
 
 impl Collection {
+    /// What an empty collection counts in [`Collection::overhead_bytes`].
+    pub(crate) const EMPTY_BYTES: usize = 160;
+
     pub(crate) fn new(kind: Kind, seed: u64) -> Self {
         if kind == Kind::Stream {
             return Self::stream(seed);
@@ -192,7 +197,7 @@ impl Collection {
                 self.small_set().map(|(_, member)| pair_bytes(HASH_BYTES + member.len(), SCORE_BYTES)).sum()
             }
         };
-        EMPTY_BYTES + scores
+        Self::EMPTY_BYTES + scores
     }
 
     /// Bytes of the content, as in a snapshot.
@@ -276,8 +281,17 @@ impl Collection {
         if self.len() <= SMALL_SET_MAX / 2 && self.pairs.bytes() <= SMALL_SET_BYTES_MAX / 2 {
             self.scores = None;
         } else if self.scores.is_none() && !self.is_small_set() {
-            let sorted = self.small_set_by_hash();
-            let scores = Tree::of(sorted.iter().map(|(name, _, score)| (&name[..], *score)));
+            // A start does this for millions of members. A copy of each would need more memory than both trees.
+            let hasher = Hasher::new(self.seed);
+            let keys = self.pairs.between(0..self.len()).map(|(key, _)| key);
+            let mut sorted: Vec<_> = keys.map(|key| (hash_of(hasher, &key[SCORE_BYTES..]), key)).collect();
+            sorted.sort_unstable_by_key(|(hash, key)| (u32::from_be_bytes(*hash), &key[SCORE_BYTES..]));
+            let scores = Tree::of_written(sorted.into_iter(), |out, (hash, key)| {
+                let (score, member) = key.split_at(SCORE_BYTES);
+                put_length(out, HASH_BYTES + member.len());
+                put_length(out, SCORE_BYTES);
+                [&hash, member, score].iter().for_each(|part| out.extend_from_slice(part));
+            });
             self.scores = Some(Box::new(scores));
         }
     }
@@ -342,10 +356,10 @@ impl Collection {
             return false;
         }
         let key = with_hash(self.seed, name);
-        let place = self.pairs.find(&key);
+        let place = self.pairs.search(&key);
+        let is_new = place.is_err();
         match place {
-            Ok(at) => {
-                let old = self.pairs.get(at).map_or(&[][..], |(_, value)| value);
+            Ok((at, old)) => {
                 if old == value {
                     return false;
                 }
@@ -355,7 +369,7 @@ impl Collection {
             Err(at) => self.pairs.insert(at, (&key, value)),
         }
         self.digest = self.digest.wrapping_add(digest_of(&key, value));
-        place.is_err()
+        is_new
     }
 
     /// Removes a field or a member. Returns whether it existed.
@@ -367,10 +381,9 @@ impl Collection {
             return false;
         }
         let key = with_hash(self.seed, name);
-        let Ok(at) = self.pairs.find(&key) else { return false };
-        self.set_deadline(name, None);
-        let value = self.pairs.get(at).map_or(&[][..], |(_, value)| value);
+        let Ok((at, value)) = self.pairs.search(&key) else { return false };
         self.digest = self.digest.wrapping_sub(digest_of(&key, value));
+        self.set_deadline(name, None);
         self.pairs.remove(at);
         true
     }

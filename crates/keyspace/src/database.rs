@@ -1,17 +1,17 @@
 //! One database: keys in shards that are copied only while a snapshot still shares them.
 
-use std::collections::BTreeSet;
-use std::hint::black_box;
 use std::sync::Arc;
 
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use siphasher::sip::SipHasher13;
 
 use crate::SHARDS;
 use crate::collection::Collection;
+use crate::deadlines::{Deadlines, Due};
+use crate::record::Record;
+use crate::shard::Shard;
 use crate::sizes::Sizes;
-use crate::value::{Value, mix};
+use crate::slot::Slot;
+use crate::value::{Meta, mix};
 
 /// Gives each key its hash, which determines its shard. All servers use the same secret seed, so that `SCAN`
 /// can continue on another server, and clients cannot choose keys with equal hashes.
@@ -28,26 +28,9 @@ impl Hasher {
     }
 }
 
-/// From the middle of the hash, because the hash table uses the bits at both ends.
+/// From the middle of the hash, because the shards use the bits at both ends.
 pub(crate) fn shard_of(hash: u64) -> usize {
     (hash >> 32) as usize % SHARDS
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Shard {
-    pub(crate) table: HashTable<Value>,
-    /// The highest version of a key that was removed from this shard. A transaction that watches a missing
-    /// key fails if this is newer, because the key may have existed in between.
-    pub(crate) removed: u64,
-}
-
-/// Each key counts its holders, and changing a count waits for memory. Reading all of them first is faster, because the processor
-/// fetches several at once. While a snapshot is taken, writers wait for this.
-impl Clone for Shard {
-    fn clone(&self) -> Self {
-        black_box(self.table.iter().fold(0, |all, value| all ^ value.meta().version));
-        Self { table: self.table.clone(), removed: self.removed }
-    }
 }
 
 /// See the module documentation.
@@ -61,9 +44,9 @@ pub(crate) struct Database {
     /// The sum of the digests of all keys, so it does not depend on their order.
     pub(crate) digest: u64,
     /// Deadline and hash of all keys that expire.
-    pub(crate) deadlines: BTreeSet<(u64, u64)>,
+    pub(crate) deadlines: Deadlines,
     /// The next deadline of a field, and the hash of its key, for all keys with such fields.
-    pub(crate) field_deadlines: BTreeSet<(u64, u64)>,
+    pub(crate) field_deadlines: Deadlines,
     /// The number of the write command that last emptied or swapped the whole database.
     pub(crate) emptied: u64,
 }
@@ -77,25 +60,21 @@ impl Database {
     }
 
     /// A key that may have expired.
-    pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<&Value> {
-        self.shards.get(shard_of(hash))?.table.find(hash, |value| value.key() == key)
+    #[inline]
+    pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
+        self.shards.get(shard_of(hash))?.find(hash, |record| record.key == key)
     }
 
     pub(crate) fn shard(&self, number: usize) -> Option<&Shard> {
         self.shards.get(number).map(|shard| &**shard)
     }
 
-    fn shard_mut(&mut self, number: usize) -> &mut Shard {
+    pub(crate) fn shard_mut(&mut self, number: usize) -> &mut Shard {
         if self.shards.is_empty() {
             // All share one empty shard until they are written.
             self.shards = vec![Arc::default(); SHARDS];
         }
         Arc::make_mut(&mut self.shards[number])
-    }
-
-    /// Sets a shard from a snapshot. Counts and digest follow separately.
-    pub(crate) fn set_shard(&mut self, number: usize, shard: Shard) {
-        *self.shard_mut(number) = shard;
     }
 
     /// Sets [`Shard::removed`] from a snapshot.
@@ -104,68 +83,63 @@ impl Database {
         self.digest = self.digest.wrapping_add(removed_digest(number, removed));
     }
 
-    /// Changes a key. `edit` gets the value, or `None` if the key does not exist or has expired, and the new
-    /// version. If it returns a value, that replaces the old one. Returns whether an expired key has made room, or `None` if there is no
-    /// key now.
+    /// Changes a key. For `edit`, a key that has expired is missing; it also gets the new version. Returns whether an expired key has made
+    /// room, or `None` if there is no key now.
+    #[inline]
     pub(crate) fn change(
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
         key: &[u8],
-        edit: impl FnOnce(Option<&mut Value>, u64) -> Option<Value>,
+        edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
         let hash = hasher.hash(key);
-        let shard = self.shard_mut(shard_of(hash));
-        let entry = shard.table.entry(hash, |value| value.key() == key, |value| hasher.hash(value.key()));
-        let (old, new, has_expired) = match entry {
-            Entry::Occupied(occupied) => {
-                let value = occupied.into_mut();
-                let old = Account::of(hash, value);
-                let is_alive = !is_expired(value, now_ms);
-                if let Some(new) = edit(is_alive.then_some(&mut *value), version) {
-                    *value = new;
-                }
-                (Some(old), Account::of(hash, value), !is_alive)
+        let (old, new, has_expired) = self.shard_mut(shard_of(hash)).change((hasher, hash), key, |slot| {
+            let old = slot.stored();
+            let has_expired = old.is_some_and(|old| is_expired(old.meta, now_ms));
+            let old = old.map(|old| Account::of(hash, old));
+            if has_expired {
+                slot.hide();
             }
-            Entry::Vacant(vacant) => match edit(None, version) {
-                Some(new) => (None, Account::of(hash, vacant.insert(new).get()), false),
-                None => return None,
-            },
-        };
+            edit(slot, version);
+            Some((old, Account::of(hash, slot.stored()?), has_expired))
+        })?;
         self.count(hash, old, Some(new));
         Some(has_expired)
     }
 
-    /// Removes a key and returns it, even if it has expired.
-    pub(crate) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Value> {
+    /// Removes a key, even if it has expired. Returns its version and deadline, and the bytes of its value.
+    pub(crate) fn remove(&mut self, hasher: Hasher, key: &[u8]) -> Option<(Meta, usize)> {
+        let hash = hasher.hash(key);
         // Removing a missing key must not copy a shard that a snapshot shares.
-        self.find(hash, key)?;
+        let old = self.find(hash, key)?;
+        let (account, meta, bytes) = (Account::of(hash, old), old.meta, old.len());
         let number = shard_of(hash);
         let shard = self.shard_mut(number);
-        let (value, _) = shard.table.find_entry(hash, |value| value.key() == key).ok()?.remove();
+        shard.change((hasher, hash), key, |slot| {
+            slot.remove();
+        });
         let before = shard.removed;
-        shard.removed = before.max(value.meta().version);
+        shard.removed = before.max(meta.version);
         let after = shard.removed;
         self.digest = self.digest.wrapping_sub(removed_digest(number, before));
         self.digest = self.digest.wrapping_add(removed_digest(number, after));
-        self.count(hash, Some(Account::of(hash, &value)), None);
-        Some(value)
+        self.count(hash, Some(account), None);
+        Some((meta, bytes))
     }
 
-    /// Removes one key that has expired.
-    pub(crate) fn remove_expired(&mut self, hasher: Hasher, now_ms: u64) -> Option<Value> {
-        let deadline = self.deadlines.first().copied().filter(|(due, _)| *due <= now_ms)?;
-        let key = self.find_deadline(hasher, deadline).map(|value| value.key().to_vec());
-        let removed = key.and_then(|key| self.remove(deadline.1, &key));
-        assert!(removed.is_some(), "every deadline belongs to a key");
-        removed
+    /// Removes one key that has expired, and returns its name.
+    pub(crate) fn remove_expired(&mut self, hasher: Hasher, now_ms: u64) -> Option<Vec<u8>> {
+        let deadline = self.deadlines.first().filter(|(due, _)| *due <= now_ms)?;
+        let key = self.find_deadline(hasher, deadline).expect("every deadline belongs to a key").key.to_vec();
+        self.remove(hasher, &key);
+        Some(key)
     }
 
     /// The key to which an item of [`Database::deadlines`] belongs.
-    pub(crate) fn find_deadline(&self, hasher: Hasher, (deadline_ms, hash): (u64, u64)) -> Option<&Value> {
-        // The table compares only a few bits of the hash, and many keys can have the same deadline.
-        let is_it =
-            |value: &Value| value.meta().deadline_ms == deadline_ms && hasher.hash(value.key()) == hash;
-        self.shard(shard_of(hash))?.table.find(hash, is_it)
+    pub(crate) fn find_deadline(&self, hasher: Hasher, (deadline_ms, hash): Due) -> Option<Record<'_>> {
+        // A page compares only a few bits of the hash, and many keys can have the same deadline.
+        let is_it = |it: Record<'_>| it.meta.deadline_ms == deadline_ms && hasher.hash(it.key) == hash;
+        self.shard(shard_of(hash))?.find(hash, is_it)
     }
 
     /// Updates counts, digest and deadlines after a change.
@@ -185,23 +159,22 @@ impl Database {
         (hasher, seed, now_ms, version): (Hasher, u64, u64, u64),
         count_max: usize,
     ) -> Option<(Vec<u8>, usize)> {
-        let (due_ms, hash) = self.field_deadlines.first().copied().filter(|(due, _)| *due <= now_ms)?;
-        let is_it = |value: &Value| field_deadline(value) == due_ms && hasher.hash(value.key()) == hash;
-        let found = self.shard(shard_of(hash)).and_then(|shard| shard.table.find(hash, is_it));
+        let (due_ms, hash) = self.field_deadlines.first().filter(|(due, _)| *due <= now_ms)?;
+        let is_it = |value: Record<'_>| field_deadline(value) == due_ms && hasher.hash(value.key()) == hash;
+        let found = self.shard(shard_of(hash)).and_then(|shard| shard.find(hash, is_it));
         let value = found.expect("every deadline belongs to a hash");
         let count = value.unpacked().map_or(0, |fields| fields.due(now_ms)).min(count_max);
         let key = value.key().to_vec();
         let mut is_empty = false;
         // Whether the key itself has expired does not matter.
-        self.change((hasher, 0, version), &key, |value, version| {
-            value?.change_collection((seed, version), |fields| {
+        self.change((hasher, 0, version), &key, |slot, version| {
+            slot.change_collection((seed, version), |fields| {
                 fields.remove_due(now_ms, count);
                 is_empty = fields.is_empty();
             });
-            None
         });
         if is_empty {
-            self.remove(hash, &key);
+            self.remove(hasher, &key);
         }
         Some((key, count))
     }
@@ -213,10 +186,10 @@ impl Database {
 }
 
 /// In place of one deadline, another one stands there. 0 is none.
-fn replace(deadlines: &mut BTreeSet<(u64, u64)>, hash: u64, [before, after]: [u64; 2]) {
+fn replace(deadlines: &mut Deadlines, hash: u64, [before, after]: [u64; 2]) {
     if before != after {
         if before != 0 {
-            deadlines.remove(&(before, hash));
+            deadlines.remove((before, hash));
         }
         if after != 0 {
             deadlines.insert((after, hash));
@@ -225,7 +198,7 @@ fn replace(deadlines: &mut BTreeSet<(u64, u64)>, hash: u64, [before, after]: [u6
 }
 
 /// The next deadline of a field; 0 if none expires.
-fn field_deadline(value: &Value) -> u64 {
+fn field_deadline(value: Record<'_>) -> u64 {
     value.unpacked().and_then(Collection::next_deadline).unwrap_or(0)
 }
 
@@ -239,14 +212,14 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    pub(crate) fn of(hash: u64, value: &Value) -> Self {
+    #[inline]
+    pub(crate) fn of(hash: u64, value: Record<'_>) -> Self {
         let (digest, deadline_ms) = (value.digest(hash), value.meta().deadline_ms);
-        Self { sizes: value.sizes(), digest, deadline_ms, field_deadline_ms: field_deadline(value) }
+        Self { sizes: Sizes::of(value), digest, deadline_ms, field_deadline_ms: field_deadline(value) }
     }
 }
 
-pub(crate) fn is_expired(value: &Value, now_ms: u64) -> bool {
-    let deadline_ms = value.meta().deadline_ms;
+pub(crate) fn is_expired(Meta { deadline_ms, .. }: Meta, now_ms: u64) -> bool {
     deadline_ms != 0 && deadline_ms <= now_ms
 }
 

@@ -10,7 +10,7 @@ mod pieces;
 mod streams;
 
 use crate::collection::{Collection, Kind};
-use crate::value::Value;
+use crate::record::Record;
 pub(crate) use load::{Content, Fault, load};
 use load::{OLD_STREAM, VALKEY_HASH, VALKEY_VERSION};
 pub use pieces::{commands, details};
@@ -101,12 +101,12 @@ pub fn put_text(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 /// The payload of `DUMP`. `seed` is that of the keyspace.
-pub fn dump(value: &Value, seed: u64) -> Vec<u8> {
+pub fn dump(value: Record<'_>, seed: u64) -> Vec<u8> {
     dump_for(Dialect::Redis, value, seed)
 }
 
 /// The same for other servers.
-pub fn dump_for(dialect: Dialect, value: &Value, seed: u64) -> Vec<u8> {
+pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + value.len() / 8 + 32);
     let version = match value.collection(seed) {
         None => {
@@ -150,7 +150,7 @@ pub fn listpack(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// The version of the payload of a value.
-pub fn version(dialect: Dialect, value: &Value, seed: u64) -> u16 {
+pub fn version(dialect: Dialect, value: Record<'_>, seed: u64) -> u16 {
     let expires = || value.collection(seed).is_some_and(|hash| hash.next_deadline().is_some());
     match (value.kind(), dialect) {
         (_, Dialect::Common) => VERSIONS[0],
@@ -232,10 +232,10 @@ mod tests {
 
     use super::*;
     use crate::collection::Id;
-    use crate::value::Meta;
+    use crate::value::Value;
 
     fn of(collection: Collection) -> Value {
-        Value::of_collection(b"key", collection, Meta::default())
+        Value::of_collection(collection)
     }
 
     fn examples() -> Vec<Value> {
@@ -243,7 +243,7 @@ mod tests {
             ["", "a", "-17", "123456", "a rather long text, so that its length needs more than one byte"];
         let long = "x".repeat(20_000);
         let texts = || texts.iter().copied().chain([&*long]).map(str::as_bytes);
-        let mut all: Vec<Value> = texts().map(|text| Value::new(b"key", text, Meta::default())).collect();
+        let mut all: Vec<Value> = texts().map(Value::copy_from).collect();
         for kind in [Kind::Hash, Kind::Set, Kind::SortedSet, Kind::List] {
             let mut collection = Collection::new(kind, 7);
             for (place, text) in texts().enumerate() {
@@ -286,7 +286,7 @@ mod tests {
 
     fn loaded(payload: &[u8]) -> Result<Value, Fault> {
         Ok(match load(payload, 7, true)? {
-            Content::String(bytes) => Value::new(b"key", &bytes, Meta::default()),
+            Content::String(bytes) => Value::copy_from(&bytes),
             Content::Collection(collection) => of(*collection),
         })
     }
@@ -294,10 +294,10 @@ mod tests {
     #[test]
     fn a_value_comes_back_as_it_was() {
         for value in examples() {
-            let found = loaded(&dump(&value, 7)).unwrap();
-            assert_eq!(dump(&found, 7), dump(&value, 7));
-            if value.kind() != Some(Kind::Stream) {
-                assert_eq!(found.digest(1), value.digest(1));
+            let found = loaded(&dump(value.record(), 7)).unwrap();
+            assert_eq!(dump(found.record(), 7), dump(value.record(), 7));
+            if value.kind != Some(Kind::Stream) {
+                assert_eq!(found.record().digest(1), value.record().digest(1));
             }
         }
     }
@@ -305,6 +305,7 @@ mod tests {
     #[test]
     fn other_servers_get_what_they_know() {
         let kinds = |value: &Value| {
+            let value = value.record();
             let payloads = [Dialect::Common, Dialect::Redis, Dialect::Valkey]
                 .map(|dialect| converted(&dump(value, 7), dialect).unwrap_or_else(|| dump(value, 7)));
             for (payload, dialect) in payloads.iter().zip([Dialect::Common, Dialect::Redis, Dialect::Valkey])
@@ -315,9 +316,9 @@ mod tests {
                 assert_eq!(payload.len(), dump_for(dialect, value, 7).len());
                 let found = loaded(payload).unwrap();
                 // The entries of a stream may be packed in another way.
-                let is_exact = dialect != Dialect::Common && value.kind() != Some(Kind::Stream);
-                assert!(!is_exact || found.digest(1) == value.digest(1));
-                assert_eq!(found.items(), value.items());
+                let is_exact = dialect != Dialect::Common && value.kind != Some(Kind::Stream);
+                assert!(!is_exact || found.record().digest(1) == value.digest(1));
+                assert_eq!(found.record().items(), value.items());
             }
             payloads.map(|payload| payload[0])
         };
@@ -336,7 +337,7 @@ mod tests {
             other_bytes: 0,
         };
         for value in examples() {
-            let payload = dump(&value, 7);
+            let payload = dump(value.record(), 7);
             for bytes_max in [1, 50_000] {
                 let mut keyspace = crate::Keyspace::new(7);
                 for words in commands(b"key", &payload, bytes_max).unwrap() {
@@ -348,7 +349,7 @@ mod tests {
                 // No command can set when a consumer was last seen.
                 let built = dump(keyspace.get(0, b"key").unwrap(), 7);
                 let is_equal = commands(b"key", &built, 1_000) == commands(b"key", &payload, 1_000);
-                assert!(is_equal, "{:?}", value.kind());
+                assert!(is_equal, "{:?}", value.kind);
             }
         }
         assert!(commands(b"key", b"\0no payload", 1_000).is_none());
@@ -412,7 +413,7 @@ mod tests {
         let mut full = state;
         full.added = u64::MAX;
         stream.set_state(full);
-        assert_eq!(loaded(&dump(&of(stream.clone()), 7)), Err(Fault::Content));
+        assert_eq!(loaded(&dump(of(stream.clone()).record(), 7)), Err(Fault::Content));
         stream.set_state(state);
         stream.create_group(b"g", state.last, Some(1));
         let mut group = stream.group(b"g").unwrap();
@@ -421,11 +422,11 @@ mod tests {
         (consumer.pending, group.pending) = (1, 1);
         stream.set_consumer(&group, b"c", &consumer);
         stream.set_group(b"g", &group);
-        assert_eq!(loaded(&dump(&of(stream), 7)), Err(Fault::Content));
+        assert_eq!(loaded(&dump(of(stream).record(), 7)), Err(Fault::Content));
         let mut hash = Collection::new(Kind::Hash, 7);
         hash.set(b"f", b"v");
         hash.set_deadline(b"f", Some(u64::MAX));
-        assert_eq!(loaded(&dump(&of(hash), 7)), Err(Fault::Content));
+        assert_eq!(loaded(&dump(of(hash).record(), 7)), Err(Fault::Content));
     }
 
     /// The example of the specification of this checksum.
@@ -448,14 +449,14 @@ mod tests {
             example in any::<prop::sample::Index>(), changes in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4),
         ) {
             let examples = examples();
-            let mut payload = dump(example.get(&examples), 7);
+            let mut payload = dump(example.get(&examples).record(), 7);
             assert!(loaded(&payload[1..]).is_err());
             for (at, byte) in changes {
                 let at = at % (payload.len() - FOOTER_BYTES).min(400);
                 payload[at] = byte;
             }
             if let Ok(value) = loaded(&resealed(payload)) {
-                dump(&value, 7);
+                dump(value.record(), 7);
             }
         }
 
@@ -464,7 +465,7 @@ mod tests {
             bytes.insert(0, kind);
             bytes.extend_from_slice(&[9, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
             if let Ok(value) = loaded(&resealed(bytes)) {
-                dump(&value, 7);
+                dump(value.record(), 7);
             }
         }
     }

@@ -15,8 +15,10 @@ use crate::history::Mark;
 use crate::keyspace::Keyspace;
 use crate::news::{Events, Message, Route};
 use crate::prices::{CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, paid, pay_for, pay_to_read};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::scripts::Scripts;
+use crate::slot::{Slot, is_copied};
 use crate::spec::{Args, CommandResult, Spec};
 use crate::value::{Meta, Value};
 use crate::view::{Context, EXPIRED_WORK, LEVEL_OF_FUSES, View};
@@ -81,7 +83,7 @@ fn check_bytes(bytes: usize, limit: u64) -> Result<(), CommandError> {
 }
 
 /// Whether the command or transaction that is running has changed this key already.
-fn is_changed(value: &Value, state: &Keyspace) -> bool {
+fn is_changed(value: Record<'_>, state: &Keyspace) -> bool {
     value.meta().version == state.version()
 }
 
@@ -99,7 +101,7 @@ fn note_change(state: &mut Keyspace, changed: Option<bool>, database: u8, key: &
 
 /// How to reverse one change.
 enum Undo {
-    Key { database: u8, key: Box<[u8]>, old: Option<Value> },
+    Key { database: u8, key: Box<[u8]>, old: Option<(Value, Meta)> },
     Emptied { database: u8, old: Database },
     Swapped { numbers: [u8; 2], emptied: [u64; 2] },
     Scripts(Arc<Scripts>),
@@ -165,7 +167,7 @@ impl<'a> Edit<'a> {
     }
 
     /// A key that must be a string.
-    pub fn string(&self, key: &[u8]) -> Result<Option<&Value>, CommandError> {
+    pub fn string(&self, key: &[u8]) -> Result<Option<Record<'_>>, CommandError> {
         self.view().string(key)
     }
 
@@ -183,20 +185,13 @@ impl<'a> Edit<'a> {
         deadline: Deadline,
     ) -> Result<(), CommandError> {
         self.check_string(bytes.len())?;
-        self.change_for(bytes.len() as u64, key, |old, version| {
+        self.change_for(bytes.len() as u64, key, |slot, version| {
             let deadline_ms = match deadline {
-                Deadline::Keep => old.as_ref().map_or(0, |old| old.meta().deadline_ms),
+                Deadline::Keep => slot.get().map_or(0, |old| old.meta.deadline_ms),
                 Deadline::Never => 0,
                 Deadline::At(deadline_ms) => deadline_ms,
             };
-            let meta = Meta { version, deadline_ms };
-            match old {
-                Some(old) => {
-                    old.replace(bytes, meta);
-                    None
-                }
-                None => Some(Value::new(key, bytes, meta)),
-            }
+            slot.set_string(bytes, Meta { version, deadline_ms });
         })?;
         if matches!(deadline, Deadline::At(_)) {
             self.happens(key, Events::GENERIC, "expire")?;
@@ -212,26 +207,16 @@ impl<'a> Edit<'a> {
         paid(pay_for(CHUNK_NS, bytes.len()))?;
         if offset > SMALL_GAP {
             // Zeros that fill a gap count as if they had been sent.
-            let length = self.string(key)?.map_or(0, Value::len);
+            let length = self.string(key)?.map_or(0, Record::len);
             let gap = offset.saturating_sub(length);
             paid(pay_to_read(gap) && pay_bytes(gap))?;
         }
-        self.change(key, |old, version| match old {
-            Some(old) => {
-                old.write(offset, bytes, Meta { version, ..old.meta() });
-                None
-            }
-            None => {
-                let mut value = Value::new(key, b"", Meta { version, deadline_ms: 0 });
-                value.write(offset, bytes, Meta { version, deadline_ms: 0 });
-                Some(value)
-            }
-        })
+        self.change(key, |slot, version| slot.write(offset, bytes, version))
     }
 
     /// Checks that a collection may get these fields, values, members or elements, and counts the work.
     pub(crate) fn admit(&self, key: &[u8], kind: Kind, added: &Args<'_>) -> Result<(), CommandError> {
-        let bytes = self.view().of_kind(key, kind).map(|found| found.map_or(0, Value::len));
+        let bytes = self.view().of_kind(key, kind).map(|found| found.map_or(0, Record::len));
         // The sizes of the arguments can be checked without the data.
         self.admit_all(*bytes.as_ref().unwrap_or(&0), added)?;
         bytes.map(|_| ())
@@ -264,23 +249,25 @@ impl<'a> Edit<'a> {
     ) -> Result<R, CommandError> {
         let (seed, now_ms) = (self.view().state()?.seed(), self.view().state()?.now_ms());
         let found = self.view().of_kind(key, kind)?;
-        paid(pay_ns(found.map_or(0, Value::opening_ns)))?;
-        let due = found.and_then(Value::unpacked).map_or(0, |found| found.due(now_ms));
+        paid(pay_ns(found.map_or(0, Record::opening_ns)))?;
+        let due = found.and_then(Record::unpacked).map_or(0, |found| found.due(now_ms));
         self.context.charge(due as u64 * EXPIRED_WORK)?;
         let (mut result, mut is_empty) = (None, false);
-        self.change(key, |old, version| {
+        self.change(key, |slot, version| {
             let edit = |collection: &mut Collection| {
                 collection.remove_due(now_ms, usize::MAX);
                 result = Some(edit(collection));
                 is_empty = collection.is_empty();
             };
-            if let Some(old) = old.filter(|old| old.kind().is_some()) {
-                old.change_collection((seed, version), edit);
-                return None;
+            if slot.get().is_some_and(|old| old.kind.is_some()) {
+                slot.change_collection((seed, version), edit);
+                return;
             }
             let mut new = Collection::new(kind, seed);
             edit(&mut new);
-            (!new.is_empty()).then(|| Value::of_collection(key, new, Meta { version, deadline_ms: 0 }))
+            if !new.is_empty() {
+                slot.set_collection(new, Meta { version, deadline_ms: 0 });
+            }
         })?;
         if is_empty && self.view().get(key)?.is_some() {
             self.remove(key)?;
@@ -303,19 +290,30 @@ impl<'a> Edit<'a> {
         }
         let mut new = Collection::new(kind, self.view().state()?.seed());
         fill(&mut new);
-        self.change(key, |_, version| Some(Value::of_collection(key, new, Meta { version, deadline_ms: 0 })))
+        self.change(key, |slot, version| slot.set_collection(new, Meta { version, deadline_ms: 0 }))
     }
 
-    /// Sets a key to a value of another key. `deadline_ms` is 0 if it never expires.
-    pub fn put(&mut self, key: &[u8], value: &Value, deadline_ms: u64) -> Result<(), CommandError> {
+    /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if it never expires.
+    pub fn put(
+        &mut self,
+        key: &[u8],
+        (from, value): (&[u8], &Value),
+        deadline_ms: u64,
+    ) -> Result<(), CommandError> {
         if self.view().get(key)?.is_some() {
             // Redis deletes it first.
             self.happens(key, Events::NEW, "new")?;
         }
         // A long string has a list of its chunks.
-        let bytes = if value.kind().is_none() { value.len() / CHUNK_LIST_PART } else { 0 };
+        let length = if value.kind.is_none() { value.len() } else { 0 };
+        let bytes = length / CHUNK_LIST_PART;
         paid(pay_for(bytes as u64 / 2, bytes) && pay_bytes(bytes))?;
-        self.change(key, |_, version| Some(value.with_key(key, Meta { version, deadline_ms })))
+        self.change(key, |slot, version| {
+            if is_copied(from, length) || is_copied(key, length) {
+                pay_for(0, length);
+            }
+            slot.set(value, Meta { version, deadline_ms });
+        })
     }
 
     /// Changes when an existing key expires; 0 = never.
@@ -327,12 +325,7 @@ impl<'a> Edit<'a> {
             _ => "expire",
         };
         (self.event, self.group) = (event, "generic");
-        self.change(key, |old, version| {
-            if let Some(old) = old {
-                old.set_meta(Meta { version, deadline_ms });
-            }
-            None
-        })
+        self.change(key, |slot, version| slot.set_meta(Meta { version, deadline_ms }))
     }
 
     /// Removes a key. `false` if it did not exist.
@@ -348,10 +341,10 @@ impl<'a> Edit<'a> {
         let database = self.database;
         let state = self.state()?;
         let now_ms = state.now_ms();
-        let Some(removed) = state.remove(database, key) else { return Ok(false) };
+        let Some((meta, bytes)) = state.remove(database, key) else { return Ok(false) };
         // Its memory is freed.
-        pay_to_read(removed.len());
-        let existed = !is_expired(&removed, now_ms);
+        pay_to_read(bytes);
+        let existed = !is_expired(meta, now_ms);
         let (events, event) = if existed { (Events::GENERIC, event) } else { (Events::EXPIRED, "expired") };
         let version = self.view().state()?.version();
         self.state()?.history_mut().add(version, database, Some(key), event, true);
@@ -409,12 +402,8 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// `edit` gets the value, if the key exists, and the new version. It returns a value for a missing key.
-    fn change(
-        &mut self,
-        key: &[u8],
-        edit: impl FnOnce(Option<&mut Value>, u64) -> Option<Value>,
-    ) -> Result<(), CommandError> {
+    /// `edit` also gets the new version.
+    fn change(&mut self, key: &[u8], edit: impl FnOnce(&mut Slot<'_>, u64)) -> Result<(), CommandError> {
         self.change_for(0, key, edit)
     }
 
@@ -424,7 +413,7 @@ impl<'a> Edit<'a> {
         &mut self,
         work_ns: u64,
         key: &[u8],
-        edit: impl FnOnce(Option<&mut Value>, u64) -> Option<Value>,
+        edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Result<(), CommandError> {
         self.view().state()?;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64 + work_ns, key.len())?;
@@ -436,7 +425,7 @@ impl<'a> Edit<'a> {
             note_change(state, changed, database, key, event);
             return Ok(());
         }
-        let has_expired = state.find(database, key).is_some_and(|old| is_expired(old, state.now_ms()));
+        let has_expired = state.find(database, key).is_some_and(|old| is_expired(old.meta, state.now_ms()));
         let is_new = has_expired || state.find(database, key).is_none();
         if has_expired {
             state.news().happens(Events::EXPIRED, "expired", database, key);
@@ -495,7 +484,11 @@ impl<'a> Edit<'a> {
         let (Some(undo), Some(state)) = (&mut self.undo, &self.state) else { return };
         let old = state.find(self.database, key);
         if !old.is_some_and(|old| is_changed(old, state)) {
-            undo.push(Undo::Key { database: self.database, key: key.into(), old: old.cloned() });
+            undo.push(Undo::Key {
+                database: self.database,
+                key: key.into(),
+                old: old.map(|old| (old.value(), old.meta)),
+            });
         }
     }
 

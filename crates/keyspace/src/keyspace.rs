@@ -2,8 +2,8 @@
 
 mod expiry;
 mod import;
+mod prefetch;
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,24 +17,18 @@ use crate::flags::Flags;
 use crate::history::History;
 use crate::news::{Changed, Events, News, Published, Wanted};
 use crate::prices::{CHANGED_FAR_KEY_NS, pay_arguments, require};
+use crate::record::Record;
 use crate::reply::Reply;
 use quorate_lua::Edition;
 
 use crate::scripts::{Scripts, split_head};
-use crate::sizes::Sizes;
-use crate::spec::{Args, Function, Keys, Spec};
-use crate::value::{Value, mix};
-use crate::view::{Context, FULL_DISK, LEVEL_OF_FUSES, View};
+use crate::slot::Slot;
+use crate::spec::{Args, Function, Spec};
+use crate::value::{Meta, Value, mix};
+use crate::view::{Context, FULL_DISK, View};
 use crate::{DATABASES, SHARDS};
 pub use import::Imported;
-
-/// Memory that a key needs besides the bytes of the key and the value: its place in a hash table that is two
-/// thirds full on average, version and deadline, and the overhead of one allocation.
-pub const KEY_OVERHEAD_BYTES: u64 = 72;
-/// The same for the deadline of a key that expires.
-pub const DEADLINE_OVERHEAD_BYTES: u64 = 24;
-/// Keys that are fetched into the processor's cache together: about as many as it can wait for at once.
-pub const PREFETCHED_MAX: usize = 32;
+pub use prefetch::PREFETCHED_MAX;
 
 /// A transaction with no more commands that write changes few keys.
 const FEW_CHANGES: u64 = 1_000;
@@ -172,14 +166,9 @@ impl Keyspace {
 
     /// Memory of all keys and values, and memory besides, by a formula that is the same on all servers whose logs have this level.
     pub fn used_bytes(&self, level: u16) -> [u64; 2] {
-        let deadlines: u64 = self.databases.iter().map(|database| database.deadlines.len() as u64).sum();
-        let sizes = self.databases.iter().fold(Sizes::default(), |sum, database| sum + database.sizes);
-        let [data, collections] = match level >= LEVEL_OF_FUSES {
-            true => [sizes.packed_data, sizes.packed_overhead],
-            false => [sizes.data, sizes.overhead],
-        };
-        let keys = self.keys() * KEY_OVERHEAD_BYTES + deadlines * DEADLINE_OVERHEAD_BYTES;
-        [data, keys + collections + self.scripts.bytes()]
+        let used = self.databases.iter().filter(|database| database.keys > 0);
+        let parts = used.map(|it| it.sizes.used_bytes(level, it.keys, it.deadlines.len() as u64));
+        parts.fold([0, self.scripts.bytes()], |[data, overhead], part| [data + part[0], overhead + part[1]])
     }
 
     /// Equal on all servers that have applied the same entries.
@@ -242,61 +231,19 @@ impl Keyspace {
     }
 
     /// A key that may have expired.
-    pub(crate) fn find(&self, database: u8, key: &[u8]) -> Option<&Value> {
+    pub(crate) fn find(&self, database: u8, key: &[u8]) -> Option<Record<'_>> {
         self.database(database).find(self.hasher.hash(key), key)
     }
 
     /// A key, unless it has expired.
-    pub fn get(&self, database: u8, key: &[u8]) -> Option<&Value> {
-        self.find(database, key).filter(|value| !is_expired(value, self.now_ms))
+    pub fn get(&self, database: u8, key: &[u8]) -> Option<Record<'_>> {
+        self.find(database, key).filter(|value| !is_expired(value.meta, self.now_ms))
     }
 
     /// All keys and values of a database without a defined order, for tests and checks.
-    pub fn iter(&self, database: u8) -> impl Iterator<Item = (&[u8], &Value)> {
-        let values = self.database(database).shards.iter().flat_map(|shard| shard.table.iter());
+    pub fn iter(&self, database: u8) -> impl Iterator<Item = (&[u8], Record<'_>)> {
+        let values = self.database(database).shards.iter().flat_map(|shard| shard.iter());
         values.map(|value| (value.key(), value))
-    }
-
-    /// Fetches the keys of the next commands into the processor's cache, at most [`PREFETCHED_MAX`] keys.
-    ///
-    /// To find a key, the processor waits for memory four times in a row, which takes longer than everything
-    /// else. Each loop below goes one step further for all keys, so that it waits for all of them at once.
-    pub fn prefetch<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
-        let mut places = [(0u8, 0u64); PREFETCHED_MAX];
-        let mut values = [None; PREFETCHED_MAX];
-        let mut count = 0;
-        let mut touched = 0;
-        let mut note = |database: u8, key: &[u8]| {
-            places[count] = (database, self.hasher.hash(key));
-            count += 1;
-            count == PREFETCHED_MAX
-        };
-        for call in calls {
-            let is_full = if call.spec.keys == Keys::FIRST && call.spec.names() == 1 {
-                call.first_argument().is_some_and(|key| note(call.database, key))
-            } else {
-                call.spec.keys_in(&call.arguments()).any(|key| note(call.database, key))
-            };
-            if is_full {
-                break;
-            }
-        }
-        for (database, hash) in &places[..count] {
-            touched += self.database(*database).shard(shard_of(*hash)).map_or(0, |shard| shard.table.len());
-        }
-        for (value, (database, hash)) in values.iter_mut().zip(&places[..count]) {
-            // Comparing the keys would wait for each of them. The first candidate is nearly always right.
-            let shard = self.database(*database).shard(shard_of(*hash));
-            *value = shard.and_then(|shard| shard.table.find(*hash, |_| true));
-        }
-        for value in values.iter().flatten() {
-            touched += value.place();
-        }
-        for value in values.iter().flatten() {
-            touched += usize::from(value.touch());
-        }
-        // Otherwise the compiler would remove all of this.
-        black_box(touched);
     }
 
     /// Answers a command that writes nothing.
@@ -362,7 +309,7 @@ impl Keyspace {
         let database = self.database(*database);
         match database.find(hash, key) {
             // After `SWAPDB`, another key could have the same version.
-            Some(value) if !is_expired(value, self.now_ms) => {
+            Some(value) if !is_expired(value.meta, self.now_ms) => {
                 value.meta().version == *version && database.emptied <= *observed
             }
             // It is missing now. If it was missing then, it must not have existed in between.
@@ -512,25 +459,25 @@ impl Keyspace {
         &mut self,
         database: u8,
         key: &[u8],
-        edit: impl FnOnce(Option<&mut Value>, u64) -> Option<Value>,
+        edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
         self.news.changes(database, key, self.version);
         let at = (self.hasher, self.now_ms, self.version);
         self.databases[usize::from(database)].change(at, key, edit)
     }
 
-    pub(crate) fn remove(&mut self, database: u8, key: &[u8]) -> Option<Value> {
-        let hash = self.hasher.hash(key);
-        let removed = self.databases[usize::from(database)].remove(hash, key)?;
+    /// See [`Database::remove`].
+    pub(crate) fn remove(&mut self, database: u8, key: &[u8]) -> Option<(Meta, usize)> {
+        let removed = self.databases[usize::from(database)].remove(self.hasher, key)?;
         self.news.changes(database, key, self.version);
         Some(removed)
     }
 
     /// Puts a key back as it was. For [`Edit::end`].
-    pub(crate) fn restore(&mut self, database: u8, key: &[u8], old: Option<Value>) {
+    pub(crate) fn restore(&mut self, database: u8, key: &[u8], old: Option<(Value, Meta)>) {
         self.remove(database, key);
-        if let Some(old) = old {
-            self.change(database, key, |_, _| Some(old));
+        if let Some((value, meta)) = old {
+            self.change(database, key, |slot, _| slot.set(&value, meta));
         }
     }
 

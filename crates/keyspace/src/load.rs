@@ -1,53 +1,42 @@
-//! Fills a keyspace from a snapshot. This is faster than setting the keys, because nothing is shared yet and
-//! nothing is replaced.
-//!
-//! There are two steps, each of which several threads can do in parallel. First, each [`KeyLoader`] sorts the
-//! keys that it gets into groups of shards. Then each [`PartLoader`] builds the hash tables of some groups,
-//! one group after the other, while the data of that group is in the processor's cache.
+//! The keyspace in a snapshot, and how to fill one from it. That is faster than setting the keys: a snapshot has the keys of a shard together,
+//! so each page is built once. Several threads can do it, each with a [`KeyLoader`] for some of the keys.
 
 use std::sync::Arc;
 
-use hashbrown::HashTable;
-
-use crate::database::{Account, Database, Hasher, Shard, shard_of};
+use crate::DATABASES;
+use crate::collection::Kind;
+use crate::database::{Account, Database, Hasher, shard_of};
+use crate::deadlines::{Deadlines, Due};
 use crate::history::Chunk;
 use crate::keyspace::Keyspace;
+use crate::page::{PageBuilder, Place, tag_of};
+use crate::record::{Held, Record};
 use crate::scripts::Scripts;
-use crate::value::Value;
-use crate::{DATABASES, SHARDS};
+use crate::shard::Shard;
+use crate::value::{Meta, SMALL_BYTES_MAX, Value};
 
-/// Shards whose tables are built together.
-const GROUP_SHARDS: usize = 64;
-const GROUPS: usize = SHARDS / GROUP_SHARDS;
-
-const _: () = assert!(SHARDS.is_multiple_of(GROUP_SHARDS));
-
-/// A key from the snapshot with its hash and the number of its database.
-type Loaded = (u64, u8, Value);
-
-/// Collects keys in the order in which they come.
+/// Builds shards of the keys that it gets, in any order.
+#[derive(Default)]
 pub struct KeyLoader {
-    groups: Vec<Vec<Loaded>>,
+    databases: [LoadedDatabase; DATABASES],
+    /// The numbers of the database and the shard to which the last keys belong, …
+    current: (u8, usize),
+    /// … these keys, and their hashes.
+    keys: PageBuilder,
+    places: Vec<(u64, Place)>,
+    /// A field, so that its memory is reused.
+    page: PageBuilder,
     hasher: Option<Hasher>,
+    has_key_twice: bool,
+    keeps_nothing: bool,
 }
 
-/// Builds the tables of every group whose number leaves the remainder `part` when divided by `parts`.
-pub struct PartLoader {
-    part: usize,
-    parts: usize,
-    /// For each group the keys of all [`KeyLoader`]s.
-    groups: Vec<Vec<Vec<Loaded>>>,
-    hasher: Option<Hasher>,
-}
-
-/// The tables of one part.
-pub struct LoadedPart {
-    part: usize,
-    parts: usize,
-    tables: Vec<(u8, usize, HashTable<Value>)>,
-    databases: Vec<Database>,
-    deadlines: Vec<Vec<(u64, u64)>>,
-    field_deadlines: Vec<Vec<(u64, u64)>>,
+/// What one loader has of a database.
+#[derive(Default)]
+struct LoadedDatabase {
+    database: Database,
+    deadlines: Vec<Due>,
+    field_deadlines: Vec<Due>,
 }
 
 /// What a snapshot stores about a database besides its keys.
@@ -91,9 +80,9 @@ pub struct ShardImage {
 }
 
 impl ShardImage {
-    /// All keys in an arbitrary order that never changes.
-    pub fn values(&self) -> impl Iterator<Item = &Value> {
-        self.shard.table.iter()
+    /// All keys but the first ones, in an arbitrary order that never changes.
+    pub fn records(&self, skipped: usize) -> impl Iterator<Item = Record<'_>> {
+        self.shard.iter_from(skipped)
     }
 }
 
@@ -109,7 +98,7 @@ impl Keyspace {
             }
             let seed = self.seed();
             let image = |shard: &Arc<Shard>| ShardImage { database: number, seed, shard: Arc::clone(shard) };
-            shards.extend(database.shards.iter().filter(|shard| !shard.table.is_empty()).map(image));
+            shards.extend(database.shards.iter().filter(|shard| !shard.is_empty()).map(image));
         }
         KeyspaceImage {
             seed: self.seed(),
@@ -124,136 +113,67 @@ impl Keyspace {
     }
 }
 
-impl Default for KeyLoader {
-    fn default() -> Self {
-        Self { groups: (0..GROUPS).map(|_| Vec::new()).collect(), hasher: None }
-    }
-}
-
 impl KeyLoader {
-    /// Adds a key. `seed` is that of the keyspace.
-    pub fn add(&mut self, seed: u64, database: u8, value: Value) {
-        let hash = self.hasher.get_or_insert_with(|| Hasher::new(seed)).hash(value.key());
-        self.groups[shard_of(hash) / GROUP_SHARDS].push((hash, database, value));
+    /// A loader that only counts the keys. Its keyspace has the right digest, and is good for nothing else.
+    pub fn without_keys() -> Self {
+        Self { keeps_nothing: true, ..Self::default() }
     }
 
-    /// Makes room for a number of keys.
-    pub fn reserve(&mut self, keys: usize) {
-        self.groups.iter_mut().for_each(|group| group.reserve(keys / GROUPS));
-    }
-}
-
-impl PartLoader {
-    /// As many parts as there are loaders. Each gets its groups from all loaders.
-    pub fn all(loaders: Vec<KeyLoader>) -> Vec<Self> {
-        let parts = loaders.len();
-        let hasher = loaders.iter().find_map(|loader| loader.hasher);
-        let mut all: Vec<Self> =
-            (0..parts).map(|part| Self { part, parts, groups: Vec::new(), hasher }).collect();
-        let mut loaders: Vec<_> = loaders.into_iter().map(|loader| loader.groups.into_iter()).collect();
-        for group in 0..GROUPS {
-            let keys = loaders.iter_mut().map(|groups| groups.next().expect("every loader has all groups"));
-            all[group % parts].groups.push(keys.collect());
-        }
-        all
-    }
-
-    /// Builds the tables; `None` if a key occurs twice.
-    pub fn finish(self) -> Option<LoadedPart> {
-        let Self { part, parts, groups, hasher } = self;
-        let mut loaded = LoadedPart {
-            part,
-            parts,
-            tables: Vec::new(),
-            databases: vec![Database::default(); DATABASES],
-            deadlines: vec![Vec::new(); DATABASES],
-            field_deadlines: vec![Vec::new(); DATABASES],
+    /// Adds a key. `seed` is that of the keyspace, and `kind` is `None` for a string. Returns `false` if the value is malformed.
+    #[must_use]
+    pub fn add(
+        &mut self,
+        seed: u64,
+        (database, key, meta): (u8, &[u8], Meta),
+        kind: Option<Kind>,
+        bytes: &[u8],
+    ) -> bool {
+        let value;
+        let held = if kind.is_none() && bytes.len() <= SMALL_BYTES_MAX {
+            Held::Borrowed(bytes)
+        } else {
+            let Some(loaded) = Value::load(kind, seed, bytes) else { return false };
+            value = loaded;
+            Held::Shared(&value.body)
         };
-        if let Some(hasher) = hasher {
-            groups.into_iter().try_for_each(|keys| loaded.add_group(keys, hasher))?;
+        let record = Record { key, meta, kind, held };
+        let hash = self.hasher.get_or_insert_with(|| Hasher::new(seed)).hash(key);
+        if self.current != (database, shard_of(hash)) {
+            self.end_shard();
+            self.current = (database, shard_of(hash));
         }
-        Some(loaded)
-    }
-}
-
-impl LoadedPart {
-    fn add_group(&mut self, keys: Vec<Vec<Loaded>>, hasher: Hasher) -> Option<()> {
-        let mut counts = [[0; GROUP_SHARDS]; DATABASES];
-        for (hash, database, _) in keys.iter().flatten() {
-            counts[usize::from(*database)][shard_of(*hash) % GROUP_SHARDS] += 1;
-        }
-        let any = keys.iter().flatten().next();
-        let first_shard = any.map_or(0, |(hash, ..)| shard_of(*hash) / GROUP_SHARDS * GROUP_SHARDS);
-        let mut places = [[0; GROUP_SHARDS]; DATABASES];
-        for database in 0..DATABASES {
-            for shard in 0..GROUP_SHARDS {
-                let count = counts[database][shard];
-                if count > 0 {
-                    places[database][shard] = self.tables.len();
-                    let table = HashTable::with_capacity(count);
-                    self.tables.push((database as u8, first_shard + shard, table));
-                }
-            }
-        }
-        for (hash, number, value) in keys.into_iter().flatten() {
-            let number = usize::from(number);
-            let (_, _, table) = &mut self.tables[places[number][shard_of(hash) % GROUP_SHARDS]];
-            if table.find(hash, |other| other.key() == value.key()).is_some() {
-                return None;
-            }
-            let database = &mut self.databases[number];
-            database.keys += 1;
-            let Account { sizes, digest, deadline_ms, field_deadline_ms } = Account::of(hash, &value);
-            database.sizes = database.sizes + sizes;
-            database.digest = database.digest.wrapping_add(digest);
-            if deadline_ms != 0 {
-                self.deadlines[number].push((deadline_ms, hash));
-            }
-            if field_deadline_ms != 0 {
-                self.field_deadlines[number].push((field_deadline_ms, hash));
-            }
-            table.insert_unique(hash, value, |value| hasher.hash(value.key()));
-        }
-        Some(())
+        self.places.push((hash, self.keys.add(tag_of(hash), record)));
+        self.databases[usize::from(database)].count(hash, record);
+        true
     }
 
-    /// Assembles all parts.
-    ///
-    /// # Panics
-    /// If these are not all parts in order.
+    fn end_shard(&mut self) {
+        let Some(hasher) = self.hasher.filter(|_| !self.places.is_empty()) else { return };
+        let (database, number) = self.current;
+        let own = &mut self.databases[usize::from(database)];
+        match Shard::of(self.keys.records(), &mut self.places, &mut self.page) {
+            None => self.has_key_twice = true,
+            Some(_) if self.keeps_nothing => (own.deadlines, own.field_deadlines) = Default::default(),
+            Some(shard) => self.has_key_twice |= !merge(own.database.shard_mut(number), shard, hasher),
+        }
+        self.keys.clear();
+        self.places.clear();
+    }
+
+    /// Assembles what all loaders have. `None` if a key occurs twice.
     pub fn join(
-        parts: Vec<Self>,
+        loaders: Vec<Self>,
         (seed, version, now_ms): (u64, u64, u64),
         heads: Vec<DatabaseHead>,
-    ) -> Keyspace {
-        let count = parts.len();
-        let are_all = parts.iter().enumerate().all(|(at, part)| (part.part, part.parts) == (at, count));
-        assert!(are_all && count > 0, "all parts in order");
-        let mut databases = vec![Database::default(); DATABASES];
-        let mut deadlines = vec![Vec::new(); DATABASES];
-        let mut field_deadlines = vec![Vec::new(); DATABASES];
-        for part in parts {
-            for (number, table) in databases.iter_mut().zip(part.databases) {
-                number.keys += table.keys;
-                number.sizes = number.sizes + table.sizes;
-                number.digest = number.digest.wrapping_add(table.digest);
-            }
-            for (all, more) in deadlines.iter_mut().zip(part.deadlines) {
-                all.extend(more);
-            }
-            for (all, more) in field_deadlines.iter_mut().zip(part.field_deadlines) {
-                all.extend(more);
-            }
-            for (number, shard, table) in part.tables {
-                databases[usize::from(number)].set_shard(shard, Shard { table, removed: 0 });
-            }
+    ) -> Option<Keyspace> {
+        let mut all: [LoadedDatabase; DATABASES] = Default::default();
+        for mut loader in loaders {
+            loader.end_shard();
+            let mut parts = all.iter_mut().zip(loader.databases);
+            (!loader.has_key_twice && parts.all(|(all, part)| all.add(part, Hasher::new(seed))))
+                .then_some(())?;
         }
-        for (database, deadlines) in databases.iter_mut().zip(deadlines) {
-            database.deadlines = deadlines.into_iter().collect();
-        }
-        for (database, deadlines) in databases.iter_mut().zip(field_deadlines) {
-            database.field_deadlines = deadlines.into_iter().collect();
-        }
+        let mut databases: Vec<Database> = all.into_iter().map(LoadedDatabase::finish).collect();
         for DatabaseHead { number, emptied, removed } in heads {
             let database = &mut databases[usize::from(number)];
             database.emptied = emptied;
@@ -261,6 +181,49 @@ impl LoadedPart {
                 database.set_removed(shard.into(), version);
             }
         }
-        Keyspace::of_parts(seed, version, now_ms, databases)
+        Some(Keyspace::of_parts(seed, version, now_ms, databases))
+    }
+}
+
+/// Adds the keys of another part of the same shard. Returns `false` if both have the same key.
+fn merge(shard: &mut Shard, mut other: Shard, hasher: Hasher) -> bool {
+    if other.len() > shard.len() {
+        std::mem::swap(shard, &mut other);
+    }
+    other.iter().all(|Record { key, meta, kind, held }| {
+        shard.change((hasher, hasher.hash(key)), key, |slot| {
+            let is_new = slot.get().is_none();
+            slot.put(kind, held, meta);
+            is_new
+        })
+    })
+}
+
+impl LoadedDatabase {
+    fn count(&mut self, hash: u64, record: Record<'_>) {
+        let Account { sizes, digest, deadline_ms, field_deadline_ms } = Account::of(hash, record);
+        self.database.keys += 1;
+        self.database.sizes = self.database.sizes + sizes;
+        self.database.digest = self.database.digest.wrapping_add(digest);
+        self.deadlines.extend((deadline_ms != 0).then_some((deadline_ms, hash)));
+        self.field_deadlines.extend((field_deadline_ms != 0).then_some((field_deadline_ms, hash)));
+    }
+
+    /// Returns `false` if both have the same key.
+    fn add(&mut self, Self { database, deadlines, field_deadlines }: Self, hasher: Hasher) -> bool {
+        self.database.keys += database.keys;
+        self.database.sizes = self.database.sizes + database.sizes;
+        self.database.digest = self.database.digest.wrapping_add(database.digest);
+        self.deadlines.extend(deadlines);
+        self.field_deadlines.extend(field_deadlines);
+        let mut shards = database.shards.into_iter().enumerate().filter(|(_, shard)| !shard.is_empty());
+        shards.all(|(number, shard)| {
+            merge(self.database.shard_mut(number), Arc::unwrap_or_clone(shard), hasher)
+        })
+    }
+
+    fn finish(self) -> Database {
+        let [deadlines, field_deadlines] = [self.deadlines, self.field_deadlines].map(Deadlines::of);
+        Database { deadlines, field_deadlines, ..self.database }
     }
 }

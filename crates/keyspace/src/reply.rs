@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use crate::error::CommandError;
 use crate::fuse::pay_bytes;
 use crate::prices::{ITEM_NS, pay_for};
-use crate::value::{Meta, Value, mix};
+use crate::value::{Value, mix};
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum Reply {
     Integer(i64),
     /// A status such as the type of a key.
     Status(&'static str),
-    /// Bytes. They are shared with the key, not copied.
+    /// Bytes. Many are shared with their key, not copied.
     Value(Value),
     /// Several replies.
     Array(Vec<Reply>),
@@ -135,22 +135,20 @@ impl Reply {
     #[inline]
     pub(crate) fn shared_bytes(&self) -> usize {
         if let Self::Value(value) = self {
-            return if value.key().is_empty() { 0 } else { value.len() };
+            return if value.is_of_key { value.len() } else { 0 };
         }
         // Only these contain values that belong to a key.
         if let Self::Array(items) = self { items.iter().map(Self::shared_bytes).sum() } else { 0 }
     }
 
-    /// The same reply for storing. It does not keep the keys in memory from which its values came.
+    /// The same reply for storing, as it is after a snapshot: its values belong to no key.
     #[must_use]
     pub fn stored(&self) -> Self {
         // Only these contain values that belong to a key.
         if let Self::Array(items) = self {
             Self::Array(items.iter().map(Self::stored).collect())
-        } else if let Self::Value(value) = self
-            && !value.key().is_empty()
-        {
-            Self::Value(value.with_key(&[], Meta::default()))
+        } else if let Self::Value(value) = self {
+            Self::Value(Value { is_of_key: false, ..value.clone() })
         } else {
             self.clone()
         }

@@ -4,20 +4,21 @@
 use crate::SHARDS;
 use crate::database::Database;
 use crate::keyspace::Keyspace;
-use crate::value::{Value, mix};
+use crate::record::Record;
+use crate::value::mix;
 
 /// Random keys that are examined to find one that expires.
 const TRIES: u64 = 16;
 
 impl Keyspace {
     /// A random key with its database.
-    pub fn random_key(&self, random: u64) -> Option<(u8, &Value)> {
+    pub fn random_key(&self, random: u64) -> Option<(u8, Record<'_>)> {
         let (number, database) = self.random_database(random, |database| database.keys)?;
         Some((number, random_value(database, random)?))
     }
 
     /// A random key that expires, with its database.
-    pub fn random_expiring_key(&self, random: u64) -> Option<(u8, &Value)> {
+    pub fn random_expiring_key(&self, random: u64) -> Option<(u8, Record<'_>)> {
         let (number, database) = self.random_database(random, |database| database.deadlines.len() as u64)?;
         let is_frequent = database.deadlines.len() as u64 * TRIES >= database.keys;
         let tries = if is_frequent { TRIES } else { 0 };
@@ -28,19 +29,19 @@ impl Keyspace {
         // Few keys expire, so the next one after a random time has to do.
         let (first, last) = (database.deadlines.first()?.0, database.deadlines.last()?.0);
         let time = first + mix(random) % (last - first + 1);
-        let deadline = database.deadlines.range((time, mix(!random))..).next().or(database.deadlines.last());
-        Some((number, database.find_deadline(self.hasher(), *deadline?)?))
+        let deadline = database.deadlines.from((time, mix(!random))).next().or(database.deadlines.last());
+        Some((number, database.find_deadline(self.hasher(), deadline?)?))
     }
 
     /// The keys that expire next, with their databases; at most `count_max` of each database.
-    pub fn next_expiring_keys(&self, count_max: usize) -> Vec<(u8, &Value)> {
+    pub fn next_expiring_keys(&self, count_max: usize) -> Vec<(u8, Record<'_>)> {
         let of_database = |(number, database)| {
             let database: &Database = database;
-            let next = database.deadlines.iter().take(count_max);
-            next.filter_map(move |deadline| Some((number, database.find_deadline(self.hasher(), *deadline)?)))
+            let next = database.deadlines.from((0, 0)).take(count_max);
+            next.filter_map(move |deadline| Some((number, database.find_deadline(self.hasher(), deadline)?)))
         };
         let databases = (0..).zip(self.databases()).filter(|(number, _)| !self.imported().contains(*number));
-        let mut keys: Vec<(u8, &Value)> = databases.flat_map(of_database).collect();
+        let mut keys: Vec<(u8, Record<'_>)> = databases.flat_map(of_database).collect();
         keys.sort_by_key(|(_, value)| value.meta().deadline_ms);
         keys
     }
@@ -59,9 +60,8 @@ impl Keyspace {
     }
 }
 
-fn random_value(database: &Database, random: u64) -> Option<&Value> {
+fn random_value(database: &Database, random: u64) -> Option<Record<'_>> {
     let first = mix(random) as usize;
     let mut shards = (0..SHARDS).filter_map(|edit| database.shard(first.wrapping_add(edit) % SHARDS));
-    let table = &shards.find(|shard| !shard.table.is_empty())?.table;
-    table.iter().nth(mix(!random) as usize % table.len())
+    shards.find(|shard| !shard.is_empty())?.sample(mix(!random))
 }

@@ -1,17 +1,132 @@
-//! The memory of a key, by formulas that are the same on all servers.
+//! The memory of keys, by formulas over the replicated state. A write is refused if they exceed the limit, so a formula must never change for
+//! its levels of the log, however the keys are stored: a replay would refuse writes that were accepted.
 
 use std::ops::{Add, Sub};
 
-/// What a key counts for the memory limit, besides [`KEY_OVERHEAD_BYTES`](crate::keyspace::KEY_OVERHEAD_BYTES).
+use crate::collection::{Collection, Kind};
+use crate::record::{Content, Record};
+use crate::view::LEVEL_OF_FUSES;
+
+/// From this level on, the count is within a tenth of the memory that the data really needs. `scripts/memory` compares them.
+pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
+
+/// What a key and a deadline count below that level, besides the bytes of key and value.
+const OLD_KEY_BYTES: u64 = 72;
+const OLD_DEADLINE_BYTES: u64 = 24;
+
+/// A key in its page: index, lengths, version, and its part of the page's head.
+const KEY_BYTES: usize = 14;
+/// A deadline in its page, and in the order of all deadlines.
+const DEADLINE_BYTES: u64 = 26;
+/// A key or value up to this length counts as part of a page.
+const INSIDE_BYTES_MAX: usize = 200;
+/// What a page needs for one that lies outside, and the counter of that allocation.
+const POINTER_BYTES: usize = 18;
+const COUNTER_BYTES: usize = 8;
+/// A string with more bytes counts as chunks of the second length.
+const SMALL_BYTES_MAX: usize = 4 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
+/// A chunk besides its bytes.
+const CHUNK_HEAD_BYTES: usize = 64;
+/// The head of a string in chunks or of a collection that is not packed, and that of each tree.
+const MORE_BYTES: usize = 96;
+const TREE_BYTES: usize = 64;
+
+/// The sizes of one key, or their sums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sizes {
     /// Bytes of the key, and of the value as a snapshot contains it.
     pub(crate) data: u64,
-    /// Memory of a collection besides.
-    pub(crate) overhead: u64,
-    /// The same, if small collections are packed.
-    pub(crate) packed_data: u64,
-    pub(crate) packed_overhead: u64,
+    /// What a collection counts besides, below [`LEVEL_OF_FUSES`].
+    overhead: u64,
+    /// The same from that level on, if small collections are packed.
+    packed_data: u64,
+    packed_overhead: u64,
+    /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on. At least `packed_data`.
+    real: u64,
+}
+
+/// The size that jemalloc allocates for these bytes: it has four sizes between two powers of two.
+#[inline]
+pub(crate) fn allocated(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
+}
+
+/// A key, a short string or a packed collection. Pages are rounded up, and have a head.
+#[inline]
+fn of_block(bytes: usize) -> usize {
+    match bytes {
+        ..=INSIDE_BYTES_MAX => bytes + bytes * 3 / 16,
+        _ => POINTER_BYTES + allocated(COUNTER_BYTES + bytes),
+    }
+}
+
+fn of_string(bytes: usize) -> usize {
+    if bytes <= SMALL_BYTES_MAX {
+        return of_block(bytes);
+    }
+    let (full, rest) = (bytes / CHUNK_BYTES, bytes % CHUNK_BYTES);
+    POINTER_BYTES
+        + MORE_BYTES
+        + full * CHUNK_BYTES
+        + allocated(rest)
+        + bytes.div_ceil(CHUNK_BYTES) * CHUNK_HEAD_BYTES
+}
+
+/// Leaves that grow at one end are full. Others are rounded up, and are smaller, so there are more of them.
+fn of_collection(collection: &Collection, second_tree: usize) -> usize {
+    let bytes = collection.bytes() + second_tree;
+    let (trees, waste) = match collection.kind() {
+        Kind::List => (1, bytes / 16),
+        Kind::Stream => (2, bytes / 16),
+        Kind::Hash | Kind::Set => (1, bytes * 3 / 16),
+        Kind::SortedSet => (2, bytes * 3 / 16),
+    };
+    POINTER_BYTES + MORE_BYTES + trees * TREE_BYTES + bytes + waste
+}
+
+impl Sizes {
+    #[inline(always)]
+    pub(crate) fn of(record: Record<'_>) -> Self {
+        let (key, bytes) = (record.key.len(), record.len());
+        let (overhead, packed, packed_overhead, real) = match record.content() {
+            Content::Small(_) | Content::Large(_) => (0, bytes, 0, of_string(bytes)),
+            Content::Packed(packed) => {
+                (packed.overhead_bytes(), packed.block.len(), 0, of_block(packed.block.len()))
+            }
+            Content::Collection(collection) => {
+                let overhead = collection.overhead_bytes();
+                (overhead, bytes, overhead, of_collection(collection, overhead - Collection::EMPTY_BYTES))
+            }
+        };
+        Self {
+            data: (key + bytes) as u64,
+            overhead: overhead as u64,
+            packed_data: (key + packed) as u64,
+            packed_overhead: packed_overhead as u64,
+            real: (KEY_BYTES + of_block(key) + real) as u64,
+        }
+    }
+
+    /// The memory of keys and values, and the memory besides, in a log of this level.
+    #[inline]
+    pub(crate) fn used_bytes(self, level: u16, keys: u64, deadlines: u64) -> [u64; 2] {
+        let old = keys * OLD_KEY_BYTES + deadlines * OLD_DEADLINE_BYTES;
+        match level {
+            LEVEL_OF_REAL_MEMORY.. => {
+                [self.packed_data, self.real - self.packed_data + deadlines * DEADLINE_BYTES]
+            }
+            LEVEL_OF_FUSES.. => [self.packed_data, self.packed_overhead + old],
+            _ => [self.data, self.overhead + old],
+        }
+    }
+}
+
+impl Record<'_> {
+    /// What this key counts for the memory limit in a log of this level.
+    pub fn used_bytes(self, level: u16) -> u64 {
+        Sizes::of(self).used_bytes(level, 1, u64::from(self.meta.deadline_ms != 0)).into_iter().sum()
+    }
 }
 
 impl Add for Sizes {
@@ -23,6 +138,7 @@ impl Add for Sizes {
             overhead: self.overhead + other.overhead,
             packed_data: self.packed_data + other.packed_data,
             packed_overhead: self.packed_overhead + other.packed_overhead,
+            real: self.real + other.real,
         }
     }
 }
@@ -36,6 +152,7 @@ impl Sub for Sizes {
             overhead: self.overhead - other.overhead,
             packed_data: self.packed_data - other.packed_data,
             packed_overhead: self.packed_overhead - other.packed_overhead,
+            real: self.real - other.real,
         }
     }
 }

@@ -17,7 +17,7 @@ const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
 static UNUSED: [u8; APPENDED_BYTES_MAX] = [0; APPENDED_BYTES_MAX];
 /// Two leaves next to each other are joined if the result is not larger than this.
-const JOINED_BYTES_MAX: usize = LEAF_BYTES_MAX * 3 / 4;
+const JOINED_BYTES_MAX: usize = LEAF_BYTES_MAX * 7 / 8;
 /// A branch with more children is split.
 const CHILDREN_MAX: usize = 32;
 const JOINED_CHILDREN_MAX: usize = CHILDREN_MAX * 3 / 4;
@@ -161,11 +161,12 @@ impl<'a> Pairs<'a> {
     }
 }
 
+#[inline]
 fn head_of(key: &[u8]) -> u64 {
-    let mut head = [0; 8];
-    let length = key.len().min(8);
-    head[..length].copy_from_slice(&key[..length]);
-    u64::from_be_bytes(head)
+    match key.first_chunk() {
+        Some(head) => u64::from_be_bytes(*head),
+        None => key.iter().rev().fold(0, |head, byte| head >> 8 | u64::from(*byte) << 56),
+    }
 }
 
 /// How many bytes the allocation of a leaf has: jemalloc has four sizes between two powers of two. A leaf with a large pair has no room
@@ -384,6 +385,11 @@ fn join(children: &mut Vec<Node>, place: usize) {
 impl Tree {
     /// Builds a tree of many pairs, which is much faster than inserting them.
     pub(crate) fn of<'a>(pairs: impl Iterator<Item = Pair<'a>>) -> Self {
+        Self::of_written(pairs, put)
+    }
+
+    /// The same if a key is not in one piece. `put` appends one item as [`put`] does.
+    pub(crate) fn of_written<T>(pairs: impl Iterator<Item = T>, put: impl Fn(&mut Vec<u8>, T)) -> Self {
         let (mut nodes, mut bytes, mut count) = (Vec::new(), Vec::new(), 0);
         for pair in pairs {
             let before = bytes.len();
@@ -452,14 +458,21 @@ impl Tree {
 
     /// The place of a key among sorted keys: `Ok` if it exists, otherwise `Err` with the place where it belongs.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
+        self.search(key).map(|(place, _)| place)
+    }
+
+    /// The same, with the value.
+    pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let (mut node, mut before, head) = (&self.0, 0, head_of(key));
         loop {
             match node.below() {
                 Below::Leaf(leaf) => {
                     let mut pairs = Pairs(leaf).enumerate();
-                    let found = pairs.find(|(_, (other, _))| *other >= key);
+                    let found = pairs.find(|(_, (other, _))| {
+                        head_of(other).cmp(&head).then_with(|| other.cmp(&key)).is_ge()
+                    });
                     return match found {
-                        Some((place, (other, _))) if other == key => Ok(before + place),
+                        Some((place, (other, value))) if other == key => Ok((before + place, value)),
                         Some((place, _)) => Err(before + place),
                         None => Err(before + node.pairs),
                     };
@@ -477,7 +490,7 @@ impl Tree {
 
     /// The value of a key among sorted keys.
     pub(crate) fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.find(key).ok().and_then(|place| self.get(place)).map(|(_, value)| value)
+        self.search(key).ok().map(|(_, value)| value)
     }
 
     /// The pair at a place.

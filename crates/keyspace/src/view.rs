@@ -10,9 +10,10 @@ use crate::error::{CommandError, ErrorText};
 use crate::fuse::{Fuse, is_blown, pay_bytes, pay_ns};
 use crate::keyspace::Keyspace;
 use crate::prices::{KEY_NS, SHARD_NS, SORTED_KEY_NS, paid, pay_for};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec};
-use crate::value::{Value, mix};
+use crate::value::mix;
 
 /// The limits that decide whether a command runs. They are part of the replicated state or of the log entry,
 /// so they are the same on all servers.
@@ -334,7 +335,7 @@ impl<'a> View<'a> {
     }
 
     /// A key of any type.
-    pub fn get(&self, key: &[u8]) -> Result<Option<&'a Value>, CommandError> {
+    pub fn get(&self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let state = self.state()?;
         paid(pay_for(KEY_NS, key.len()))?;
         Ok(state.get(self.database, key))
@@ -342,7 +343,7 @@ impl<'a> View<'a> {
 
     /// A key that must be a string.
     #[inline]
-    pub fn string(&self, key: &[u8]) -> Result<Option<&'a Value>, CommandError> {
+    pub fn string(&self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         match self.get(key)? {
             Some(value) if value.kind().is_some() => Err(ErrorText::WrongType.into()),
             value => Ok(value),
@@ -350,7 +351,7 @@ impl<'a> View<'a> {
     }
 
     /// A key that must have this type. `None` if it does not exist.
-    pub(crate) fn of_kind(&self, key: &[u8], kind: Kind) -> Result<Option<&'a Value>, CommandError> {
+    pub(crate) fn of_kind(&self, key: &[u8], kind: Kind) -> Result<Option<Record<'a>>, CommandError> {
         match self.get(key)? {
             Some(value) if value.kind() != Some(kind) => Err(ErrorText::WrongType.into()),
             value => Ok(value),
@@ -359,7 +360,7 @@ impl<'a> View<'a> {
 
     /// How many items a key of this type has.
     pub(crate) fn count(&self, key: &[u8], kind: Kind) -> CommandResult {
-        Ok(Reply::count(self.of_kind(key, kind)?.map_or(0, Value::items)))
+        Ok(Reply::count(self.of_kind(key, kind)?.map_or(0, Record::items)))
     }
 
     /// The same with its content.
@@ -384,12 +385,12 @@ impl<'a> View<'a> {
     }
 
     /// The keys of a shard in a fixed order, because that of the hash table differs from server to server.
-    pub(crate) fn shard(&self, number: usize) -> Result<Vec<&'a Value>, CommandError> {
+    pub(crate) fn shard(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
         let state = self.state()?;
         let Some(shard) = self.data()?.shard(number) else { return Ok(Vec::new()) };
-        paid(pay_ns(SHARD_NS + shard.table.len() as u64 * SORTED_KEY_NS))?;
-        let is_alive = |value: &&Value| !is_expired(value, state.now_ms());
-        let mut values: Vec<&Value> = shard.table.iter().filter(is_alive).collect();
+        paid(pay_ns(SHARD_NS + shard.len() as u64 * SORTED_KEY_NS))?;
+        let is_alive = |value: &Record<'_>| !is_expired(value.meta, state.now_ms());
+        let mut values: Vec<Record<'a>> = shard.iter().filter(is_alive).collect();
         values.sort_unstable_by_key(|value| value.key());
         Ok(values)
     }

@@ -5,7 +5,7 @@ use crate::command::Call;
 use crate::commands::read_options;
 use crate::feed::Feed;
 use crate::keyspace::Keyspace;
-use crate::value::Value;
+use crate::record::Record;
 
 /// The entries that a client waits for.
 #[derive(Clone, Debug)]
@@ -145,6 +145,6 @@ impl WantedEntries {
 }
 
 fn stream_of<'a>(keyspace: &'a Keyspace, database: u8, key: &[u8]) -> Option<&'a Collection> {
-    let collection = keyspace.get(database, key).and_then(Value::unpacked);
+    let collection = keyspace.get(database, key).and_then(Record::unpacked);
     collection.filter(|collection| collection.kind() == Kind::Stream)
 }

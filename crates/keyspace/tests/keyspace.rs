@@ -8,7 +8,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use quorate_keyspace::load::{KeyLoader, LoadedPart, PartLoader};
+use quorate_keyspace::load::KeyLoader;
 use quorate_keyspace::{Command, CommandError, ErrorText, Keyspace, Limits, Reply, Transaction};
 
 use checked::{LIMITS, check, command, run, run_command, run_old};
@@ -361,7 +361,7 @@ fn a_transaction_that_does_too_much_changes_nothing() {
     run(&mut keyspace, "set k old px 100");
     run(&mut keyspace, "set gone v");
     let before: Vec<_> =
-        keyspace.iter(0).map(|(key, value)| (key.to_vec(), value.clone(), value.meta())).collect();
+        keyspace.iter(0).map(|(key, value)| (key.to_vec(), value.value(), value.meta())).collect();
     let mut lines =
         vec!["set k new", "del gone", "set new v", "flushdb", "swapdb 0 1", "set big v", "swapdb 0 1"];
     assert!(matches!(
@@ -374,7 +374,7 @@ fn a_transaction_that_does_too_much_changes_nothing() {
     let reply = run_old(&mut keyspace, &transaction(vec![], &lines));
     assert_eq!(reply, Reply::Error(ErrorText::TooMuchWork.into()));
     let mut after: Vec<_> =
-        keyspace.iter(0).map(|(key, value)| (key.to_vec(), value.clone(), value.meta())).collect();
+        keyspace.iter(0).map(|(key, value)| (key.to_vec(), value.value(), value.meta())).collect();
     let mut before = before;
     before.sort_by(|a, b| a.0.cmp(&b.0));
     after.sort_by(|a, b| a.0.cmp(&b.0));
@@ -438,19 +438,17 @@ proptest! {
         }
         let image = keyspace.image();
         let mut loaders: Vec<KeyLoader> = (0..threads).map(|_| KeyLoader::default()).collect();
-        let values = image.shards.iter().flat_map(|shard| shard.values().map(|value| (shard.database, value)));
+        let values = image.shards.iter().flat_map(|shard| shard.records(0).map(|value| (shard.database, value)));
         for (number, (database, value)) in values.enumerate() {
             let mut bytes = Vec::new();
             value.write_to(5, |piece| bytes.extend_from_slice(piece));
-            let value = quorate_keyspace::Value::load(value.kind(), 5, value.key(), &bytes, value.meta());
-            loaders[number % threads].add(5, database, value.unwrap());
+            prop_assert!(loaders[number % threads].add(5, (database, value.key(), value.meta()), value.kind(), &bytes));
         }
-        let parts = PartLoader::all(loaders).into_iter().map(|part| part.finish().unwrap()).collect();
         let state = (image.seed, image.version, keyspace.now_ms());
-        let mut loaded = LoadedPart::join(parts, state, image.heads);
+        let mut loaded = KeyLoader::join(loaders, state, image.heads).unwrap();
         prop_assert_eq!(loaded.digest(), keyspace.digest());
         prop_assert_eq!((loaded.keys(), loaded.data_bytes()), (keyspace.keys(), keyspace.data_bytes()));
-        prop_assert_eq!([9, 10].map(|level| loaded.used_bytes(level)), [9, 10].map(|level| keyspace.used_bytes(level)));
+        prop_assert_eq!([9, 10, 11].map(|level| loaded.used_bytes(level)), [9, 10, 11].map(|level| keyspace.used_bytes(level)));
         prop_assert_eq!(loaded.next_deadline_ms(), keyspace.next_deadline_ms());
         for (line, _) in &steps {
             prop_assert_eq!(run(&mut loaded, line), run(&mut keyspace, line));

@@ -1,9 +1,9 @@
-//! Small collections need at most 1.3 times the memory of Redis.
+//! Small collections need at most 1.1 times the memory of Redis, and count what they need. `scripts/memory` measures whole processes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use peak_alloc::PeakAlloc;
-use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
+use quorate_keyspace::{Command, Context, Keyspace, LEVEL_OF_REAL_MEMORY, Limits, Reply};
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
@@ -30,7 +30,7 @@ const COLLECTIONS: [(&str, usize); 7] = [
 
 fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
     let words: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
-    keyspace.write(&Command::of(&words).unwrap(), &Context::new(LIMITS, 0, 0).at_level(10))
+    keyspace.write(&Command::of(&words).unwrap(), &Context::new(LIMITS, 0, 0).at_level(LEVEL_OF_REAL_MEMORY))
 }
 
 #[test]
@@ -46,13 +46,18 @@ fn small_collections_need_little_more_memory_than_in_redis() {
             ));
         }
         let needed = (MEMORY.current_usage() - before) / KEYS;
-        let counted = keyspace.used_bytes(10).iter().sum::<u64>() as usize / KEYS;
+        let counted = keyspace.used_bytes(LEVEL_OF_REAL_MEMORY).iter().sum::<u64>() as usize / KEYS;
         for bytes in [needed, counted] {
             assert!(
-                bytes * 10 <= in_redis * 13,
+                bytes * 10 <= in_redis * 11,
                 "{line}: {needed} needed, {counted} counted, {in_redis} in Redis"
             );
         }
+        // The allocator rounds up what is needed.
+        assert!(
+            (needed * 9 / 10..needed * 12 / 10).contains(&counted),
+            "{line}: {needed} needed, {counted} counted"
+        );
     }
 }
 

@@ -7,7 +7,21 @@ use crate::fuse::pay_ns;
 use crate::prices::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS};
 use crate::tree::Tree;
 
+/// A larger collection is not built a second time.
+const REFILLED_BYTES_MAX: usize = 64 << 10;
+
 impl Collection {
+    /// After a command has added most items one by one. That leaves a third of each leaf empty, and many collections never change again.
+    pub(crate) fn fill_leaves(&mut self) {
+        if matches!(self.kind, Kind::Hash | Kind::Set | Kind::SortedSet)
+            && self.pairs.bytes() <= REFILLED_BYTES_MAX
+        {
+            for tree in [Some(&mut self.pairs), self.scores.as_deref_mut()].into_iter().flatten() {
+                *tree = Tree::of(tree.between(0..tree.len()));
+            }
+        }
+    }
+
     /// Adds different members to an empty set.
     pub(crate) fn fill(&mut self, members: &[&[u8]]) {
         let pairs = members.iter().map(|member| (with_hash(self.seed, member), &b""[..])).collect();

@@ -15,8 +15,7 @@ use std::borrow::Cow;
 
 use super::compact::{Text, put_text};
 use super::{
-    Collection, EMPTY_BYTES, HASH_BYTES, Kind, SCORE_BYTES, hash_of, score_from_bytes, score_to_bytes,
-    whole_digest,
+    Collection, HASH_BYTES, Kind, SCORE_BYTES, hash_of, score_from_bytes, score_to_bytes, whole_digest,
 };
 use crate::database::Hasher;
 use crate::prices::OPENED_ITEM_NS;
@@ -75,16 +74,15 @@ fn take_score(bytes: &mut &[u8]) -> Option<[u8; SCORE_BYTES]> {
 }
 
 impl Collection {
-    /// The content as a block, behind these bytes. `None` if it is too large. This depends only on the content, so it is the same on all
+    /// The content as a block. `None` if it is too large. This depends only on the content, so it is the same on all
     /// servers.
-    pub(crate) fn pack(&self, before: [&[u8]; 2]) -> Option<Vec<u8>> {
+    #[inline]
+    pub(crate) fn pack(&self) -> Option<Vec<u8>> {
         let (length, bytes) = (self.len(), self.pairs.bytes());
         if length > ITEMS_MAX || bytes > BYTES_MAX || self.more.is_some() {
             return None;
         }
-        let before_bytes: usize = before.iter().map(|part| part.len()).sum();
-        let mut out = Vec::with_capacity(before_bytes + HEAD_BYTES + bytes + length);
-        before.iter().for_each(|part| out.extend_from_slice(part));
+        let mut out = Vec::with_capacity(HEAD_BYTES + bytes + length);
         out.push(length as u8);
         out.extend_from_slice(&(bytes as u16).to_le_bytes());
         out.extend_from_slice(&self.digest.to_le_bytes());
@@ -121,7 +119,7 @@ impl<'a> Packed<'a> {
     pub(crate) fn overhead_bytes(self) -> usize {
         // The second tree has a hash and a score for each member, the first one only the score.
         let scores = if self.kind == Kind::SortedSet { self.bytes() + self.len() * HASH_BYTES } else { 0 };
-        EMPTY_BYTES + scores
+        Collection::EMPTY_BYTES + scores
     }
 
     pub(crate) fn digest(self) -> u64 {
@@ -146,7 +144,7 @@ impl<'a> Packed<'a> {
 
     pub(crate) fn open(self, seed: u64) -> Collection {
         let pairs = Tree::of_small(&self.pairs(seed), self.len());
-        Collection { pairs, digest: self.own_digest(), ..Collection::new(self.kind, seed) }
+        Collection { kind: self.kind, seed, pairs, scores: None, more: None, digest: self.own_digest() }
     }
 
     /// The pairs as in a snapshot.
@@ -239,7 +237,7 @@ mod tests {
                     Kind::List | Kind::Stream => collection.insert_element(0, text.as_bytes()),
                 }
             }
-            let Some(block) = collection.pack([&[], &[]]) else {
+            let Some(block) = collection.pack() else {
                 prop_assert!(collection.bytes() > BYTES_MAX || collection.len() > ITEMS_MAX || kind == Kind::SortedSet);
                 return Ok(());
             };

@@ -4,9 +4,9 @@ use super::bits::{READ_BYTES_MAX, offset};
 use super::{integer, is_word, syntax};
 use crate::edit::{CHANGE_WORK, Edit};
 use crate::error::{CommandError, ErrorText};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::View;
 
 pub(super) static COMMANDS: &[Spec] = &[
@@ -75,7 +75,7 @@ impl Field {
     }
 
     /// The bytes that contain it, as one number, and how many bits follow it there.
-    fn window(self, value: Option<&Value>) -> (u128, usize) {
+    fn window(self, value: Option<Record<'_>>) -> (u128, usize) {
         let (start, end) = (self.at / 8, self.end_byte());
         let bytes = value.into_iter().flat_map(|value| value.pieces(start, end)).flatten();
         let bytes = bytes.chain(std::iter::repeat(&0)).take(end - start);
@@ -92,7 +92,7 @@ impl Field {
         if self.is_signed { (-half, half - 1) } else { (0, 2 * half - 1) }
     }
 
-    fn get(self, value: Option<&Value>) -> i128 {
+    fn get(self, value: Option<Record<'_>>) -> i128 {
         let (window, after) = self.window(value);
         self.number(window >> after & self.mask())
     }
@@ -171,7 +171,7 @@ fn bitfield(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     // The value is extended for all changes at once, even for those that fail, as in Redis.
     let changed = actions.iter().filter(|(_, action)| !matches!(action, Action::Get));
     let end = changed.map(|(field, _)| field.end_byte()).max().unwrap_or(0);
-    let grows = edit.string(key)?.map_or(0, Value::len) < end;
+    let grows = edit.string(key)?.map_or(0, Record::len) < end;
     let mut changes = false;
     // Subscribers are told once, at the end.
     edit.event = "";

@@ -5,9 +5,9 @@ use std::ops::Range;
 use super::{clamped_range, integer, is_word, range, syntax};
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::View;
 
 pub(super) static COMMANDS: &[Spec] = &[
@@ -51,7 +51,7 @@ pub(super) fn offset(argument: &[u8], value_bytes_max: u64) -> Result<usize, Com
 /// The largest value of Redis. Bits behind the end of a value are 0, so they can be read up to here.
 pub(super) const READ_BYTES_MAX: u64 = 512 << 20;
 
-fn byte_at(value: Option<&Value>, place: usize) -> u8 {
+fn byte_at(value: Option<Record<'_>>, place: usize) -> u8 {
     value.and_then(|value| value.piece_at(place).first()).copied().unwrap_or(0)
 }
 
@@ -101,7 +101,7 @@ fn bits(length: usize, in_bits: bool, range: impl Fn(usize) -> Range<usize>) -> 
 }
 
 /// The bytes of a range of bits, each with its place. The other bits of the first and last byte are `fill`.
-fn masked(value: &Value, bits: Range<usize>, fill: bool) -> impl Iterator<Item = (usize, u8)> {
+fn masked(value: Record<'_>, bits: Range<usize>, fill: bool) -> impl Iterator<Item = (usize, u8)> {
     let bytes = value.pieces(bits.start / 8, bits.end.div_ceil(8)).flatten().copied();
     (bits.start / 8..).zip(bytes).map(move |(place, byte)| {
         let first = bits.start.saturating_sub(place * 8).min(8);
@@ -144,7 +144,7 @@ fn bitcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// How many bytes of a range have this value before the first other one.
-fn equal_bytes(value: &Value, places: Range<usize>, byte: u8) -> usize {
+fn equal_bytes(value: Record<'_>, places: Range<usize>, byte: u8) -> usize {
     let mut count = 0;
     for piece in value.pieces(places.start, places.end) {
         let (blocks, _) = piece.as_chunks::<64>();
@@ -221,9 +221,9 @@ fn bitop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let view = edit.view();
     for source in sources {
         let value = view.string(source)?;
-        let length = result.as_ref().map_or(0, Vec::len).max(value.map_or(0, Value::len));
+        let length = result.as_ref().map_or(0, Vec::len).max(value.map_or(0, Record::len));
         view.context.charge_bytes(length)?;
-        let bytes = value.map(|value| value.to_bytes()).unwrap_or_default();
+        let bytes = value.map(Record::to_bytes).unwrap_or_default();
         result = Some(match result {
             None if is_not => bytes.iter().map(|byte| !byte).collect(),
             None => bytes.into_owned(),

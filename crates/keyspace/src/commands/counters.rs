@@ -5,9 +5,9 @@ use quorate_resp::parse_integer;
 use super::integer;
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::{Context, LEVEL_OF_REAL_WORK};
 
 pub(super) static COMMANDS: &[Spec] = &[
@@ -79,7 +79,7 @@ pub(super) fn decimal_sum(
 fn add(edit: &mut Edit<'_>, key: &[u8], number: i64) -> CommandResult {
     let old = match edit.string(key)? {
         Some(value) if value.len() > INTEGER_BYTES_MAX => return Err(ErrorText::NotAnInteger.into()),
-        old => old.map(Value::to_bytes),
+        old => old.map(Record::to_bytes),
     };
     let sum = sum(old.as_deref(), number, ErrorText::NotAnInteger)?;
     edit.set(key, itoa::Buffer::new().format(sum).as_bytes(), Deadline::Keep)?;
@@ -90,7 +90,7 @@ fn incrbyfloat(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     decimal_sum(edit.context, None, args[1], ErrorText::NotAFloat)?;
     let old = match edit.string(args[0])? {
         Some(value) if value.len() > TEXT_BYTES_MAX => return Err(ErrorText::NotAFloat.into()),
-        old => old.map(Value::to_bytes),
+        old => old.map(Record::to_bytes),
     };
     let sum = decimal_sum(edit.context, old.as_deref(), args[1], ErrorText::NotAFloat)?;
     edit.set(args[0], sum.as_bytes(), Deadline::Keep)?;

@@ -8,7 +8,7 @@ use crate::error::{CommandError, ErrorText};
 use crate::fuse::pay_ns;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::value::{Meta, Value};
+use crate::value::Value;
 use crate::view::{LEVEL_OF_RELEASE, View};
 
 pub(super) static COMMANDS: &[Spec] = &[
@@ -78,16 +78,16 @@ fn restore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         ttl if is_absolute => ttl,
         ttl => ttl.saturating_add(now_ms),
     };
-    let value = load(edit, key, payload)?;
+    let value = load(edit, payload)?;
     if deadline_ms != 0 && edit.is_past(deadline_ms) {
         edit.remove(key)?;
         return Ok(Reply::Ok);
     }
-    edit.put(key, &value, deadline_ms)?;
+    edit.put(key, (key, &value), deadline_ms)?;
     Ok(Reply::Ok)
 }
 
-fn load(edit: &Edit<'_>, key: &[u8], payload: &[u8]) -> Result<Value, CommandError> {
+fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
     // The payload can be much longer than the command. So it is read only once, with the data.
     let seed = edit.view().state()?.seed();
     edit.context.charge_bytes(payload.len())?;
@@ -103,11 +103,11 @@ fn load(edit: &Edit<'_>, key: &[u8], payload: &[u8]) -> Result<Value, CommandErr
     Ok(match content {
         Content::String(bytes) => {
             edit.check_value(bytes.len())?;
-            Value::new(key, &bytes, Meta::default())
+            Value::copy_from(&bytes)
         }
         Content::Collection(collection) => {
             edit.check_collection(collection.bytes())?;
-            Value::of_collection(key, *collection, Meta::default())
+            Value::of_collection(*collection)
         }
     })
 }

@@ -4,9 +4,9 @@ use crate::categories::Categories;
 use crate::edit::{Deadline, Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::hyperloglog::{DENSE_BYTES, Registers, dense_place, is_dense, is_valid, place_of};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::{LEVEL_OF_RELEASE, View};
 
 const fn counts(spec: Spec) -> Spec {
@@ -31,14 +31,14 @@ pub(super) static COMMANDS: &[Spec] = &[
 /// The work of reading all registers.
 const REGISTERS_WORK: u64 = 100;
 
-fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a Value>, CommandError> {
+fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
     match view.string(key)? {
         Some(value) if !is_valid(value.piece_at(0), value.len()) => Err(ErrorText::NotHyperLogLog.into()),
         value => Ok(value),
     }
 }
 
-fn registers(view: &View<'_>, value: &Value) -> Result<Registers, CommandError> {
+fn registers(view: &View<'_>, value: Record<'_>) -> Result<Registers, CommandError> {
     view.context.charge(REGISTERS_WORK)?;
     Registers::parse(&value.to_bytes()).ok_or(ErrorText::DamagedHyperLogLog.into())
 }

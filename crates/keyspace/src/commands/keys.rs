@@ -8,6 +8,7 @@ use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::glob::{matches, steps_max};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::value::Value;
@@ -102,16 +103,31 @@ fn type_of(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Status(view.get(args[0])?.map_or("none", type_name)))
 }
 
-fn type_name(value: &Value) -> &'static str {
+fn type_name(value: Record<'_>) -> &'static str {
     value.kind().map_or("string", Kind::name)
 }
 
+/// A value on its way to another key or database.
+struct Taken<'a> {
+    from: &'a [u8],
+    value: Value,
+    deadline_ms: u64,
+}
+
+fn take<'a>(edit: &Edit<'_>, from: &'a [u8]) -> Result<Option<Taken<'a>>, CommandError> {
+    Ok(edit.view().get(from)?.map(|old| Taken {
+        from,
+        value: old.value(),
+        deadline_ms: old.meta().deadline_ms,
+    }))
+}
+
 fn rename(edit: &mut Edit<'_>, args: &Args<'_>) -> Result<(), CommandError> {
-    let value = edit.view().get(args[0])?.cloned().ok_or(ErrorText::NoSuchKey)?;
+    let Taken { from, value, deadline_ms } = take(edit, args[0])?.ok_or(ErrorText::NoSuchKey)?;
     if args[0] != args[1] {
         edit.remove_as(args[0], "rename_from")?;
         edit.event = "rename_to";
-        edit.put(args[1], &value, value.meta().deadline_ms)?;
+        edit.put(args[1], (from, &value), deadline_ms)?;
     }
     Ok(())
 }
@@ -152,7 +168,7 @@ fn copy(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Err(ErrorText::SameObject.into());
     }
     edit.check_imported(to)?;
-    let Some(value) = edit.view().get(source)?.cloned() else { return Ok(Reply::Integer(0)) };
+    let Some(value) = take(edit, source)? else { return Ok(Reply::Integer(0)) };
     edit.event = "copy_to";
     place(edit, to, destination, &value, replaces)
 }
@@ -163,7 +179,7 @@ fn move_to(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Err(ErrorText::SameObject.into());
     }
     edit.check_imported(to)?;
-    let Some(value) = edit.view().get(args[0])?.cloned() else { return Ok(Reply::Integer(0)) };
+    let Some(value) = take(edit, args[0])? else { return Ok(Reply::Integer(0)) };
     if edit.context.is_corrected() {
         edit.database = to;
         let is_free = edit.view().get(args[0])?.is_none();
@@ -184,17 +200,17 @@ fn move_to(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Puts a value into a database, and returns 1 if there was no key in its place, or `replaces` is set.
-fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], value: &Value, replaces: bool) -> CommandResult {
+fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], taken: &Taken<'_>, replaces: bool) -> CommandResult {
     let from = std::mem::replace(&mut edit.database, to);
     let is_free = replaces || edit.view().get(key)?.is_none();
     if is_free {
-        edit.put(key, value, value.meta().deadline_ms)?;
+        edit.put(key, (taken.from, &taken.value), taken.deadline_ms)?;
     }
     edit.database = from;
     Ok(Reply::Integer(is_free.into()))
 }
 
-fn names<'a>(values: impl IntoIterator<Item = &'a Value>) -> Reply {
+fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
     Reply::Array(values.into_iter().map(|value| Reply::bytes(value.key())).collect())
 }
 
@@ -203,7 +219,7 @@ fn matching<'a>(
     view: &View<'a>,
     shard: usize,
     pattern: Option<&[u8]>,
-) -> Result<(usize, Vec<&'a Value>), CommandError> {
+) -> Result<(usize, Vec<Record<'a>>), CommandError> {
     let mut values = view.shard(shard)?;
     let examined = values.len();
     view.context.charge(examined as u64 + 1)?;
@@ -235,7 +251,7 @@ fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
             }
             _ => 0,
         })?;
-    let is_wanted = |value: &&Value| wanted.is_none_or(|name| is_word(name, type_name(value)));
+    let is_wanted = |value: &Record<'_>| wanted.is_none_or(|name| is_word(name, type_name(*value)));
     let first = usize::try_from(cursor).unwrap_or(SHARDS);
     let mut shard = first;
     let (mut examined, mut found) = (0, Vec::new());

@@ -4,9 +4,9 @@ use super::{integer, is_word, syntax};
 use crate::error::{CommandError, ErrorText};
 use crate::fuse::pay_bytes;
 use crate::prices::paid;
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::{LEVEL_OF_REAL_WORK, View};
 
 pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1, 2, 1), lcs)
@@ -91,14 +91,14 @@ struct Match {
 fn lcs(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let options = options(&args[2..])?;
     let (first, second) = (view.string(args[0])?, view.string(args[1])?);
-    let length = |value: Option<&Value>| value.map_or(0, Value::len) as u64 + 1;
+    let length = |value: Option<Record<'_>>| value.map_or(0, Record::len) as u64 + 1;
     let cells = length(first).saturating_mul(length(second));
     view.context.compute(cells.saturating_mul(CELL_NS), cells / CELLS_PER_WORK)?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
         paid(pay_bytes(cells as usize * size_of::<u32>()))?;
     }
     let text =
-        |value: Option<&'_ Value>| value.map(|value| value.to_bytes().into_owned()).unwrap_or_default();
+        |value: Option<Record<'_>>| value.map(|value| value.to_bytes().into_owned()).unwrap_or_default();
     let (first, second) = (text(first), text(second));
     let lengths = Lengths::new(&first, &second);
     let length = lengths.at(first.len(), second.len());

@@ -5,9 +5,7 @@ use quorate_resp::parse_integer;
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Kind};
 use crate::error::ErrorText;
-use crate::keyspace::{DEADLINE_OVERHEAD_BYTES, KEY_OVERHEAD_BYTES};
 use crate::reply::Reply;
-use crate::sizes::Sizes;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES};
 use crate::view::View;
 
@@ -111,8 +109,5 @@ fn usage(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         _ => return syntax(),
     }
     let Some(value) = view.get(args[0])? else { return Ok(Reply::Nil) };
-    let deadline = if value.meta().deadline_ms == 0 { 0 } else { DEADLINE_OVERHEAD_BYTES };
-    let Sizes { data, overhead, packed_data, packed_overhead } = value.sizes();
-    let value = if view.context.is_corrected() { packed_data + packed_overhead } else { data + overhead };
-    Ok(Reply::Integer((value + KEY_OVERHEAD_BYTES + deadline).cast_signed()))
+    Ok(Reply::Integer(value.used_bytes(view.context.level()).cast_signed()))
 }

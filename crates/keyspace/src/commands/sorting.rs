@@ -11,9 +11,9 @@ use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::fuse::{pay_bytes, pay_ns};
 use crate::prices::{ITEM_NS, paid};
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
-use crate::value::Value;
 use crate::view::{LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE, View};
 
 const fn sorts(spec: Spec) -> Spec {
@@ -202,7 +202,7 @@ fn elements(collection: &Collection) -> Vec<&[u8]> {
 }
 
 fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Reply>, CommandError> {
-    let kind = match view.get(key)?.map(Value::kind) {
+    let kind = match view.get(key)?.map(Record::kind) {
         None => return Ok(Vec::new()),
         Some(Some(kind @ (Kind::List | Kind::Set | Kind::SortedSet))) => kind,
         Some(_) => return Err(ErrorText::WrongType.into()),

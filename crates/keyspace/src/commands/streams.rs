@@ -12,10 +12,10 @@ use crate::error::{CommandError, ErrorText};
 use crate::feed::{Feed, read_feeds};
 use crate::flags::Flags;
 use crate::keyspace::Keyspace;
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::tree::put_length;
-use crate::value::Value;
 use crate::view::{Context, LEVEL_OF_RELEASE, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
@@ -63,7 +63,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 
 pub(super) fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a Collection>, CommandError> {
     // Streams are never packed.
-    Ok(view.of_kind(key, Kind::Stream)?.and_then(Value::unpacked))
+    Ok(view.of_kind(key, Kind::Stream)?.and_then(Record::unpacked))
 }
 
 /// `ms-seq` or `ms`, which means that `seq` is this.

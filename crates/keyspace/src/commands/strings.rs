@@ -5,9 +5,9 @@ use super::{integer, is_word, range, syntax};
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
+use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::value::Value;
 use crate::view::{LEVEL_OF_FUSES, View};
 
 // The numbers of commands whose errors contain their name.
@@ -138,8 +138,8 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("key value", "Deletes a key if it has this value."),
 ];
 
-fn value(value: Option<&Value>) -> Reply {
-    value.map_or(Reply::Nil, |value| Reply::Value(value.clone()))
+fn value(value: Option<Record<'_>>) -> Reply {
+    value.map_or(Reply::Nil, |value| Reply::Value(value.value()))
 }
 
 /// With `GET` or `IFEQ`, the reply depends on the old value.
@@ -159,7 +159,7 @@ fn mget(view: &View<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn strlen(view: &View<'_>, args: &Args<'_>) -> CommandResult {
-    Ok(Reply::count(view.string(args[0])?.map_or(0, Value::len)))
+    Ok(Reply::count(view.string(args[0])?.map_or(0, Record::len)))
 }
 
 /// When a `SET` takes effect.
@@ -221,21 +221,22 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     let new_deadline = new_deadline(edit, SET, &lifetime)?;
     let needs_string = returns_old || matches!(condition, Condition::IfEqual(_));
-    let old = if needs_string { edit.string(key)?.cloned() } else { edit.view().get(key)?.cloned() };
+    let old = if needs_string { edit.string(key)? } else { edit.view().get(key)? };
     let is_met = match condition {
         Condition::Always => true,
         Condition::IfMissing => old.is_none(),
         Condition::IfPresent => old.is_some(),
-        Condition::IfEqual(wanted) => old.as_ref().is_some_and(|old| old.is(wanted)),
+        Condition::IfEqual(wanted) => old.is_some_and(|old| old.is(wanted)),
+    };
+    let reply = match (returns_old, is_met) {
+        (true, _) => value(old),
+        (false, true) => Reply::Ok,
+        (false, false) => Reply::Nil,
     };
     if is_met {
         edit.set(key, new, new_deadline)?;
     }
-    Ok(match (returns_old, is_met) {
-        (true, _) => value(old.as_ref()),
-        (false, true) => Reply::Ok,
-        (false, false) => Reply::Nil,
-    })
+    Ok(reply)
 }
 
 fn setnx(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
@@ -350,7 +351,7 @@ fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn append(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let length = edit.string(args[0])?.map_or(0, Value::len);
+    let length = edit.string(args[0])?.map_or(0, Record::len);
     edit.write_at(args[0], length, args[1])?;
     Ok(Reply::count(length + args[1].len()))
 }
@@ -368,7 +369,7 @@ fn getrange(view: &View<'_>, args: &Args<'_>) -> CommandResult {
 fn setrange(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let offset = integer(args[1])?;
     let offset = usize::try_from(offset).map_err(|_| ErrorText::OffsetOutOfRange)?;
-    let length = edit.string(args[0])?.map_or(0, Value::len);
+    let length = edit.string(args[0])?.map_or(0, Record::len);
     if args[2].is_empty() {
         return Ok(Reply::count(length));
     }

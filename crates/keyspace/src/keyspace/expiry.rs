@@ -2,6 +2,7 @@
 
 use super::Keyspace;
 use crate::database::Database;
+use crate::deadlines::Deadlines;
 use crate::news::Events;
 
 impl Keyspace {
@@ -13,13 +14,13 @@ impl Keyspace {
         let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0
-                && let Some(value) = database.remove_expired(hasher, self.now_ms)
+                && let Some(key) = database.remove_expired(hasher, self.now_ms)
             {
                 left -= 1;
                 self.expired += 1;
-                self.history.add(self.version, number, Some(value.key()), "expired", true);
-                self.news.changes(number, value.key(), 0);
-                self.news.happens(Events::EXPIRED, "expired", number, value.key());
+                self.history.add(self.version, number, Some(&key), "expired", true);
+                self.news.changes(number, &key, 0);
+                self.news.happens(Events::EXPIRED, "expired", number, &key);
             }
         }
         self.remove_expired_fields(left);
@@ -27,7 +28,7 @@ impl Keyspace {
 
     fn remove_expired_fields(&mut self, mut left: u64) {
         let is_due = |(_, database): (u8, &Database)| {
-            database.field_deadlines.first().is_some_and(|(due, _)| *due <= self.now_ms)
+            database.field_deadlines.first().is_some_and(|(due, _)| due <= self.now_ms)
         };
         if left == 0 || !self.expiring().any(is_due) {
             return;
@@ -65,13 +66,13 @@ impl Keyspace {
     /// When the next key or field expires.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let all = self.expiring().flat_map(|(_, database)| [&database.deadlines, &database.field_deadlines]);
-        all.filter_map(|deadlines| deadlines.first()).map(|(due, _)| *due).min()
+        all.filter_map(Deadlines::first).map(|(due, _)| due).min()
     }
 
     /// When the next key or field expires that still exists.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let after = (self.now_ms.saturating_add(1), 0);
         let all = self.expiring().flat_map(|(_, database)| [&database.deadlines, &database.field_deadlines]);
-        all.filter_map(|deadlines| deadlines.range(after..).next()).map(|(due, _)| *due).min()
+        all.filter_map(|deadlines| deadlines.from(after).next()).map(|(due, _)| due).min()
     }
 }

@@ -62,7 +62,7 @@ fn a_full_cache_accepts_every_write() {
         let cluster = Cluster::start_with(3, &["--memory-max", "8MiB", "--memory-policy", policy]);
         let leader = cluster.server(cluster.leader());
         let mut client = leader.client();
-        for round in 0..8 {
+        for round in 0..10 {
             let keys = (0..AT_ONCE).map(|key| format!("SET key:{round}:{key} value EX 1000\r\n"));
             client.send_raw(keys.collect::<String>().as_bytes());
             for _ in 0..AT_ONCE {
@@ -164,7 +164,7 @@ fn the_memory_of_deleted_keys_goes_back_to_the_system() {
     let mut client = server.client();
     let resident = || number(&server, "used_memory_rss");
     let value = "v".repeat(80);
-    for thousand in 0..200 {
+    for thousand in 0..320 {
         let keys: Vec<String> = (0..1_000).map(|key| format!("key:{}", thousand * 1_000 + key)).collect();
         let mut words = vec!["MSET"];
         words.extend(keys.iter().flat_map(|key| [key.as_str(), &value]));

@@ -8,8 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_keyspace::keyspace::KEY_OVERHEAD_BYTES;
-use quorate_keyspace::{Command, Value, mix};
+use quorate_keyspace::{Command, Record, mix};
 use quorate_raft::Index;
 
 use super::Group;
@@ -65,7 +64,7 @@ impl ReadTimes {
     }
 
     /// How many writes ago the key was used.
-    fn age(&self, hash: u64, value: &Value, version: u64) -> u64 {
+    fn age(&self, hash: u64, value: Record<'_>, version: u64) -> u64 {
         let since_write = version - value.meta().version.min(version);
         let Some(read) = self.0.get(hash as usize % self.0.len().max(1)).filter(|read| **read > 0) else {
             return since_write;
@@ -185,7 +184,7 @@ impl Eviction {
             }
             repeats = 0;
             let item = entry::evict(database, value.key(), value.meta().version);
-            victims.freed_bytes += (value.key().len() + value.len()) as u64 + KEY_OVERHEAD_BYTES;
+            victims.freed_bytes += value.used_bytes(machine.level());
             victims.item_bytes += item.len();
             victims.items.push(item);
         }
@@ -193,7 +192,7 @@ impl Eviction {
         victims
     }
 
-    fn sample<'a>(&mut self, machine: &'a Machine, samples: usize) -> Option<(u8, &'a Value)> {
+    fn sample<'a>(&mut self, machine: &'a Machine, samples: usize) -> Option<(u8, Record<'a>)> {
         let keyspace = machine.keyspace();
         let is_volatile = matches!(self.policy, EvictionPolicy::VolatileLru | EvictionPolicy::VolatileRandom);
         let mut sample = || {
@@ -207,9 +206,9 @@ impl Eviction {
         if samples == 1 {
             return sample();
         }
-        let samples: Vec<(u8, &Value)> = (0..samples).filter_map(|_| sample()).collect();
-        let age = |value: &Value| self.reads.age(keyspace.hash(value.key()), value, keyspace.version());
-        samples.into_iter().max_by_key(|(_, value)| age(value))
+        let samples: Vec<(u8, Record<'a>)> = (0..samples).filter_map(|_| sample()).collect();
+        let age = |value: Record<'_>| self.reads.age(keyspace.hash(value.key()), value, keyspace.version());
+        samples.into_iter().max_by_key(|(_, value)| age(*value))
     }
 }
 

@@ -59,7 +59,7 @@ use quorate_raft::{MEMBER_INFO_BYTES_MAX, MEMBERS_MAX, Membership, Position};
 use quorate_storage::ClusterId;
 
 pub use blocks::Blocks;
-pub use load_worker::{LoadWorker, LoadedPartition, ShardPartition};
+pub use load_worker::LoadWorker;
 pub use loader::{LoadError, Loader};
 pub use splitter::{Keys, Splitter};
 

@@ -17,9 +17,7 @@ use quorate_storage::{
 };
 
 use crate::machine::Machine;
-use crate::machine::snapshot::{
-    Blocks, Image, LoadError, LoadWorker, LoadedPartition, ShardPartition, Splitter,
-};
+use crate::machine::snapshot::{Blocks, Image, LoadError, LoadWorker, Splitter};
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
 use reading::{PieceRequest, SnapshotReading};
@@ -70,18 +68,15 @@ pub fn load(file: &SnapshotFile) -> Result<Box<Machine>, RestoreError> {
 /// # Errors
 /// If the file is damaged or contains no valid state.
 pub fn restore(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreError> {
-    let mut splitter = Splitter::new(reader.cluster(), reader.position(), reader.bytes());
-    let mut workers = LoadWorker::all(1);
+    let mut splitter = Splitter::new(reader.cluster(), reader.position());
+    let mut worker = LoadWorker::default();
     let mut block = Vec::new();
     while let Some(content) = reader.block_into(&mut block)? {
         let content = &block[content];
         let keys = splitter.block(content).map_err(|error| RestoreError::content(reader, error))?;
-        workers[0].load(&keys, content);
+        worker.load(&keys, content);
     }
-    let partitions =
-        ShardPartition::all(workers).into_iter().map(ShardPartition::finish).collect::<Result<_, _>>();
-    let partitions = partitions.map_err(|error| RestoreError::content(reader, error))?;
-    finish(reader, splitter, partitions)
+    finish(reader, splitter, vec![worker])
 }
 
 /// Assembles the state after everything was read. Compares its digest with the one at the end of the file.
@@ -91,9 +86,9 @@ pub fn restore(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreE
 pub fn finish(
     reader: &SnapshotReader<'_>,
     splitter: Splitter,
-    partitions: Vec<LoadedPartition>,
+    workers: Vec<LoadWorker>,
 ) -> Result<Box<Machine>, RestoreError> {
-    let machine = splitter.finish(partitions).map_err(|error| RestoreError::content(reader, error))?;
+    let machine = splitter.finish(workers).map_err(|error| RestoreError::content(reader, error))?;
     let (recorded, computed) = (reader.digest(), machine.digest());
     match recorded {
         Some(recorded) if recorded == computed => Ok(Box::new(machine)),

@@ -1,7 +1,6 @@
 //! Limits for memory and disk space. All servers give the same answer, because the log contains the limit of
 //! the leader, and the writes that it refused.
 
-use quorate_keyspace::keyspace::KEY_OVERHEAD_BYTES;
 use quorate_keyspace::{CommandError, Transaction};
 
 use super::*;
@@ -55,7 +54,7 @@ fn keys_without_values_count_too() {
     let leader = cluster.leader();
     let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), "")) == Reply::OK;
     let accepted = (10..99).take_while(is_accepted).count() as u64;
-    assert_eq!(accepted, (MEMORY_BYTES_MAX + leader.get()) / (KEY_OVERHEAD_BYTES + 2) + 1);
+    assert_eq!(accepted, (MEMORY_BYTES_MAX + leader.get()) / (72 + 2) + 1);
 }
 
 #[test]
@@ -121,7 +120,7 @@ fn the_memory_use_is_the_same_after_a_snapshot() {
     let memory = machine.memory();
     assert_eq!(loaded.memory(), memory);
     assert_eq!(memory.data_bytes, 2 * 100 + 4);
-    assert_eq!(memory.overhead_bytes, 2 * KEY_OVERHEAD_BYTES);
+    assert_eq!(memory.overhead_bytes, 2 * (14 + 18));
     assert!(memory.session_bytes > 6 * 64 + 300, "{memory:?}");
 }
 

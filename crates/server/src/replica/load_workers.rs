@@ -1,5 +1,4 @@
-//! Loads the state from a snapshot on several threads: one reads and verifies blocks, the others take the
-//! keys out of them, and then each fills its own hash tables.
+//! Loads the state from a snapshot on several threads: one reads and verifies blocks, the others build shards of the keys in them.
 
 use std::num::NonZero;
 use std::ops::Range;
@@ -8,9 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use std::thread::{self, ScopedJoinHandle, available_parallelism};
 
 use quorate_replica::Machine;
-use quorate_replica::machine::snapshot::{
-    Keys, LoadError, LoadWorker, LoadedPartition, ShardPartition, Splitter,
-};
+use quorate_replica::machine::snapshot::{Keys, LoadWorker, Splitter};
 use quorate_replica::transfer::snapshot_worker::{self, RestoreError};
 use quorate_storage::SnapshotReader;
 
@@ -29,27 +26,19 @@ struct Piece {
 /// Loads the state from the beginning of a snapshot.
 pub(crate) fn load(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreError> {
     let workers = available_parallelism().map_or(1, NonZero::get).min(WORKERS_MAX);
-    let mut splitter = Splitter::new(reader.cluster(), reader.position(), reader.bytes());
+    let mut splitter = Splitter::new(reader.cluster(), reader.position());
     let (pieces, given) = sync_channel(BLOCKS_WAITING_MAX);
     let (used, buffers) = channel();
     let given = Mutex::new(given);
-    let partitions = thread::scope(|scope| {
-        let workers = LoadWorker::all(workers);
-        let threads = workers.into_iter().map(|worker| scope.spawn(|| fill(worker, &given, &used)));
-        let threads = threads.collect();
+    let workers = thread::scope(|scope| {
+        let threads = (0..workers).map(|_| scope.spawn(|| fill(&given, &used))).collect();
         let read = read(reader, &mut splitter, &pieces, &buffers);
         // Ends the threads.
         drop(pieces);
         let workers = join(threads);
-        read?;
-        let threads = ShardPartition::all(workers)
-            .into_iter()
-            .map(|partition| scope.spawn(|| partition.finish()))
-            .collect();
-        Ok::<_, RestoreError>(join(threads).into_iter().collect::<Result<Vec<LoadedPartition>, LoadError>>())
+        read.map(|()| workers)
     })?;
-    let partitions = partitions.map_err(|error| RestoreError::content(reader, error))?;
-    snapshot_worker::finish(reader, splitter, partitions)
+    snapshot_worker::finish(reader, splitter, workers)
 }
 
 fn join<T>(threads: Vec<ScopedJoinHandle<'_, T>>) -> Vec<T> {
@@ -58,7 +47,8 @@ fn join<T>(threads: Vec<ScopedJoinHandle<'_, T>>) -> Vec<T> {
 }
 
 /// Loads one block after the other, and returns their buffers.
-fn fill(mut worker: LoadWorker, given: &Mutex<Receiver<Piece>>, used: &Sender<Vec<u8>>) -> LoadWorker {
+fn fill(given: &Mutex<Receiver<Piece>>, used: &Sender<Vec<u8>>) -> LoadWorker {
+    let mut worker = LoadWorker::default();
     loop {
         let next = given.lock().expect("no thread panics while it holds the lock").recv();
         let Ok(Piece { buffer, content, keys }) = next else { return worker };

@@ -1,7 +1,7 @@
 //! The same elements in a list, a hash, a set and a sorted set. Transactions add and remove them, so all four always have the same
 //! size. Beside them, random members leave another set, and must be the same ones on all servers.
 
-use quorate_keyspace::{Call, Command, Keyspace, Reply as Data, Transaction, Value};
+use quorate_keyspace::{Call, Command, Keyspace, Record, Reply as Data, Transaction};
 
 use super::transactions::call;
 use crate::invariants::{Violation, violation};
@@ -78,6 +78,6 @@ fn check_sizes(sizes: &[Data]) -> Result<(), Violation> {
 
 /// Checks the sizes at the end of a run.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), Violation> {
-    let size = |key: &str| Data::count(keyspace.get(0, key.as_bytes()).map_or(0, Value::items));
+    let size = |key: &str| Data::count(keyspace.get(0, key.as_bytes()).map_or(0, Record::items));
     check_sizes(&MIRRORS.map(size))
 }

@@ -302,7 +302,7 @@ fn check_sum(name: &str, common: i64, own: i64) -> Result<(), Violation> {
 /// Checks the counters at the end of a run.
 pub(crate) fn check(keyspace: &Keyspace) -> Result<(), Violation> {
     for (common, own) in SUMS {
-        let value = |key: &[u8]| keyspace.get(0, key).map_or(0, |value| number(&Data::Value(value.clone())));
+        let value = |key: &[u8]| keyspace.get(0, key).map_or(0, |value| number(&Data::Value(value.value())));
         let own = keyspace.iter(0).map(|(key, _)| key).filter(|key| key.starts_with(own.as_bytes()));
         check_sum(common, value(common.as_bytes()), own.map(value).sum())?;
     }

@@ -271,9 +271,9 @@ fn restores(keyspace: &Keyspace) -> Vec<Command> {
 fn content(keyspace: &Keyspace) -> Vec<(u8, Vec<u8>, u64)> {
     let mut all = Vec::new();
     for (number, database) in (0..).zip(keyspace.databases()) {
-        let values: Vec<&Value> = database.shards.iter().flat_map(|shard| shard.table.iter()).collect();
+        let values: Vec<_> = database.shards.iter().flat_map(|shard| shard.iter()).collect();
         all.extend(values.iter().map(|value| (number, value.key().to_vec(), value.digest(1))));
-        let sizes = values.iter().fold(Sizes::default(), |sum, value| sum + value.sizes());
+        let sizes = values.iter().fold(Sizes::default(), |sum, value| sum + Sizes::of(*value));
         let collections = values.iter().filter_map(|value| value.collection(keyspace.seed()));
         let deadlines = values.iter().filter(|value| value.meta().deadline_ms != 0).count();
         let field_deadlines = collections.filter(|fields| fields.next_deadline().is_some()).count();
@@ -356,8 +356,8 @@ fn a_sorted_set_costs_the_same_after_a_restart() {
     let value = old.get(0, b"z").unwrap();
     let mut bytes = Vec::new();
     value.write_to(7, |piece| bytes.extend_from_slice(piece));
-    let new = Value::load(Some(crate::Kind::SortedSet), 7, b"z", &bytes, value.meta()).unwrap();
-    loaded.restore(0, b"z", Some(new));
+    let new = Value::load(Some(crate::Kind::SortedSet), 7, &bytes).unwrap();
+    loaded.restore(0, b"z", Some((new, value.meta())));
     for line in [
         "zrange z 0 -1 withscores",
         "zscan z 0",

@@ -154,7 +154,7 @@ fn put_changes(changes: &Arc<Chunk>, skip: usize, out: &mut BytesMut, _: usize) 
 
 fn put_keys(shard: &ShardImage, skip: usize, out: &mut BytesMut, enough: usize) -> usize {
     let mut count = 0;
-    for value in shard.values().skip(skip) {
+    for value in shard.records(skip) {
         let meta = value.meta();
         let kind = value.kind().map_or(0, |kind| kind as u8);
         let has_deadline = if meta.deadline_ms == 0 { 0 } else { HAS_DEADLINE };

@@ -5,7 +5,7 @@ use quorate_raft::Position;
 use quorate_storage::ClusterId;
 
 use super::IMAGE_FORMAT;
-use super::load_worker::{LoadWorker, ShardPartition};
+use super::load_worker::LoadWorker;
 use super::splitter::Splitter;
 use crate::machine::Machine;
 
@@ -50,13 +50,13 @@ pub enum LoadError {
 /// Decodes the blocks of an image in order, on one thread.
 pub struct Loader {
     splitter: Splitter,
-    workers: Vec<LoadWorker>,
+    worker: LoadWorker,
 }
 
 impl Loader {
     /// Expects the state of this cluster at this position.
     pub fn new(cluster: ClusterId, position: Position) -> Self {
-        Self { splitter: Splitter::new(cluster, position, 0), workers: LoadWorker::all(1) }
+        Self { splitter: Splitter::new(cluster, position), worker: LoadWorker::default() }
     }
 
     /// Decodes the next block.
@@ -65,7 +65,7 @@ impl Loader {
     /// If this cannot be the next block of the expected state.
     pub fn block(&mut self, content: &[u8]) -> Result<(), LoadError> {
         let keys = self.splitter.block(content)?;
-        self.workers.iter_mut().for_each(|worker| worker.load(&keys, content));
+        self.worker.load(&keys, content);
         Ok(())
     }
 
@@ -74,11 +74,7 @@ impl Loader {
     /// # Errors
     /// If a block is missing, or the digest is wrong.
     pub fn finish(self) -> Result<Machine, LoadError> {
-        let partitions = ShardPartition::all(self.workers)
-            .into_iter()
-            .map(ShardPartition::finish)
-            .collect::<Result<_, _>>()?;
-        self.splitter.finish(partitions)
+        self.splitter.finish(vec![self.worker])
     }
 
     /// Bytes kept of an incomplete record.

@@ -13,7 +13,7 @@ use quorate_raft::{Index, Membership, Position, Term};
 use quorate_storage::ClusterId;
 
 use super::cursor::{Cursor, Open, Stop};
-use super::load_worker::{self, LoadedPartition};
+use super::load_worker::{self, LoadWorker};
 use super::loader::LoadError;
 use super::{
     HAS_CHANGES, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, IMAGE_FORMAT,
@@ -28,10 +28,6 @@ use crate::machine::moves::Moves;
 use crate::machine::session::Sessions;
 use crate::machine::users::Users;
 
-/// The number of keys in the head may be wrong, so memory is reserved for at most one key per this many bytes
-/// of the file.
-const KEY_BYTES_EXPECTED: u64 = 32;
-
 /// A larger part of the last changes is malformed: each ends with the change that makes it large.
 const CHANGES_BYTES_MAX: u64 = 16 << 20;
 
@@ -39,10 +35,6 @@ const CHANGES_BYTES_MAX: u64 = 16 << 20;
 /// again.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// The number of the block, starting at 1.
-    pub(super) block: u64,
-    /// About how many keys the whole snapshot has.
-    pub(super) expected: u64,
     /// The seed of the key hashes.
     pub(super) seed: u64,
     /// The record that began in an earlier block and ends in this one, if there is one.
@@ -55,8 +47,6 @@ pub struct Keys {
 pub struct Splitter {
     cluster: ClusterId,
     position: Position,
-    /// The size of the file.
-    bytes: u64,
     /// `None` until it is decoded.
     head: Option<Head>,
     gateways: u64,
@@ -64,7 +54,6 @@ pub struct Splitter {
     databases: u64,
     changes: u64,
     keys: u64,
-    expected_keys: u64,
     sessions: Sessions,
     /// A client's session whose replies have not all been decoded.
     client: Option<Open>,
@@ -91,19 +80,17 @@ struct Head {
 }
 
 impl Splitter {
-    /// Expects the state of this cluster at this position, in a file of `bytes` bytes.
-    pub fn new(cluster: ClusterId, position: Position, bytes: u64) -> Self {
+    /// Expects the state of this cluster at this position.
+    pub fn new(cluster: ClusterId, position: Position) -> Self {
         Self {
             cluster,
             position,
-            bytes,
             head: None,
             gateways: 0,
             clients: 0,
             databases: 0,
             changes: 0,
             keys: 0,
-            expected_keys: 0,
             sessions: Sessions::default(),
             client: None,
             database_heads: Vec::new(),
@@ -127,7 +114,7 @@ impl Splitter {
     }
 
     fn take(&mut self, content: &[u8]) -> Result<Keys, Stop> {
-        let mut keys = Keys { block: self.blocks, ..Keys::default() };
+        let mut keys = Keys::default();
         let mut at = 0;
         keys.seed = self.head.as_ref().map_or(0, |head| head.seed);
         if !self.carry.is_empty() {
@@ -149,7 +136,6 @@ impl Splitter {
                 return Err(Stop::Wrong("bytes are left over"));
             }
         }
-        keys.expected = self.expected_keys;
         keys.seed = self.head.as_ref().map_or(0, |head| head.seed);
         self.carry.extend_from_slice(&content[at..]);
         Ok(keys)
@@ -243,10 +229,7 @@ impl Splitter {
     ///
     /// # Errors
     /// If a block is missing, or the digest is wrong.
-    ///
-    /// # Panics
-    /// If these are not all partitions of one [`super::ShardPartition::all`].
-    pub fn finish(self, partitions: Vec<LoadedPartition>) -> Result<Machine, LoadError> {
+    pub fn finish(self, workers: Vec<LoadWorker>) -> Result<Machine, LoadError> {
         let is_complete = self.carry.is_empty()
             && self.client.is_none()
             && (self.gateways, self.clients, self.databases, self.changes, self.keys) == (0, 0, 0, 0, 0);
@@ -257,11 +240,13 @@ impl Splitter {
             });
         };
         let numbers = (head.seed, head.version, head.now_ms);
+        let keyspace = load_worker::join(workers, numbers, self.database_heads)
+            .map_err(|what| LoadError::Malformed { block: self.blocks, what })?;
         let mut machine = Machine::of_parts(
             (self.cluster, self.position),
             (head.limits, head.membership, head.users),
             self.sessions,
-            load_worker::join(partitions, numbers, self.database_heads).with_scripts(head.scripts),
+            keyspace.with_scripts(head.scripts),
         );
         machine.level = head.level;
         machine.set_import(head.import);
@@ -391,7 +376,6 @@ impl Splitter {
             return Err(Stop::Wrong("there are too many databases"));
         }
         (self.gateways, self.clients, self.databases, self.keys) = (gateways, clients, databases, keys);
-        self.expected_keys = keys.min(self.bytes / KEY_BYTES_EXPECTED);
         let head =
             Head { digest, now_ms, seed, version, limits, membership, users, level, scripts, import, moves };
         self.head = Some(head);

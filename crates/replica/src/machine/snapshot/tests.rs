@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_keyspace::dump::dump;
 use quorate_keyspace::{Call, Command, Transaction, commands};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position, Term};
 use quorate_storage::snapshot::BLOCK_BYTES_MAX;
@@ -188,17 +189,14 @@ fn load_at<'a>(position: Position, blocks: impl IntoIterator<Item = &'a [u8]>) -
 }
 
 fn load_in_parallel(position: Position, blocks: &[&[u8]], workers: usize) -> Result<Machine, LoadError> {
-    let bytes = blocks.iter().map(|block| block.len() as u64).sum();
-    let mut splitter = Splitter::new(cluster(), position, bytes);
-    let mut workers = LoadWorker::all(workers);
+    let mut splitter = Splitter::new(cluster(), position);
+    let mut workers: Vec<_> = (0..workers).map(|_| LoadWorker::default()).collect();
     let count = workers.len();
     for (number, block) in blocks.iter().enumerate() {
         let keys = splitter.block(block)?;
         workers[number % count].load(&keys, block);
     }
-    let partitions =
-        ShardPartition::all(workers).into_iter().map(ShardPartition::finish).collect::<Result<_, _>>()?;
-    splitter.finish(partitions)
+    splitter.finish(workers)
 }
 
 fn load(machine: &Machine, blocks: &[Bytes]) -> Result<Machine, LoadError> {
@@ -218,7 +216,11 @@ fn check_equal(one: &Machine, other: &Machine) {
     assert_eq!(counts(one), counts(other));
     for database in 0..DATABASES_USED {
         for (key, value) in one.keyspace().iter(database) {
-            assert_eq!(other.keyspace().get(database, key), one.keyspace().get(database, key));
+            let content = |machine: &Machine| {
+                let found = machine.keyspace().get(database, key)?;
+                Some((found.meta(), dump(found, machine.keyspace().seed())))
+            };
+            assert_eq!(content(other), content(one));
             assert_eq!(value.key(), key);
         }
     }

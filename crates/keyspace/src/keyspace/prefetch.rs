@@ -1,0 +1,75 @@
+//! Fetches keys into the processor's cache before their commands run.
+
+use std::hint::black_box;
+
+use super::Keyspace;
+use crate::command::Call;
+use crate::database::shard_of;
+use crate::page::{Page, tag_of};
+use crate::spec::Keys;
+use crate::value::{Body, More};
+
+/// Keys that are fetched into the processor's cache together: about as many as it can wait for at once.
+pub const PREFETCHED_MAX: usize = 32;
+/// The places of a long value that are read: one in each of the first cache lines. The processor fetches the following ones without being asked.
+const TOUCHED: [usize; 5] = [0, 56, 120, 184, 248];
+
+fn touch(body: &Body) -> usize {
+    match body {
+        Body::Block(block) => {
+            TOUCHED.iter().filter_map(|place| block.get(*place)).map(|byte| usize::from(*byte)).sum()
+        }
+        Body::More(more) => usize::from(matches!(**more, More::Large(_))),
+    }
+}
+
+impl Keyspace {
+    /// Fetches the keys of the next commands into the processor's cache, at most [`PREFETCHED_MAX`] keys.
+    ///
+    /// To find a key, the processor waits for memory four to six times in a row, which takes longer than everything
+    /// else. Each loop below goes one step further for all keys, so that it waits for all of them at once.
+    pub fn prefetch<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
+        let mut places = [(0u8, 0u64); PREFETCHED_MAX];
+        let mut pages = [None; PREFETCHED_MAX];
+        let mut count = 0;
+        let mut touched = 0;
+        let mut note = |database: u8, key: &[u8]| {
+            places[count] = (database, self.hasher.hash(key));
+            count += 1;
+            count == PREFETCHED_MAX
+        };
+        for call in calls {
+            let is_full = if call.spec.keys == Keys::FIRST && call.spec.names() == 1 {
+                call.first_argument().is_some_and(|key| note(call.database, key))
+            } else {
+                call.spec.keys_in(&call.arguments()).any(|key| note(call.database, key))
+            };
+            if is_full {
+                break;
+            }
+        }
+        for (page, (database, hash)) in pages.iter_mut().zip(&places[..count]) {
+            *page = self.database(*database).shard(shard_of(*hash)).and_then(|shard| shard.page(*hash));
+        }
+        for page in pages.iter().flatten() {
+            touched += page.address();
+        }
+        for page in pages.iter().flatten() {
+            touched += usize::from(page.touch());
+        }
+        let mut outside: [&[Body]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
+        for ((page, (_, hash)), outside) in pages.iter().zip(&places[..count]).zip(&mut outside) {
+            // Comparing the keys would wait for each of them. The first candidate is nearly always right.
+            let Some(records) = page.map(Page::records) else { continue };
+            if let Some((_, place)) = records.places().find(|(tag, _)| *tag == tag_of(*hash)) {
+                touched += usize::from(records.touch(place));
+                *outside = records.outside_of(place);
+            }
+        }
+        let bodies = || outside[..count].iter().copied().flatten();
+        touched += bodies().filter(|body| matches!(body, Body::Block(_))).count();
+        touched += bodies().map(touch).sum::<usize>();
+        // Otherwise the compiler would remove all of this.
+        black_box(touched);
+    }
+}

@@ -1,0 +1,217 @@
+//! A key with its value, version and deadline, as commands and snapshots read it.
+
+use std::borrow::Cow;
+
+use crate::collection::{Collection, Found, Kind, Packed};
+use crate::prices::{pay_for, pay_to_read};
+use crate::value::large::{CHUNK_BYTES, Large, chunk_digest};
+use crate::value::{Body, Meta, More, Value, mix};
+
+/// See the module documentation. It borrows from the keyspace; [`Record::value`] can be kept.
+#[derive(Clone, Copy)]
+pub struct Record<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) meta: Meta,
+    /// `None` for a string.
+    pub(crate) kind: Option<Kind>,
+    pub(crate) held: Held<'a>,
+}
+
+/// The content of a value.
+#[derive(Clone, Copy)]
+pub(crate) enum Held<'a> {
+    /// A short string or a packed collection. To keep it means to copy it.
+    Borrowed(&'a [u8]),
+    Shared(&'a Body),
+}
+
+/// The form of a value.
+pub(crate) enum Content<'a> {
+    Small(&'a [u8]),
+    Large(&'a Large),
+    Packed(Packed<'a>),
+    Collection(&'a Collection),
+}
+
+impl<'a> Held<'a> {
+    /// The bytes, if they are one block.
+    #[inline]
+    pub(crate) fn block(self) -> Result<&'a [u8], &'a More> {
+        match self {
+            Self::Borrowed(block) => Ok(block),
+            Self::Shared(Body::Block(block)) => Ok(block),
+            Self::Shared(Body::More(more)) => Err(more),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn to_body(self) -> Body {
+        match self {
+            Self::Borrowed(block) => Body::Block(block.into()),
+            Self::Shared(body) => body.clone(),
+        }
+    }
+}
+
+impl<'a> Record<'a> {
+    /// The key.
+    pub fn key(self) -> &'a [u8] {
+        self.key
+    }
+
+    /// Version and deadline.
+    pub fn meta(self) -> Meta {
+        self.meta
+    }
+
+    /// The type, if this is no string.
+    pub fn kind(self) -> Option<Kind> {
+        self.kind
+    }
+
+    /// The value for a reply, or for another key. Copies only a short one.
+    #[inline]
+    pub fn value(self) -> Value {
+        Value { body: self.held.to_body(), kind: self.kind, is_of_key: !self.key.is_empty() }
+    }
+
+    #[inline]
+    pub(crate) fn content(self) -> Content<'a> {
+        match (self.held.block(), self.kind) {
+            (Ok(bytes), None) => Content::Small(bytes),
+            (Ok(block), Some(kind)) => Content::Packed(Packed { kind, block }),
+            (Err(More::Large(large)), _) => Content::Large(large),
+            (Err(More::Collection(collection)), _) => Content::Collection(collection),
+        }
+    }
+
+    /// The bytes of a small string.
+    fn small(self) -> Option<&'a [u8]> {
+        if let Content::Small(bytes) = self.content() { Some(bytes) } else { None }
+    }
+
+    /// What a change pays for opening it.
+    pub(crate) fn opening_ns(self) -> u64 {
+        if let Content::Packed(packed) = self.content() { packed.opening_ns() } else { 0 }
+    }
+
+    /// The content for a command that reads it, if this is no string. `seed` is that of the keyspace.
+    pub(crate) fn found(self, seed: u64) -> Option<Found<'a>> {
+        match self.content() {
+            Content::Small(_) | Content::Large(_) => None,
+            Content::Packed(packed) => Some(Found::packed(packed, seed)),
+            Content::Collection(collection) => Some(Found::Open(Cow::Borrowed(collection))),
+        }
+    }
+
+    /// The content, if this is no string. `seed` is that of the keyspace.
+    pub fn collection(self, seed: u64) -> Option<Cow<'a, Collection>> {
+        match self.content() {
+            Content::Small(_) | Content::Large(_) => None,
+            Content::Packed(packed) => Some(Cow::Owned(packed.open(seed))),
+            Content::Collection(collection) => Some(Cow::Borrowed(collection)),
+        }
+    }
+
+    /// A collection that is not packed.
+    pub(crate) fn unpacked(self) -> Option<&'a Collection> {
+        if let Content::Collection(collection) = self.content() { Some(collection) } else { None }
+    }
+
+    /// The number of bytes, without the key. A collection has those that a snapshot contains.
+    #[inline]
+    pub fn len(self) -> usize {
+        match self.content() {
+            Content::Small(bytes) => bytes.len(),
+            Content::Large(large) => large.len(),
+            Content::Packed(packed) => packed.bytes(),
+            Content::Collection(collection) => collection.bytes(),
+        }
+    }
+
+    /// The number of items, if this is no string.
+    pub fn items(self) -> usize {
+        match self.content() {
+            Content::Small(_) | Content::Large(_) => 0,
+            Content::Packed(packed) => packed.len(),
+            Content::Collection(collection) => collection.len(),
+        }
+    }
+
+    /// Whether there are no bytes.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// All bytes of a string in one piece. Copies them if they are in several chunks.
+    pub fn to_bytes(self) -> Cow<'a, [u8]> {
+        pay_for(0, self.len());
+        match self.small() {
+            Some(bytes) => Cow::Borrowed(bytes),
+            None if self.len() <= CHUNK_BYTES => Cow::Borrowed(self.piece_at(0)),
+            None => Cow::Owned(self.pieces(0, self.len()).collect::<Vec<_>>().concat()),
+        }
+    }
+
+    /// Hands out the bytes that a snapshot contains, piece by piece. `seed` is that of the keyspace.
+    pub fn write_to(self, seed: u64, mut out: impl FnMut(&[u8])) {
+        match self.content() {
+            Content::Small(bytes) => out(bytes),
+            Content::Packed(packed) => out(&packed.pairs(seed)),
+            Content::Large(_) | Content::Collection(_) => {
+                self.pieces(0, self.len()).for_each(out);
+            }
+        }
+    }
+
+    /// Whether the value consists of these bytes. Copies nothing.
+    pub fn is(self, bytes: &[u8]) -> bool {
+        let mut rest = bytes;
+        self.len() == bytes.len()
+            && pay_to_read(bytes.len())
+            && self.pieces(0, bytes.len()).all(|piece| {
+                let (first, after) = rest.split_at(piece.len());
+                rest = after;
+                first == piece
+            })
+    }
+
+    /// The bytes of a string from `offset` on that are in one piece; empty at the end.
+    #[inline]
+    pub fn piece_at(self, offset: usize) -> &'a [u8] {
+        let piece = match self.content() {
+            Content::Small(bytes) | Content::Packed(Packed { block: bytes, .. }) => bytes.get(offset..),
+            Content::Large(large) => large.piece_at(offset),
+            Content::Collection(collection) => return collection.piece_at(offset),
+        };
+        piece.unwrap_or_default()
+    }
+
+    /// The bytes of a range, piece by piece. Ends early at the end of the value.
+    pub fn pieces(self, start: usize, end: usize) -> impl Iterator<Item = &'a [u8]> {
+        let mut at = start;
+        std::iter::from_fn(move || {
+            let piece = self.piece_at(at);
+            let piece = &piece[..piece.len().min(end.saturating_sub(at))];
+            pay_to_read(piece.len());
+            at += piece.len();
+            (!piece.is_empty()).then_some(piece)
+        })
+    }
+
+    /// A digest of everything, in which `hash` stands for the key. It does not depend on how the value is
+    /// stored.
+    #[inline(always)]
+    pub(crate) fn digest(self, hash: u64) -> u64 {
+        let content = match self.content() {
+            Content::Small([]) => 0,
+            Content::Small(bytes) => chunk_digest(0, crc32c::crc32c(bytes)),
+            Content::Large(large) => large.digest(),
+            Content::Packed(packed) => packed.digest(),
+            Content::Collection(collection) => collection.digest(),
+        };
+        let Meta { version, deadline_ms } = self.meta;
+        let length = self.len() as u64;
+        mix(hash ^ mix(content ^ length.rotate_left(48)) ^ mix(version ^ mix(deadline_ms)).rotate_left(1))
+    }
+}

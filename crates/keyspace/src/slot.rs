@@ -1,0 +1,147 @@
+//! One key while it is changed.
+
+use crate::collection::{Collection, Kind};
+use crate::page::{Page, Place};
+use crate::prices::pay_for;
+use crate::record::{Content, Held, Record};
+use crate::value::large::Large;
+use crate::value::{Body, Meta, More, SMALL_BYTES_MAX, Value};
+
+/// The place of a key, whether it exists or not.
+pub(crate) struct Slot<'a> {
+    page: &'a mut Page,
+    tag: u8,
+    key: &'a [u8],
+    place: Option<Place>,
+    /// The key has expired, so a change does not see it.
+    is_hidden: bool,
+}
+
+/// Whether a command pays for a copy of a string when it changes a part of it, or gives it another name. Prices are part of the replicated
+/// state, so this must not follow the form in which a value is stored.
+pub(crate) fn is_copied(key: &[u8], bytes: usize) -> bool {
+    key.len() + bytes <= 4 << 10
+}
+
+impl<'a> Slot<'a> {
+    #[inline]
+    pub(crate) fn new(page: &'a mut Page, tag: u8, key: &'a [u8]) -> Self {
+        let place = page.records().find(tag, |record| record.key == key).map(|(place, _)| place);
+        Self { page, tag, key, place, is_hidden: false }
+    }
+
+    /// The key, unless it is missing or hidden.
+    #[inline(always)]
+    pub(crate) fn get(&self) -> Option<Record<'_>> {
+        if self.is_hidden { None } else { self.stored() }
+    }
+
+    /// The key, even if it is hidden.
+    #[inline(always)]
+    pub(crate) fn stored(&self) -> Option<Record<'_>> {
+        Some(self.page.records().get(self.place?))
+    }
+
+    /// The key counts as missing until it is set.
+    pub(crate) fn hide(&mut self) {
+        self.is_hidden = true;
+    }
+
+    pub(crate) fn remove(&mut self) {
+        if let Some(place) = self.place.take() {
+            self.page.remove(place);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn put(&mut self, kind: Option<Kind>, held: Held<'_>, meta: Meta) {
+        self.place = Some(self.page.put(self.place, self.tag, Record { key: self.key, meta, kind, held }));
+        self.is_hidden = false;
+    }
+
+    pub(crate) fn set(&mut self, value: &Value, meta: Meta) {
+        self.put(value.kind, Held::Shared(&value.body), meta);
+    }
+
+    #[inline]
+    pub(crate) fn set_string(&mut self, bytes: &[u8], meta: Meta) {
+        match bytes.len() {
+            ..=SMALL_BYTES_MAX => self.put(None, Held::Borrowed(bytes), meta),
+            _ => self.set(&Value::copy_from(bytes), meta),
+        }
+    }
+
+    pub(crate) fn set_collection(&mut self, mut collection: Collection, meta: Meta) {
+        let kind = Some(collection.kind());
+        match collection.pack() {
+            Some(block) => self.put(kind, Held::Borrowed(&block), meta),
+            None => {
+                collection.fill_leaves();
+                self.put(kind, Held::Shared(&Body::of_more(More::Collection(collection))), meta);
+            }
+        }
+    }
+
+    /// Does nothing if the key is missing.
+    pub(crate) fn set_meta(&mut self, meta: Meta) {
+        if let (Some(place), false) = (self.place, self.is_hidden) {
+            self.page.set_meta(place, meta);
+        }
+    }
+
+    fn change_more<R>(&mut self, meta: Meta, change: impl FnOnce(&mut More) -> R) -> Option<R> {
+        self.set_meta(meta);
+        self.page.change_more(self.place?, change)
+    }
+
+    /// Overwrites the bytes of a string from `offset` on, and extends it if necessary. Fills a gap with zeros. A missing key counts as empty.
+    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8], version: u64) {
+        let old = self.get();
+        let meta = Meta { version, ..old.map(Record::meta).unwrap_or_default() };
+        if let Some(old) = old.filter(|old| is_copied(old.key, old.len())) {
+            pay_for(0, old.len());
+        }
+        let Ok(old) = old.map_or(Ok(&[][..]), |old| old.held.block()) else {
+            self.change_more(meta, |more| {
+                if let More::Large(large) = more {
+                    large.write(offset, bytes);
+                }
+            });
+            return;
+        };
+        let length = old.len().max(offset + bytes.len());
+        if length <= SMALL_BYTES_MAX {
+            let mut changed = [0; SMALL_BYTES_MAX];
+            changed[..old.len()].copy_from_slice(old);
+            changed[offset..offset + bytes.len()].copy_from_slice(bytes);
+            return self.set_string(&changed[..length], meta);
+        }
+        let mut large = Large::of(old);
+        large.write(offset, bytes);
+        self.put(None, Held::Shared(&Body::of_more(More::Large(large))), meta);
+    }
+
+    /// Changes the content and gives it a version. `None` if the key is missing, or a string.
+    pub(crate) fn change_collection<R>(
+        &mut self,
+        (seed, version): (u64, u64),
+        change: impl FnOnce(&mut Collection) -> R,
+    ) -> Option<R> {
+        let old = self.get()?;
+        let (kind, meta) = (old.kind?, Meta { version, ..old.meta });
+        if let Content::Packed(packed) = old.content() {
+            let mut collection = packed.open(seed);
+            let result = change(&mut collection);
+            self.set_collection(collection, meta);
+            return Some(result);
+        }
+        let (result, block) = self.change_more(meta, |more| match more {
+            More::Collection(collection) => Some((change(collection), collection.pack())),
+            More::Large(_) => None,
+        })??;
+        if let Some(block) = block {
+            self.put(Some(kind), Held::Borrowed(&block), meta);
+        }
+        Some(result)
+    }
+}

@@ -1,0 +1,134 @@
+//! A long string in chunks, so that a change copies and checks only the chunks that it touches.
+
+use std::sync::{Arc, LazyLock};
+
+use super::mix;
+use crate::sizes::allocated;
+
+/// Bytes of a chunk. All chunks of a value are full except the last.
+pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+
+/// A chunk of zeros, shared by all values that `SETRANGE` or `SETBIT` has extended.
+static ZEROS: LazyLock<Chunk> = LazyLock::new(|| Chunk::new(vec![0; CHUNK_BYTES]));
+
+#[derive(Clone, Default)]
+pub(crate) struct Large {
+    chunks: Vec<Chunk>,
+    length: usize,
+    /// The sum of the digests of all chunks.
+    digest: u64,
+}
+
+#[derive(Clone)]
+struct Chunk {
+    bytes: Arc<Vec<u8>>,
+    checksum: u32,
+}
+
+pub(crate) fn chunk_digest(number: usize, checksum: u32) -> u64 {
+    mix((number as u64) << 32 | u64::from(checksum))
+}
+
+impl Large {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let mut large =
+            Self { chunks: Vec::with_capacity(bytes.len().div_ceil(CHUNK_BYTES)), ..Self::default() };
+        large.write(0, bytes);
+        large
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.length
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// The bytes from `offset` to the end of its chunk.
+    pub(crate) fn piece_at(&self, offset: usize) -> Option<&[u8]> {
+        self.chunks.get(offset / CHUNK_BYTES)?.bytes.get(offset % CHUNK_BYTES..)
+    }
+
+    /// Overwrites the bytes from `offset` on, and fills a gap before them with zeros.
+    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) {
+        while self.length < offset {
+            self.extend_with_zeros(offset);
+        }
+        let mut rest = bytes;
+        let mut at = offset;
+        while !rest.is_empty() {
+            let place = at % CHUNK_BYTES;
+            let (now, later) = rest.split_at(rest.len().min(CHUNK_BYTES - place));
+            self.change_chunk(at / CHUNK_BYTES, |chunk| chunk.write(place, now));
+            at += now.len();
+            rest = later;
+        }
+        self.length = self.length.max(at);
+    }
+
+    /// Adds zeros up to `end` or to the end of the next chunk.
+    fn extend_with_zeros(&mut self, end: usize) {
+        let place = self.length % CHUNK_BYTES;
+        let count = (end - self.length).min(CHUNK_BYTES - place);
+        let number = self.length / CHUNK_BYTES;
+        if count == CHUNK_BYTES {
+            self.digest = self.digest.wrapping_add(chunk_digest(number, ZEROS.checksum));
+            self.chunks.push(ZEROS.clone());
+        } else {
+            self.change_chunk(number, |chunk| chunk.write(place, &ZEROS.bytes[..count]));
+        }
+        self.length += count;
+    }
+
+    fn change_chunk(&mut self, number: usize, change: impl FnOnce(&mut Chunk)) {
+        if number == self.chunks.len() {
+            self.chunks.push(Chunk::new(Vec::new()));
+        } else {
+            let old = chunk_digest(number, self.chunks[number].checksum);
+            self.digest = self.digest.wrapping_sub(old);
+        }
+        let chunk = &mut self.chunks[number];
+        change(chunk);
+        self.digest = self.digest.wrapping_add(chunk_digest(number, chunk.checksum));
+    }
+}
+
+impl Chunk {
+    fn new(bytes: Vec<u8>) -> Self {
+        let checksum = crc32c::crc32c(&bytes);
+        Self { bytes: Arc::new(bytes), checksum }
+    }
+
+    fn write(&mut self, place: usize, new: &[u8]) {
+        let bytes = Arc::make_mut(&mut self.bytes);
+        // Doubling would waste a third of the memory of strings that grow.
+        bytes.reserve_exact(allocated(place + new.len()).saturating_sub(bytes.len()));
+        if place == bytes.len() {
+            bytes.extend_from_slice(new);
+            self.checksum = crc32c::crc32c_append(self.checksum, new);
+            return;
+        }
+        let overwritten = new.len().min(bytes.len() - place);
+        bytes[place..place + overwritten].copy_from_slice(&new[..overwritten]);
+        bytes.extend_from_slice(&new[overwritten..]);
+        self.checksum = crc32c::crc32c(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise a thousand readers of a value that grows would hold a thousand copies of it.
+    #[test]
+    fn a_change_under_a_reader_copies_only_the_chunk_that_it_touches() {
+        let mut new = Large::of(&vec![b'x'; 8 << 20]);
+        let old = new.clone();
+        new.write(5 << 20, b"y");
+        let copied =
+            old.chunks.iter().zip(&new.chunks).filter(|(old, new)| !Arc::ptr_eq(&old.bytes, &new.bytes));
+        assert_eq!(copied.count(), 1);
+        assert_eq!([&old, &new].map(|it| it.piece_at(5 << 20).unwrap()[0]), *b"xy");
+    }
+}

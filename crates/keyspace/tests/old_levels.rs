@@ -1,0 +1,120 @@
+//! A log of an old level that was written at the memory limit must give the same replies, prices, counts and digests as in the program that
+//! wrote it, however keys are stored today.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+use quorate_keyspace::{Call, Command, CommandError, Context, Keyspace, Limits, Reply, Transaction, mix};
+
+const LIMITS: Limits =
+    Limits { key_bytes_max: 64 << 10, value_bytes_max: 1 << 20, memory_bytes_max: 300_000, other_bytes: 0 };
+const COMMANDS: u64 = 30_000;
+
+/// `K` is a key, `V` a value, `M` a member, `N` a number. `*` repeats the words behind it.
+const LINES: [&str; 34] = [
+    "set K V",
+    "set K V px N",
+    "set K V get",
+    "append K V",
+    "setrange K N V",
+    "incrby K N",
+    "getdel K",
+    "mget K K",
+    "del K",
+    "del K K",
+    "pexpire K N",
+    "persist K",
+    "rename K K",
+    "copy K K replace",
+    "move K 1",
+    "memory usage K",
+    "hset K * M M",
+    "hset K M V",
+    "hdel K * M",
+    "hincrby K M N",
+    "hgetall K",
+    "sadd K * M",
+    "srem K * M",
+    "spop K",
+    "zadd K * N M",
+    "zrem K * M",
+    "zpopmin K N",
+    "rpush K * M",
+    "lpush K V",
+    "lpop K N",
+    "xadd K N M V",
+    "hpexpire K N fields 1 M",
+    "scan N count 1000",
+    "setbit K N 1",
+];
+/// Around the lengths at which the form of a key or value changes.
+const LENGTHS: [u64; 10] = [0, 0, 0, 0, 0, 90, 245, 2_030, 4_080, 32_760];
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 += 1;
+        mix(self.0) % end
+    }
+
+    fn word(&mut self, form: &str) -> Vec<u8> {
+        match form {
+            "K" => match self.below(200) {
+                0 => Vec::new(),
+                number @ 1..20 => vec![b'k'; (LENGTHS[5 + number as usize % 4] + number) as usize],
+                number => format!("key:{number}").into_bytes(),
+            },
+            "V" => vec![b'1'; (LENGTHS[self.below(10) as usize] + self.below(20)) as usize],
+            "M" => format!("{}{}", ["", "member"][self.below(2) as usize], self.below(300)).into_bytes(),
+            "N" => (1 + self.below(5_000)).to_string().into_bytes(),
+            word => word.into(),
+        }
+    }
+
+    fn call(&mut self) -> Call {
+        let line = LINES[self.below(LINES.len() as u64) as usize];
+        let (first, repeated) = line.split_once(" * ").unwrap_or((line, ""));
+        let count = [1, 3, 10, 40, 200][self.below(5) as usize];
+        let forms = first.split(' ').chain((0..count).flat_map(|_| repeated.split_whitespace()));
+        let words: Vec<Vec<u8>> = forms.map(|form| self.word(form)).collect();
+        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        Command::of(&words).unwrap().calls()[0].clone()
+    }
+}
+
+/// A digest of everything that has happened, and how many commands were refused.
+fn replay(level: u16) -> (u64, usize) {
+    let (mut keyspace, mut random) = (Keyspace::new(7), Random(0));
+    let (mut digest, mut refused) = (0, 0);
+    for now_ms in 1..=COMMANDS {
+        keyspace.advance(now_ms, 2);
+        let command = match random.below(10) {
+            0 => Command::Transaction(Box::new(Transaction {
+                watched: Vec::new(),
+                commands: (0..4).map(|_| random.call()).collect(),
+            })),
+            _ => Command::Single(random.call()),
+        };
+        if command.calls().iter().any(|call| call.spec.level > level) {
+            continue;
+        }
+        let context = Context::new(LIMITS, now_ms, now_ms).at_level(level);
+        let reply = keyspace.write(&command, &context);
+        refused += usize::from(matches!(reply, Reply::Error(CommandError::OutOfMemory { .. })));
+        let ((work, bytes), [data, overhead]) = (context.paid(), keyspace.used_bytes(level));
+        let facts = [reply.digest(), work, bytes, data, overhead, keyspace.digest()];
+        digest = facts.into_iter().fold(digest, |digest, fact| mix(digest ^ fact));
+    }
+    (digest, refused)
+}
+
+/// The numbers are those of this file in commit bcc8f6d5.
+#[test]
+fn logs_at_the_memory_limit_replay_as_they_were_written() {
+    let written = [
+        (10_423_082_093_913_869_101, 13_348),
+        (10_610_734_010_427_234_779, 15_292),
+        (313_887_020_487_991_838, 15_876),
+    ];
+    assert_eq!([1, 9, 10].map(replay), written);
+}
