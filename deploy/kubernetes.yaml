@@ -140,7 +140,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # The data may use half of this memory, and clients 1 GiB.
+          # The data may use half of this memory, and clients an eighth.
           resources:
             requests: { cpu: 500m, memory: 4Gi }
             limits: { memory: 4Gi }

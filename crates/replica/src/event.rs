@@ -71,6 +71,8 @@ pub enum Event {
         /// Which keys are removed when it is reached.
         policy: EvictionPolicy,
     },
+    /// Bytes by which this process can grow before it is in danger. Several times per second; `None` if it does not matter or is unknown.
+    MemoryLeft(Option<u64>),
     /// The result of one of the [`Actions::snapshot_jobs`].
     Snapshot(SnapshotNews),
     /// The result of one of the [`Actions::long_reads`].
@@ -92,6 +94,8 @@ pub struct PeerReport {
     pub node: NodeId,
     /// Its `--memory-max` in bytes; 0 = no limit.
     pub memory_bytes_max: u64,
+    /// Its latest [`Event::MemoryLeft`].
+    pub memory_left_bytes: Option<u64>,
     /// Whether it has applied its log since its start. Until then, it should not lead.
     pub has_caught_up: bool,
     /// Whether its disk needs long for a sync.

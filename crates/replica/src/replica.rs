@@ -246,6 +246,9 @@ impl Replica {
                     (self.config.memory_bytes_max, self.config.eviction) = (bytes_max, policy);
                     self.with_member(|member, _| member.group.limit_memory(bytes_max, policy));
                 }
+                Event::MemoryLeft(bytes) => {
+                    self.with_member(|member, out| member.group.note_memory_left(out.id, bytes));
+                }
                 Event::TakeSnapshot => self.with_member(|member, _| member.group.transfers.ask()),
                 Event::Snapshot(SnapshotNews::Backup(BackupNews::Read { to, .. }))
                     if self.member().is_none() =>

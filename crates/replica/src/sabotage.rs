@@ -10,7 +10,7 @@ use quorate_raft::sabotage::{correctly, is_on};
 use quorate_raft::{Index, Membership, Node, NodeId, Position, ReadToken};
 use quorate_storage::known_boots::Verdict;
 use quorate_storage::{
-    ClusterId, Founder, Identity, Incarnation, SnapshotError, Wal, WriteError, WritePlace,
+    ClusterId, DiskError, Founder, Identity, Incarnation, SnapshotError, Wal, WriteError, WritePlace,
 };
 
 use crate::cluster::checks::{Checks, Report};
@@ -31,6 +31,7 @@ use crate::member::succession::Advantage;
 use crate::replica::Replica;
 use crate::replica::stale_peers::{PeerBoots, Screening};
 use crate::transfer::backup::Backups;
+use crate::transfer::snapshot_worker::Worked;
 use crate::wire::{HeldAnswer, PeerEnvelope, ServiceMessage};
 
 mod state_machine;
@@ -165,7 +166,22 @@ pub(crate) fn limit_of_majority(own: u64) -> Option<u64> {
     is_on("memory-limit-of-leader").then_some(own)
 }
 
+/// No one cares that a server has no memory left.
+pub(crate) fn lowest_ceiling() -> Option<Option<(NodeId, u64)>> {
+    is_on("memory-left-ignored").then_some(None)
+}
+
+/// A server that had no memory left limits the others after its death.
+pub(crate) fn is_recent_ceiling() -> Option<bool> {
+    is_on("memory-left-of-the-dead").then_some(true)
+}
+
 // --- snapshots, backups and the log ---
+
+/// The server starts again before the snapshot has its final name.
+pub(crate) fn restart_for_snapshot(has_room: bool) -> Option<Result<Worked, DiskError>> {
+    (is_on("restart-before-snapshot") && !has_room).then_some(Ok(Worked::MustRestart))
+}
 
 /// Claims that the whole snapshot is verified.
 pub(crate) fn verify_block() -> Option<Result<bool, SnapshotError>> {

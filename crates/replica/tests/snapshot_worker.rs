@@ -16,6 +16,7 @@ fn news(worker: &mut SnapshotWorker) -> SnapshotNews {
         match worker.work().expect("a disk that works") {
             Worked::Done(news) => return news,
             Worked::More => {}
+            Worked::MustRestart => panic!("there is room for each snapshot"),
             Worked::Idle => panic!("the job has no result"),
         }
     }

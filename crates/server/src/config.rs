@@ -17,11 +17,11 @@ use quorate_basis::text_file;
 use quorate_basis::units::{parse_bytes, parse_delay, parse_duration};
 use quorate_raft::NodeId;
 use quorate_replica::EvictionPolicy;
-use quorate_replica::replica::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
+use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-mod memory;
+pub(crate) mod memory;
 
 /// The smallest `--log-max`: with less, a server does little but take snapshots.
 const LOG_MAX_BYTES_MIN: u64 = 1 << 20;
@@ -199,15 +199,15 @@ pub struct ServeConfig {
     #[arg(long, value_name = "POLICY", env = "QUORATE_MEMORY_POLICY", default_value = "noeviction")]
     pub(crate) memory_policy: EvictionPolicy,
     /// Maximum memory for all client connections together. Beyond it, the largest clients are disconnected.
-    /// 0: no limit
-    #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_MEMORY_MAX", value_parser = parse_bytes, default_value = "1GiB")]
-    pub(crate) client_memory_max: u64,
+    /// 0: no limit [default: an eighth of this machine's memory, at most 1GiB]
+    #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_MEMORY_MAX", value_parser = parse_bytes)]
+    client_memory_max: Option<u64>,
     /// Disk space to keep free. With less, writes that add data fail with OOM. 0: none
     #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_RESERVE", value_parser = parse_bytes, default_value = "256MiB")]
     pub(crate) disk_reserve: u64,
-    /// Size of the log at which a snapshot replaces it; at least 1MiB
-    #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_MAX", value_parser = parse_bytes, default_value = "1GiB")]
-    pub(crate) log_max: u64,
+    /// Size of the log at which a snapshot replaces it; at least 1MiB [default: a 16th of this machine's memory, at most 1GiB]
+    #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_MAX", value_parser = parse_bytes)]
+    log_max: Option<u64>,
     /// Part of the log to keep after a snapshot, for servers that are slightly behind [default: a 32nd of
     /// --log-max]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_TAIL", value_parser = parse_bytes)]
@@ -295,10 +295,10 @@ impl ServeConfig {
                 "--announce-stops needs time in which clients can leave: add --stop-delay 3s".to_owned()
             );
         }
-        if self.log_max < LOG_MAX_BYTES_MIN {
+        if self.log_max() < LOG_MAX_BYTES_MIN {
             return Err("--log-max must be at least 1MiB".to_owned());
         }
-        if self.log_tail() >= self.log_max {
+        if self.log_tail() >= self.log_max() {
             return Err(
                 "--log-tail must be smaller than --log-max, because it is a part of that log".to_owned()
             );
@@ -376,7 +376,19 @@ impl ServeConfig {
 
     /// Bytes of memory for keys, values and sessions; 0 = no limit.
     pub(crate) fn memory_max(&self) -> u64 {
-        self.memory_max.unwrap_or_else(|| memory::available_bytes() / 2)
+        self.memory_max.unwrap_or(memory::DEFAULTS.data)
+    }
+
+    /// Bytes of memory for all client connections; 0 = no limit.
+    pub(crate) fn client_memory_max(&self) -> u64 {
+        self.client_memory_max.unwrap_or(memory::DEFAULTS.clients)
+    }
+
+    /// Bytes of the log at which a snapshot replaces it.
+    pub(crate) fn log_max(&self) -> u64 {
+        // Otherwise, the same `--log-tail` would be valid on one machine and not on another.
+        let is_below_tail = self.log_tail.is_some_and(|tail| tail >= memory::DEFAULTS.log);
+        self.log_max.unwrap_or(if is_below_tail { LOG_BYTES_MAX } else { memory::DEFAULTS.log })
     }
 
     /// The most that [`Self::memory_max`] can be on this machine, and how much memory it has; 0 if that is unknown. Beside the data, a
@@ -388,12 +400,12 @@ impl ServeConfig {
 
     /// Free disk space that a server with so much data needs: for the next snapshot, and for the log until then and meanwhile.
     pub(crate) fn disk_needed(&self, data_bytes: u64) -> u64 {
-        self.disk_reserve.saturating_add(self.log_max.saturating_mul(2)).saturating_add(data_bytes)
+        self.disk_reserve.saturating_add(self.log_max().saturating_mul(2)).saturating_add(data_bytes)
     }
 
     /// Bytes of the log to keep after a snapshot.
     pub(crate) fn log_tail(&self) -> u64 {
-        self.log_tail.unwrap_or(self.log_max / LOG_TAIL_PART)
+        self.log_tail.unwrap_or(self.log_max() / LOG_TAIL_PART)
     }
 }
 

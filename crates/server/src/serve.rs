@@ -40,7 +40,7 @@ use crate::server::Server;
 use crate::tls::{self, Tls};
 use crate::users::first_user;
 use crate::users::passwords::PasswordThread;
-use crate::watch::monitor;
+use crate::watch::{self, monitor};
 use crate::{http, peers};
 
 /// The last changes, which clients can follow, use as much memory as this part (1/n) of `--log-max`, …
@@ -72,7 +72,10 @@ pub fn serve(config: ServeConfig) -> ExitCode {
             error!("this server stops: {reason}");
             ExitCode::from(EXIT_REFUSED)
         }
-        Ok(Some(Ended::BeginsAnew)) => replace_process(),
+        Ok(Some(Ended::BeginsAnew)) => replace_process("with its new data folder"),
+        Ok(Some(Ended::LacksRoom)) => replace_process(
+            "to load a snapshot from another server: it has no memory for the old and the new data together",
+        ),
         Ok(Some(Ended::DiskFailed(reason))) => {
             error!("this server stops because its disk failed: {reason}");
             ExitCode::from(EXIT_DISK_FAILED)
@@ -86,9 +89,9 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     code
 }
 
-/// Runs the same command in this process, to start with the new data folder.
-fn replace_process() -> ExitCode {
-    info!("this server restarts with its new data folder");
+/// Runs the same command in this process.
+fn replace_process(why: &str) -> ExitCode {
+    info!("this server restarts {why}");
     log_output::finish();
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).env(READY_PRINTED, "1").exec(),
@@ -180,6 +183,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let mut reads = ReadThread::start().context("the thread for long reads")?;
     let (replica, first) = Replica::new(replica_config, identity, starts, restored, machine, now());
     server.replica.serve(replica, running_write);
+    tokio::task::spawn_local(watch::memory::run(Rc::clone(&server)));
     tokio::task::spawn_local(owner_socket::accept(Rc::clone(&server)));
     if let Some(password) = admin_password {
         tokio::task::spawn_local(acl::create_admin(Rc::clone(&server), password));
@@ -285,9 +289,9 @@ fn replica_config(server: &Server, seed: u64) -> Config {
         Config::new(config.id, config.peers.keys().copied().collect(), server.process.number, seed);
     replica.election_hold_ms = milliseconds(config.election_hold);
     replica.request_timeout_ms = milliseconds(config.request_timeout);
-    replica.log_bytes_max = config.log_max;
+    replica.log_bytes_max = config.log_max();
     replica.log_tail_bytes = config.log_tail();
-    replica.history_bytes_max = (config.log_max / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
+    replica.history_bytes_max = (config.log_max() / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
     replica.memory_bytes_max = config.memory_max();
     replica.eviction = config.memory_policy;
     replica.disk_reserve_bytes = config.disk_reserve;

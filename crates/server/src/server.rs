@@ -9,6 +9,7 @@ use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
 use crate::config::ServeConfig;
+use crate::config::memory::resident_bytes;
 use crate::figures::Figures;
 use crate::peers::Peers;
 use crate::replica::OwnReplica;
@@ -56,8 +57,13 @@ impl Server {
         ));
         Self {
             settings: Settings::new(&config),
-            process: Process { number, started, resident_at_start: resident_bytes() },
-            clients: ClientSide::new(config.client_memory_max, started),
+            process: Process {
+                number,
+                started,
+                resident_at_start: resident_bytes(),
+                memory_left: Cell::default(),
+            },
+            clients: ClientSide::new(config.client_memory_max(), started),
             users: KnownUsers::new(passwords),
             topology: Topology::new(Rc::clone(&config), Rc::clone(&replica), Rc::clone(&peers)),
             given_role: GivenRole::default(),
@@ -86,13 +92,8 @@ pub(crate) struct Process {
     pub(crate) started: Instant,
     /// Memory before there is any data, in bytes.
     pub(crate) resident_at_start: u64,
-}
-
-/// Memory of the process as Linux counts it; 0 on other systems.
-pub(crate) fn resident_bytes() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages: u64 = pages.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0);
-    pages * rustix::param::page_size() as u64
+    /// Bytes by which it could grow at the last look; `None` if that is unknown, or `--memory-max` is 0.
+    pub(crate) memory_left: Cell<Option<u64>>,
 }
 
 /// The settings that `CONFIG SET` can change until the server restarts.

@@ -1,6 +1,7 @@
-//! What operators see: metrics, problems with their next steps, and the log. It reads the whole server, and changes only the figures.
+//! What operators see: metrics, problems with their next steps, and the log. It reads the whole server, and tells the other servers about it.
 
 pub(crate) mod diagnosis;
+pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod own_report;

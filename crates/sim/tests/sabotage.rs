@@ -233,6 +233,21 @@ fn an_election_that_never_ends_is_found() {
 }
 
 #[test]
+fn data_that_outgrows_a_server_is_found() {
+    is_found("memory-left-ignored", 1, 5);
+}
+
+#[test]
+fn a_dead_server_that_limits_the_memory_is_found() {
+    is_found("memory-left-of-the-dead", 1, 10);
+}
+
+#[test]
+fn a_server_that_restarts_without_its_snapshot_is_found() {
+    is_found("restart-before-snapshot", 1, 10);
+}
+
+#[test]
 fn names_are_unique() {
     let names: BTreeSet<&str> = SABOTAGES.iter().map(|sabotage| sabotage.name).collect();
     assert_eq!(names.len(), SABOTAGES.len());

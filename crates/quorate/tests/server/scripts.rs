@@ -182,7 +182,10 @@ scripts! {
 
 fn run(name: &str) {
     let folder = TempDir::new().unwrap();
-    let server = Plan::alone(folder.path()).start();
+    let mut plan = Plan::alone(folder.path());
+    // The default depends on the machine.
+    plan.flags.push("--client-memory-max=1GiB".to_owned());
+    let server = plan.start();
     server.serving();
     // The connections that checked whether it serves are closed.
     wait_for("a server without clients", || (server.info("connected_clients") == "1").then_some(()));

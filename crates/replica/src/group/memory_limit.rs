@@ -1,5 +1,8 @@
 //! The memory limit that the leader writes into each entry. It is not simply its own: otherwise keys would be evicted, or
 //! writes refused, as soon as a server with a smaller limit happens to lead.
+//!
+//! The limit is about the count of the state. A process needs more, by an amount that no formula knows. So each server also says how much
+//! it can still grow, and the data must stop growing before any of them has nothing left.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +10,18 @@ use quorate_raft::{NodeId, Term};
 
 use super::Group;
 use crate::eviction_policy::EvictionPolicy;
+
+/// The data may take this part of what a server has left until its next report, because it may need more than it counts.
+const LEFT_PART: (u64, u64) = (3, 4);
+/// After this many milliseconds without a report, a server no longer limits the others. It may be dead.
+const CEILING_LASTS_MS: u64 = 5_000;
+
+/// How far the count of the state may rise for the sake of one server.
+#[derive(Clone, Copy, Debug)]
+struct Ceiling {
+    bytes: u64,
+    heard_ms: u64,
+}
 
 /// All limits are in bytes; 0 = no limit.
 #[derive(Debug)]
@@ -21,12 +36,26 @@ pub(crate) struct MemoryLimit {
     set_in: Option<Term>,
     /// `--memory-max` of the other voters, as far as they have said it.
     pub(crate) others: BTreeMap<NodeId, u64>,
+    /// Of the members, including this one.
+    ceilings: BTreeMap<NodeId, Ceiling>,
 }
 
 impl MemoryLimit {
     pub(super) fn new(own: u64) -> Self {
-        Self { own, in_log: None, current: own, set_in: None, others: BTreeMap::new() }
+        Self {
+            own,
+            in_log: None,
+            current: own,
+            set_in: None,
+            others: BTreeMap::new(),
+            ceilings: BTreeMap::new(),
+        }
     }
+}
+
+fn is_recent(age_ms: u64) -> bool {
+    sabotage!(is_recent_ceiling());
+    age_ms < CEILING_LASTS_MS
 }
 
 impl Group {
@@ -35,9 +64,54 @@ impl Group {
         let limit = self.memory_limit.in_log.filter(|limit| *limit > 0)?;
         let used = self.machine.memory().total();
         let is_full = used > limit && self.eviction.policy == EvictionPolicy::NoEviction;
-        is_full.then(|| {
-            format!(
+        is_full.then(|| match self.lowest_ceiling().filter(|(_, ceiling)| *ceiling < used) {
+            Some((node, _)) => format!(
+                "server {} has nearly no memory left, and the data needs {used} bytes: delete data, or give it more memory",
+                node.get()
+            ),
+            None => format!(
                 "the data needs {used} bytes, and --memory-max is {limit}: delete data, or raise the limit on all servers"
+            ),
+        })
+    }
+
+    /// A server says by how many bytes its process can grow.
+    pub(crate) fn note_memory_left(&mut self, node: NodeId, left_bytes: Option<u64>) {
+        let (used, heard_ms) = (self.machine.memory().total(), self.uptime_ms);
+        let (membership, ceilings) = (self.node.membership(), &mut self.memory_limit.ceilings);
+        let before = ceilings.remove(&node);
+        ceilings.retain(|other, _| membership.contains(*other));
+        if let Some(left) = left_bytes.filter(|_| membership.contains(node)) {
+            // A write is refused only above the limit.
+            let bytes = used.saturating_add(left / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
+            // One write can exceed a limit. If the next limit included it, there would be no end.
+            let bytes = before.filter(|_| left == 0).map_or(bytes, |before| before.bytes.min(bytes));
+            ceilings.insert(node, Ceiling { bytes, heard_ms });
+        }
+    }
+
+    /// The server that allows least, and what it allows.
+    fn lowest_ceiling(&self) -> Option<(NodeId, u64)> {
+        sabotage!(lowest_ceiling());
+        let ceilings =
+            self.memory_limit.ceilings.iter().filter(|(_, it)| is_recent(self.uptime_ms - it.heard_ms));
+        let (node, lowest) = ceilings.min_by_key(|(_, ceiling)| ceiling.bytes)?;
+        // This server may have been far behind at that time. That is no reason to evict the difference.
+        let evicts = self.eviction.policy != EvictionPolicy::NoEviction;
+        let kept = if evicts { self.machine.memory().total().saturating_sub(1) } else { 0 };
+        Some((*node, lowest.bytes.max(kept).max(1)))
+    }
+
+    /// Why the cluster must not go to this level: its count of the same data would exceed the limit.
+    pub(crate) fn memory_refuses_level(&self, level: u16) -> Option<String> {
+        let [before, after] =
+            [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
+        let limit = self.configured_limit();
+        (limit != 0 && after > limit.max(before)).then(|| {
+            let needed = (after + after / 16).div_ceil(1 << 20);
+            format!(
+                "the new version counts memory more exactly: the data needs {after} bytes instead of {before}, and --memory-max is {limit}. \
+                 Delete data, or give all servers --memory-max {needed}MiB or more (without a restart: CONFIG SET maxmemory {needed}mb)"
             )
         })
     }
@@ -51,16 +125,24 @@ impl Group {
         self.choose_memory_limit();
     }
 
-    /// The highest limit that a majority of the servers has. If that of a server is not known, it is assumed not to be lower than
-    /// the one in the log.
     pub(super) fn choose_memory_limit(&mut self) {
         if !self.is_leader() {
             return;
         }
-        let is_set = self.memory_limit.set_in == Some(self.node.term());
-        self.memory_limit.current = if is_set { self.memory_limit.own } else { self.limit_of_majority() };
+        self.memory_limit.current = match (self.configured_limit(), self.lowest_ceiling()) {
+            (limit, None) => limit,
+            (0, Some((_, ceiling))) => ceiling,
+            (limit, Some((_, ceiling))) => limit.min(ceiling),
+        };
     }
 
+    fn configured_limit(&self) -> u64 {
+        let is_set = self.memory_limit.set_in == Some(self.node.term());
+        if is_set { self.memory_limit.own } else { self.limit_of_majority() }
+    }
+
+    /// The highest limit that a majority of the servers has. If that of a server is not known, it is assumed not to be lower than
+    /// the one in the log.
     fn limit_of_majority(&self) -> u64 {
         let MemoryLimit { own, in_log, ref others, .. } = self.memory_limit;
         sabotage!(limit_of_majority(own));

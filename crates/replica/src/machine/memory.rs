@@ -39,7 +39,12 @@ impl Memory {
 impl Machine {
     /// The memory in use now.
     pub fn memory(&self) -> Memory {
-        let [data_bytes, overhead_bytes] = self.keyspace().used_bytes(self.level);
+        self.memory_at(self.level)
+    }
+
+    /// The same by the formulas of another level.
+    pub(crate) fn memory_at(&self, level: u16) -> Memory {
+        let [data_bytes, overhead_bytes] = self.keyspace().used_bytes(level);
         Memory { data_bytes, overhead_bytes, session_bytes: self.session_bytes() }
     }
 

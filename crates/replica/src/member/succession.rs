@@ -65,6 +65,7 @@ struct Fitness {
 impl Member {
     /// Another server has said something about itself.
     pub(crate) fn reported(&mut self, report: PeerReport) {
+        self.group.note_memory_left(report.node, report.memory_left_bytes);
         if self.group.node().voters().contains(&report.node) {
             self.group.memory_limit.others.insert(report.node, report.memory_bytes_max);
             self.succession.reports.insert(report.node, (report, self.group.uptime_ms));

@@ -43,6 +43,8 @@ impl Member {
         let now = self.group.machine.level();
         let (stage, says) = if level <= now {
             (ChangeStage::Done, format!("the servers use the formats of level {now}"))
+        } else if let Some(why) = self.group.memory_refuses_level(level) {
+            return Err(ReplyError::MembersRefused(why));
         } else {
             let Some(Ok(_)) = self.group.step(Input::Propose { payload: entry::level(level) }, out) else {
                 return Err(ReplyError::ClusterDown);

@@ -68,8 +68,14 @@ pub fn load(file: &SnapshotFile) -> Result<Box<Machine>, RestoreError> {
 /// # Errors
 /// If the file is damaged or contains no valid state.
 pub fn restore(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, RestoreError> {
+    restore_with(reader, LoadWorker::default())
+}
+
+fn restore_with(
+    reader: &mut SnapshotReader<'_>,
+    mut worker: LoadWorker,
+) -> Result<Box<Machine>, RestoreError> {
     let mut splitter = Splitter::new(reader.cluster(), reader.position());
-    let mut worker = LoadWorker::default();
     let mut block = Vec::new();
     while let Some(content) = reader.block_into(&mut block)? {
         let content = &block[content];
@@ -116,7 +122,13 @@ pub enum Worked {
     More,
     /// A job is finished. There may be more.
     Done(SnapshotNews),
+    /// A snapshot from another server is verified and stored, but its state would not fit into memory beside the old one. The process must
+    /// start again, and loads it then. For the cluster, this is a crash before the snapshot was installed.
+    MustRestart,
 }
+
+/// Says whether there is memory for the state of a snapshot of this many bytes.
+type HasRoom = Box<dyn Fn(u64) -> bool + Send>;
 
 /// See the module documentation.
 pub struct SnapshotWorker {
@@ -126,6 +138,7 @@ pub struct SnapshotWorker {
     receiving: Option<SnapshotReceiver>,
     reading: SnapshotReading,
     backups: OpenBackups,
+    has_room: HasRoom,
 }
 
 impl SnapshotWorker {
@@ -138,7 +151,14 @@ impl SnapshotWorker {
             receiving: None,
             reading: SnapshotReading::default(),
             backups: OpenBackups::default(),
+            has_room: Box::new(|_| true),
         }
+    }
+
+    /// Asks before it loads a snapshot of this many bytes from another server, see [`Worked::MustRestart`].
+    #[must_use]
+    pub fn with_room(self, has_room: impl Fn(u64) -> bool + Send + 'static) -> Self {
+        Self { has_room: Box::new(has_room), ..self }
     }
 
     /// Adds a job. Jobs are done in order, except that writing a snapshot waits while there are other jobs.
@@ -183,7 +203,7 @@ impl SnapshotWorker {
             Some(SnapshotJob::Abandon { last }) => self.abandon(last),
             None => match self.reading.work()? {
                 Worked::Idle => self.write_block(),
-                worked @ (Worked::More | Worked::Done(_)) => Ok(worked),
+                worked @ (Worked::More | Worked::Done(_) | Worked::MustRestart) => Ok(worked),
             },
         }
     }
@@ -275,8 +295,11 @@ impl SnapshotWorker {
         let last = receiver.position();
         // Load the state before the file gets its final name. Otherwise, the next start would rely on a
         // snapshot that cannot be loaded, and delete the log before it.
+        let has_room = (self.has_room)(receiver.received());
+        sabotage!(restart_for_snapshot(has_room));
+        let worker = if has_room { LoadWorker::default() } else { LoadWorker::without_keys() };
         let loaded = match receiver.file() {
-            Ok(file) => load(&file),
+            Ok(file) => restore_with(&mut file.reader(), worker),
             Err(error) => Err(error.into()),
         };
         let machine = match loaded {
@@ -288,7 +311,8 @@ impl SnapshotWorker {
             }
         };
         match receiver.finish() {
-            Ok(_) => Ok(Worked::Done(SnapshotNews::Complete { last, machine })),
+            Ok(_) if has_room => Ok(Worked::Done(SnapshotNews::Complete { last, machine })),
+            Ok(_) => Ok(Worked::MustRestart),
             Err(error) => failed(last, error),
         }
     }

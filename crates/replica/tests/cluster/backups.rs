@@ -19,6 +19,7 @@ fn run(cluster: &mut Cluster, ticks: u64) {
                 match cluster.servers.get_mut(&node).unwrap().snapshot_worker.work().unwrap() {
                     Worked::Idle => break,
                     Worked::More => {}
+                    Worked::MustRestart => panic!("there is room for each snapshot"),
                     Worked::Done(news) => cluster.step(node, Event::Snapshot(news)),
                 }
             }

@@ -2,6 +2,9 @@
 //! the leader, and the writes that it refused.
 
 use quorate_keyspace::{CommandError, Transaction};
+use quorate_replica::replica::PeerReport;
+
+use quorate_replica::EvictionPolicy;
 
 use super::*;
 
@@ -55,6 +58,74 @@ fn keys_without_values_count_too() {
     let is_accepted = |number: &u64| cluster.call(leader, put(&number.to_string(), "")) == Reply::OK;
     let accepted = (10..99).take_while(is_accepted).count() as u64;
     assert_eq!(accepted, (MEMORY_BYTES_MAX + leader.get()) / (72 + 2) + 1);
+}
+
+/// A follower says this to all others.
+fn report_memory_left(cluster: &mut Cluster, node: NodeId, memory_left_bytes: Option<u64>) {
+    let (has_caught_up, has_slow_disk) = (true, false);
+    let report = PeerReport {
+        node,
+        memory_bytes_max: 0,
+        memory_left_bytes,
+        has_caught_up,
+        has_slow_disk,
+        reaches: None,
+    };
+    for other in (1..=3).map(id).filter(|other| *other != node) {
+        cluster.step(other, Event::Reported(report.clone()));
+    }
+    cluster.step(node, Event::MemoryLeft(memory_left_bytes));
+    cluster.run(1);
+}
+
+#[test]
+fn the_data_stops_growing_before_one_server_has_no_memory_left() {
+    let mut cluster = founded(3);
+    let small = (1..=3).map(id).find(|node| *node != cluster.leader()).unwrap();
+    report_memory_left(&mut cluster, small, Some(1_000));
+    let value = "x".repeat(100);
+    let is_accepted =
+        |number: &u64| cluster.call(id(number % 3 + 1), put(&number.to_string(), &value)) == Reply::OK;
+    assert_eq!((0..99).take_while(is_accepted).count(), 5);
+    report_memory_left(&mut cluster, small, Some(0));
+    for node in (1..=3).map(id) {
+        assert!(limit_in(&cluster.call(node, put("k", ""))).is_some());
+        let why = cluster.servers[&node].replica.status().refuses_data.unwrap();
+        assert!(why.starts_with(&format!("server {} has nearly no memory left", small.get())), "{why}");
+    }
+    assert_eq!(cluster.call(small, delete("0")), Reply::integer(1));
+    report_memory_left(&mut cluster, small, Some(1_000));
+    assert_eq!(cluster.call(small, put("k", "")), Reply::OK);
+    cluster.run(10);
+    assert_eq!(cluster.digests().len(), 1);
+}
+
+/// A small deletion makes room for one write of any size.
+#[test]
+fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
+    let mut cluster = founded(3);
+    let leader = cluster.leader();
+    (0..10).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
+    let is_accepted = |number: &u64| {
+        report_memory_left(&mut cluster, leader, Some(0));
+        assert_eq!(cluster.call(leader, delete(&number.to_string())), Reply::integer(1));
+        cluster.call(leader, put(&format!("large:{number}"), &"x".repeat(10_000))) == Reply::OK
+    };
+    assert_eq!((0..10).filter(is_accepted).count(), 1);
+}
+
+#[test]
+fn a_server_without_memory_does_not_empty_a_cache() {
+    let mut cluster = Cluster::configured(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
+    cluster.run(100);
+    let (leader, value) = (cluster.leader(), "x".repeat(100));
+    (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), &value)), Reply::OK));
+    let before = cluster.servers[&leader].replica.status().memory.total();
+    report_memory_left(&mut cluster, leader, Some(0));
+    (200..400)
+        .for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), &value)), Reply::OK));
+    let after = cluster.servers[&leader].replica.status().memory.total();
+    assert!((before * 9 / 10..=before).contains(&after), "{before} bytes before, {after} after");
 }
 
 #[test]

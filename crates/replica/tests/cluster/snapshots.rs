@@ -39,6 +39,7 @@ pub(super) fn work(cluster: &mut Cluster, node: NodeId) -> Option<SnapshotNews> 
         match server.snapshot_worker.work().unwrap() {
             Worked::Idle => return None,
             Worked::More => {}
+            Worked::MustRestart => panic!("there is room for each snapshot"),
             Worked::Done(news) => return Some(news),
         }
     }

@@ -10,8 +10,14 @@ fn successor(describe: impl Fn(&mut PeerReport)) -> (NodeId, NodeId) {
     let leader = cluster.leader();
     for node in (1..=3).map(id).filter(|node| *node != leader) {
         let reaches = Some((1..=3).map(id).collect());
-        let mut report =
-            PeerReport { node, memory_bytes_max: 0, has_caught_up: true, has_slow_disk: false, reaches };
+        let mut report = PeerReport {
+            node,
+            memory_bytes_max: 0,
+            memory_left_bytes: None,
+            has_caught_up: true,
+            has_slow_disk: false,
+            reaches,
+        };
         describe(&mut report);
         cluster.step(leader, Event::Reported(report));
     }

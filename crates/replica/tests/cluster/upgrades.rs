@@ -1,11 +1,12 @@
 //! The level of the formats rises only when the operator asks for it. Until then, the older program can come back.
 
+use quorate_keyspace::LEVEL_OF_REAL_MEMORY;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
 use quorate_replica::cluster::versions::Greeted;
 
 use super::*;
 
-/// Three servers. Their programs support levels up to 1 or 2.
+/// Three servers. Their programs support different levels.
 struct Fleet {
     cluster: Cluster,
     programs: BTreeMap<NodeId, u16>,
@@ -81,7 +82,31 @@ fn version(level_max: u16) -> Box<str> {
 }
 
 fn configure(level_max: u16) -> fn(&mut Config) {
-    if level_max == 1 { |config| config.level_max = 1 } else { |config| config.level_max = 2 }
+    match level_max {
+        1 => |config| config.level_max = 1,
+        2 => |config| config.level_max = 2,
+        10 => |config| (config.level_max, config.memory_bytes_max) = (10, 1 << 20),
+        _ => |config| (config.level_max, config.memory_bytes_max) = (LEVEL_OF_REAL_MEMORY, 1 << 20),
+    }
+}
+
+/// Otherwise, the cluster would refuse all writes that add data, or evict keys.
+#[test]
+fn an_upgrade_is_not_finished_if_the_new_count_exceeds_the_memory_limit() {
+    let mut fleet = Fleet::found(10);
+    // Each needs an allocation of 5,120 bytes.
+    for number in 0..230 {
+        assert_eq!(fleet.cluster.call(id(1), put(&number.to_string(), &"x".repeat(4_200))), Reply::OK);
+    }
+    (1..=3).for_each(|node| fleet.install(node, LEVEL_OF_REAL_MEMORY));
+    fleet.refuses("give all servers --memory-max 2MiB or more");
+    assert_eq!(fleet.levels(), [Some(10); 3]);
+    let limit =
+        Event::LimitMemory { bytes_max: 2 << 20, policy: quorate_replica::EvictionPolicy::NoEviction };
+    fleet.cluster.step(fleet.cluster.leader(), limit);
+    fleet.accepts(ChangeStage::Begun);
+    assert_eq!(fleet.levels(), [Some(LEVEL_OF_REAL_MEMORY); 3]);
+    assert_eq!(fleet.cluster.call(id(1), put("k", "v")), Reply::OK);
 }
 
 #[test]

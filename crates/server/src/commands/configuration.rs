@@ -45,7 +45,7 @@ fn settings(call: &Call<'_>) -> Vec<(String, String)> {
         ("dir", &config.data.display().to_string()),
         ("maxclients", &config.max_connections.to_string()),
         ("maxmemory", &changeable.memory_bytes_max.get().to_string()),
-        ("maxmemory-clients", &config.client_memory_max.to_string()),
+        ("maxmemory-clients", &config.client_memory_max().to_string()),
         ("maxmemory-policy", changeable.policy.get().name()),
         ("notify-keyspace-events", &call.server.clients.states().events().to_string()),
         ("port", &config.listen.port.to_string()),

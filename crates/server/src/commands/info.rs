@@ -15,9 +15,10 @@ use super::server::last_save_seconds;
 use super::{Call, CommandError, Outcome, cluster, is_word, watcher};
 use crate::clients::client::Client;
 use crate::config::PortKind;
+use crate::config::memory::resident_bytes;
 use crate::figures::failures::Failed;
 use crate::problem::Kind;
-use crate::server::{REDIS_VERSION, Server, resident_bytes};
+use crate::server::{REDIS_VERSION, Server};
 use crate::watch::diagnosis::diagnose;
 use crate::watch::reach::Reach;
 
@@ -162,7 +163,7 @@ fn persistence(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_snapshots_failed", snapshots.failed);
     line(text, "quorate_snapshot_failure", snapshots.failure.replace(['\r', '\n'], " "));
     line(text, "quorate_log_bytes", snapshots.log_bytes);
-    line(text, "quorate_log_bytes_max", server.config.log_max);
+    line(text, "quorate_log_bytes_max", server.config.log_max());
     line(text, "quorate_disk_folder", server.config.data.display());
     if let Some(disk) = &status.disk {
         line(text, "quorate_disk_free_bytes", disk.free_bytes);

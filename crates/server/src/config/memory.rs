@@ -1,8 +1,56 @@
-//! How much memory this process may use, by the machine and its control groups.
+//! How much memory this process may use, by the machine and its control groups, and how the default limits divide it.
+//!
+//! | for | at most |
+//! |---|---|
+//! | data, with a tenth more than it counts | 55% |
+//! | clients | 14% |
+//! | the log: twice `--log-max` for a slow follower, or at a start | 13% |
+//! | the last changes, the program, and what a snapshot keeps while clients write | 5%, and what the others leave |
+//! | never used on purpose | 12.5% |
 
 use std::path::Path;
+use std::sync::LazyLock;
+
+use quorate_replica::config::LOG_BYTES_MAX;
 
 const KIB: u64 = 1 << 10;
+/// The default of `--client-memory-max` on a large machine.
+const CLIENT_BYTES_MAX: u64 = 1 << 30;
+/// This part (1/n) stays free: for the kernel's buffers, and for what a server takes until all have heard that it is full.
+const RESERVE_PART: u64 = 8;
+
+/// The default limits on this machine.
+pub(super) static DEFAULTS: LazyLock<Defaults> = LazyLock::new(|| Defaults::of(available_bytes()));
+
+/// In bytes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Defaults {
+    pub(super) data: u64,
+    pub(super) clients: u64,
+    pub(super) log: u64,
+}
+
+impl Defaults {
+    fn of(available: u64) -> Self {
+        let known = if available == 0 { u64::MAX } else { available };
+        // Whole MiB, so that they are easy to read.
+        let part = |part: u64, most: u64| ((known / part) >> 20 << 20).clamp(1 << 20, most);
+        Self { data: available / 2, clients: part(8, CLIENT_BYTES_MAX), log: part(16, LOG_BYTES_MAX) }
+    }
+}
+
+/// Memory of the process as Linux counts it; 0 on other systems.
+pub(crate) fn resident_bytes() -> u64 {
+    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages: u64 = pages.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0);
+    pages * rustix::param::page_size() as u64
+}
+
+/// Bytes by which this process can grow before it is in danger; `None` if that is unknown.
+pub(crate) fn left_bytes() -> Option<u64> {
+    let available = available_bytes();
+    (available > 0).then(|| (available - available / RESERVE_PART).saturating_sub(resident_bytes()))
+}
 
 /// 0 if it is unknown.
 pub(super) fn available_bytes() -> u64 {
@@ -76,6 +124,13 @@ mod tests {
         assert_eq!(group_bytes(groups, folder.path()), Some(9_223_372_036_854_771_712));
         limit(folder.path(), "memory/docker/1/memory.limit_in_bytes", "7000\n");
         assert_eq!(group_bytes(groups, folder.path()), Some(7_000));
+    }
+
+    #[test]
+    fn the_default_limits_follow_a_small_machine() {
+        assert_eq!(Defaults::of(2 << 30), Defaults { data: 1 << 30, clients: 256 << 20, log: 128 << 20 });
+        assert_eq!(Defaults::of(64 << 30), Defaults { data: 32 << 30, clients: 1 << 30, log: 1 << 30 });
+        assert_eq!(Defaults::of(0), Defaults { data: 0, clients: 1 << 30, log: 1 << 30 });
     }
 
     #[test]

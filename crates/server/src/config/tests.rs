@@ -54,7 +54,7 @@ fn flags_alone_are_enough() {
     assert_eq!(config.peer_listen().to_string(), "127.0.0.1:7002");
     assert_eq!(config.peers.len(), 3);
     assert_eq!(config.election_hold, Duration::from_secs(3));
-    assert_eq!((config.log_max, config.log_tail()), (LOG_BYTES_MAX, LOG_TAIL_BYTES));
+    assert_eq!((config.log_max(), config.log_tail()), (memory::DEFAULTS.log, memory::DEFAULTS.log / 32));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_flag_wins_over_the_file() {
     assert_eq!(config.listen.to_string(), "[::1]:9");
     assert_eq!(config.peer_listen().to_string(), "h:2");
     assert_eq!(config.election_hold, Duration::from_millis(250));
-    assert_eq!(config.log_max, 2 << 20);
+    assert_eq!(config.log_max(), 2 << 20);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::dispatch::{effects, turns};
 use crate::figures::counters::Counters;
 use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::read_thread::ReadThread;
-use crate::main_loop::snapshot_thread::SnapshotThread;
+use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
 use crate::server::Server;
 
 /// Why the loop has ended.
@@ -28,6 +28,8 @@ pub(crate) enum Ended {
     DiskFailed(String),
     /// The data folder was marked for reinitialization: the process must start again.
     BeginsAnew,
+    /// A snapshot does not fit into memory beside the state: the process must start again.
+    LacksRoom,
     /// This server cannot continue; the text says why.
     Halted(String),
 }
@@ -130,7 +132,8 @@ impl<'a> ReplicaLoop<'a> {
         while let Poll::Ready(Some(news)) = self.snapshots.news.poll_recv(context) {
             match news {
                 Ok(news) => self.events.push(Event::Snapshot(news)),
-                Err(sentence) => return Poll::Ready(Some(Ended::DiskFailed(sentence))),
+                Err(Stop::DiskFailed(sentence)) => return Poll::Ready(Some(Ended::DiskFailed(sentence))),
+                Err(Stop::LacksRoom) => return Poll::Ready(Some(Ended::LacksRoom)),
             }
         }
         while let Poll::Ready(Some(answer)) = self.reads.answers.poll_recv(context) {

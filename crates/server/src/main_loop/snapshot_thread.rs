@@ -10,6 +10,7 @@ use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_storage::DiskError;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::config::memory::{left_bytes, resident_bytes};
 use crate::server::Server;
 
 /// The `nice` value of the thread. Next to a busy main loop it gets about a third of a CPU. With less,
@@ -17,20 +18,42 @@ use crate::server::Server;
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 5;
 
+/// The state of a snapshot needs at most this many times its bytes while it is loaded: large sorted sets do, and short keys that expire.
+const STATE_PER_SNAPSHOT_BYTE: u64 = 3;
+
+/// A restart must free more than this part (1/n) of the memory that is left.
+const OWN_PART: u64 = 16;
+
+/// Why the thread has ended.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// The text says how.
+    DiskFailed(String),
+    /// See [`Worked::MustRestart`].
+    LacksRoom,
+}
+
 /// The main loop's handle of the thread. The replica asks for one job at a time for each server, so the
 /// queues stay short. The end of the process does not wait for this thread: an unfinished snapshot does not
 /// count.
 #[derive(Debug)]
 pub(crate) struct SnapshotThread {
     jobs: Sender<SnapshotJob>,
-    /// Results. An error is the last one; its text says what failed.
-    pub(crate) news: UnboundedReceiver<Result<SnapshotNews, String>>,
+    /// Results. An error is the last one.
+    pub(crate) news: UnboundedReceiver<Result<SnapshotNews, Stop>>,
 }
 
 impl SnapshotThread {
     /// Starts the thread. It stores in `written` how many bytes of the current snapshot are written.
     pub(crate) fn start(server: &Server, worker: SnapshotWorker) -> std::io::Result<Self> {
         let (folder, written) = (server.config.data.clone(), Arc::clone(&server.replica.snapshot_written));
+        // A server that joins has no old state, so a restart would gain nothing.
+        let at_start = server.process.resident_at_start;
+        let worker = worker.with_room(move |bytes| {
+            let (own, needed) =
+                (resident_bytes().saturating_sub(at_start), bytes.saturating_mul(STATE_PER_SNAPSHOT_BYTE));
+            left_bytes().is_none_or(|left| needed <= left || own <= left / OWN_PART)
+        });
         let (jobs, queue) = mpsc::channel();
         let (report, news) = unbounded_channel();
         let work = move || {
@@ -38,7 +61,7 @@ impl SnapshotThread {
             if let Err(error) = serve(worker, &queue, &report, &written) {
                 let text = format!("the data folder {}: {error}", folder.display());
                 // If the main loop is gone, the process is ending.
-                let _ = report.send(Err(text));
+                let _ = report.send(Err(Stop::DiskFailed(text)));
             }
         };
         std::thread::Builder::new().name("snapshots".to_owned()).spawn(work)?;
@@ -63,7 +86,7 @@ fn yield_to_others() {
 fn serve(
     mut worker: SnapshotWorker,
     queue: &Receiver<SnapshotJob>,
-    report: &UnboundedSender<Result<SnapshotNews, String>>,
+    report: &UnboundedSender<Result<SnapshotNews, Stop>>,
     written: &AtomicU64,
 ) -> Result<(), DiskError> {
     let mut is_idle = true;
@@ -85,6 +108,10 @@ fn serve(
             Worked::Done(news) => {
                 let _ = report.send(Ok(news));
                 false
+            }
+            Worked::MustRestart => {
+                let _ = report.send(Err(Stop::LacksRoom));
+                return Ok(());
             }
         };
     }

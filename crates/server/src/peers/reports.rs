@@ -48,6 +48,8 @@ pub(crate) struct Report {
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,
+    /// Bytes by which its process can grow, if it knows that.
+    pub(crate) memory_left_bytes: Option<u64>,
     pub(crate) disk_free_bytes: u64,
     pub(crate) disk_reserve_bytes: u64,
     pub(crate) data: String,
@@ -134,6 +136,7 @@ impl Reports {
         let known = report.is_member.then(|| PeerReport {
             node: from,
             memory_bytes_max: report.memory_bytes_max,
+            memory_left_bytes: report.memory_left_bytes,
             has_caught_up: !report.is_replaying,
             has_slow_disk: report.problems.iter().any(|problem| problem.name == Kind::DiskSlow.name()),
             reaches: report.reaches.as_ref().map(|ids| ids.iter().copied().filter_map(NodeId::new).collect()),

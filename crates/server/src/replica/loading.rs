@@ -98,7 +98,7 @@ fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> 
     let folder_config = FolderConfig {
         node: config.id,
         fresh_incarnation: Incarnation(getrandom::u64().context("no random numbers")?),
-        segment_bytes: segment_bytes(config.log_max),
+        segment_bytes: segment_bytes(config.log_max()),
         tail_bytes: config.log_tail(),
     };
     let mut progress = Progress::new(format!("reading {}", name()), &|line| info!("{line}"));

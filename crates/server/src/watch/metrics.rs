@@ -186,7 +186,7 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
             status.memory_bytes_max,
         ),
         one("log_bytes", "Bytes of the log after the latest snapshot", status.snapshots.log_bytes),
-        one("log_max_bytes", "Bytes of the log at which a snapshot replaces it", server.config.log_max),
+        one("log_max_bytes", "Bytes of the log at which a snapshot replaces it", server.config.log_max()),
         one("snapshot_index", "The last entry that the latest snapshot contains", status.snapshot),
     ];
     if !status.moves.is_empty() {

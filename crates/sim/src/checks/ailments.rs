@@ -15,9 +15,9 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::{Micros, SECOND};
 
 /// So long the trouble lasts before the restart: the others have noticed it.
-const NOTICED_AFTER: Micros = 3 * SECOND;
+pub(super) const NOTICED_AFTER: Micros = 3 * SECOND;
 /// Time limit after the restart.
-const SERVES_WITHIN: Micros = 20 * SECOND;
+pub(super) const SERVES_WITHIN: Micros = 20 * SECOND;
 const HOUR_MS: i64 = 3_600_000;
 /// Only writes after this time count.
 const ELECTED_AFTER: Micros = 3 * SECOND;
@@ -46,9 +46,12 @@ pub enum Ailment {
     LittleMemory,
     /// Each server needs seconds to apply its log after a start.
     LongReplay,
+    /// Its process cannot grow. This one stops all writes that add data, as long as the server lives.
+    NoMemoryLeft,
 }
 
 impl Ailment {
+    /// Those that the cluster must hide from its clients.
     pub const ALL: [Self; 10] = [
         Self::FullDisk,
         Self::LostName,
@@ -81,6 +84,9 @@ impl World {
         // A server with a damaged disk does not start again. If another one were ailing too, no majority might be left.
         order.sort_by_key(|host| !self.hosts[*host].is_rotten);
         let (ailing, other) = (order[0], order[1]);
+        if ailment == Ailment::NoMemoryLeft {
+            return self.run_out_of_memory(&order);
+        }
         self.fall_ill(ailment, ailing, other);
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
         // The ailing server may lead next.
@@ -102,6 +108,7 @@ impl World {
             | Ailment::FastClock
             | Ailment::JumpingClock
             | Ailment::LongReplay
+            | Ailment::NoMemoryLeft
             | Ailment::LittleMemory => voters,
         };
         self.probe(|probe| probe.ask_at(&healthy));
@@ -139,7 +146,7 @@ impl World {
         progress.is_some_and(|progress| progress.state() == ProgressState::Snapshot)
     }
 
-    fn fall_ill(&mut self, ailment: Ailment, ailing: HostIndex, other: HostIndex) {
+    pub(super) fn fall_ill(&mut self, ailment: Ailment, ailing: HostIndex, other: HostIndex) {
         self.mark(Some(ailing), format!("n{} has an ailment: {ailment:?}", ailing + 1));
         // Another server may have to lead.
         self.invariants.steady.disturbed();
@@ -163,6 +170,7 @@ impl World {
                 self.hosts[ailing].has_little_memory = true;
                 self.crash_for_a_while(ailing, false);
             }
+            Ailment::NoMemoryLeft => self.hosts[ailing].memory_left_bytes = Some(0),
             // All have it from the beginning.
             Ailment::LongReplay => {}
         }
@@ -207,7 +215,7 @@ impl World {
         self.probes().map(ProbeClient::last_served).max().unwrap_or_default()
     }
 
-    fn probes(&self) -> impl Iterator<Item = &ProbeClient> {
+    pub(super) fn probes(&self) -> impl Iterator<Item = &ProbeClient> {
         self.clients.iter().filter_map(|client| match client {
             Client::Probe(probe) => Some(probe),
             Client::Clerk(_)

@@ -12,5 +12,6 @@ pub mod jobs;
 pub mod leases;
 pub mod ledger;
 pub mod liveness;
+mod memory;
 pub mod rolling;
 pub mod verdict;

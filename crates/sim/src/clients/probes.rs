@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_keyspace::Command;
+use quorate_keyspace::{Command, CommandError};
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::machine::entry::LoggedWrite;
 
@@ -18,6 +18,8 @@ pub struct ProbeClient {
     client: ClientIndex,
     /// The servers that are asked; none at first.
     probes: BTreeMap<HostIndex, Probe>,
+    /// When a write was last refused for lack of memory; 0 if none was.
+    pub(crate) refused_at: Micros,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ struct Probe {
 
 impl ProbeClient {
     pub fn new(client: ClientIndex) -> Self {
-        Self { client, probes: BTreeMap::new() }
+        Self { client, probes: BTreeMap::new(), refused_at: 0 }
     }
 
     /// From now on, these servers are asked.
@@ -71,6 +73,9 @@ impl ProbeClient {
         let probe = self.probes.values_mut().find(|probe| probe.connection == Some(connection));
         let Some(probe) = probe else { return };
         probe.is_waiting = false;
+        if let Reply::Data(quorate_keyspace::Reply::Error(CommandError::OutOfMemory { .. })) = reply {
+            self.refused_at = world.now();
+        }
         if let Reply::Data(quorate_keyspace::Reply::Integer(_)) = reply {
             probe.served_at = Some(world.now());
         } else {

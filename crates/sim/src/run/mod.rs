@@ -2,6 +2,7 @@
 
 pub mod case;
 pub mod duration;
+pub mod flags;
 pub mod options;
 pub mod overrides;
 pub mod shrink;

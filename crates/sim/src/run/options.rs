@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checks::ailments::Ailment;
 use crate::run::duration;
-use crate::world::poison::Poison;
+use crate::run::flags::Flags;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 
@@ -32,6 +32,7 @@ const RELAYED: u64 = 0x7265_6c61_7965;
 const VISITORS: u64 = 0x7669_7369_7421;
 const TRANSACTIONS: u64 = 0x7472_616e_7361;
 const GUESTS: u64 = 0x6775_6573_7473;
+const MEMORY: u64 = 0x6d65_6d6f_7279;
 const AILMENTS: u64 = 0x6169_6c6d_656e;
 
 /// Everything that is decided before a run begins.
@@ -213,37 +214,6 @@ pub struct FaultOptions {
     pub disk_bug: Option<DiskBug>,
 }
 
-/// Settings of the servers that differ from the defaults.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Flags {
-    /// The shortest and the longest election timeout, in ticks.
-    pub election_ticks: Option<(u32, u32)>,
-    pub append_bytes_max: Option<usize>,
-    /// A server takes a snapshot when applying its log again would need this work.
-    #[serde(default)]
-    pub replay_work_max: Option<u64>,
-    /// Each boot of a server has other limits of the state. Those of the founding entry must apply.
-    pub limits_differ: bool,
-    /// Each boot of a server has another memory limit: none, or from half of this to all of it.
-    pub memory_bytes_max: Option<u64>,
-    /// Keys that expire are evicted at this limit. Each boot of a server has another policy.
-    #[serde(default)]
-    pub evicts: bool,
-    /// The probability that a message of the first server contains an impossible value.
-    #[serde(default)]
-    pub impossible_values: f64,
-    /// Bits flip on the disk of the leader, in its snapshots if it has any.
-    #[serde(default)]
-    pub rot_hits_leader: bool,
-    /// Members start again with an older or a newer program. The upgrade is never finished.
-    #[serde(default)]
-    pub programs_differ: bool,
-    /// Some writes end the servers that run them.
-    #[serde(default)]
-    pub poison: Option<Poison>,
-}
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WorkloadOptions {
@@ -361,6 +331,7 @@ impl Options {
                 let choice = ailments.below(Ailment::ALL.len() as u64) as usize;
                 options.faults.ailment = Some(Ailment::ALL[choice]);
             }
+            options.run_out_of_memory(&mut Prng::new(prng.clone().draw() ^ MEMORY));
         }
         options.workload.transactions = Prng::new(prng.clone().draw() ^ TRANSACTIONS).between(0, 3) as u32;
         options.workload.visitors = Prng::new(prng.clone().draw() ^ VISITORS).below(5) as u32;
@@ -390,6 +361,13 @@ impl Options {
         self.spares = 0;
         (self.faults.change, self.faults.transfer) = (None, None);
         self
+    }
+
+    fn run_out_of_memory(&mut self, prng: &mut Prng) {
+        self.faults.flags.restarts_for_snapshots = prng.chance(0.05);
+        if prng.chance(0.05) && self.faults.flags.memory_bytes_max.is_none() {
+            self.faults.ailment.get_or_insert(Ailment::NoMemoryLeft);
+        }
     }
 
     fn limit_memory(&mut self, prng: &mut Prng) {

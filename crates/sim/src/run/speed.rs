@@ -7,8 +7,9 @@ use quorate_replica::cluster::checks::CHECK_INTERVAL_MS;
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
 use crate::report::trace::Trace;
+use crate::run::flags::Flags;
 use crate::run::options::{
-    FaultOptions, Flags, HostOptions, NO_SNAPSHOTS, NetworkOptions, Options, WorkloadOptions,
+    FaultOptions, HostOptions, NO_SNAPSHOTS, NetworkOptions, Options, WorkloadOptions,
 };
 use crate::run::{Report, run_watched};
 use crate::world::World;

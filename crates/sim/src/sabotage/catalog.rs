@@ -199,6 +199,21 @@ pub const SABOTAGES: &[Sabotage] = &[
         conditions::little_memory,
     ),
     named(
+        "memory-left-ignored",
+        "the data grows although a server has no memory left",
+        conditions::no_memory_left,
+    ),
+    named(
+        "memory-left-of-the-dead",
+        "a server that had no memory left stops writes after its death",
+        conditions::no_memory_left,
+    ),
+    named(
+        "restart-before-snapshot",
+        "a server without room for a snapshot starts again before it has stored it",
+        conditions::no_room_for_snapshots,
+    ),
+    named(
         "local-limit",
         "a limit is read from a local setting when a command is applied",
         conditions::different_flags,

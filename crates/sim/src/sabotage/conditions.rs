@@ -6,7 +6,8 @@ mod clocks;
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
 use crate::checks::ailments::Ailment;
-use crate::run::options::{FaultOptions, Flags, NO_SNAPSHOTS, Options};
+use crate::run::flags::Flags;
+use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
 
@@ -322,6 +323,17 @@ pub(super) fn full_disk_for_long(options: &mut Options, _: &mut Prng) {
 /// One server has a smaller memory limit than the others, and another one restarts.
 pub(super) fn little_memory(options: &mut Options, _: &mut Prng) {
     ailing(options, Ailment::LittleMemory);
+}
+
+/// One server has no memory left.
+pub(super) fn no_memory_left(options: &mut Options, _: &mut Prng) {
+    ailing(options, Ailment::NoMemoryLeft);
+}
+
+/// Servers that need snapshots, and have no room for them beside their state.
+pub(super) fn no_room_for_snapshots(options: &mut Options, prng: &mut Prng) {
+    snapshots(options, prng);
+    options.faults.flags.restarts_for_snapshots = true;
 }
 
 /// Each server needs long to apply its log after a start.

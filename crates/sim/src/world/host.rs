@@ -152,6 +152,8 @@ pub struct Host {
     pub full_times: u64,
     /// `--memory-max` of its current process.
     pub memory_bytes_max: u64,
+    /// By how much its process can grow, if it knows that.
+    pub memory_left_bytes: Option<u64>,
     /// It starts with the lowest memory limit.
     pub has_little_memory: bool,
     /// The newest format level that its current program supports.

@@ -15,7 +15,7 @@ use quorate_replica::config::QUICK_READ_WORK_MAX;
 use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::replica::{Actions, Answer, Config, Event, Notice, PeerReport, Replica, Request};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
-use quorate_replica::transfer::snapshot_worker::{self, SnapshotWorker};
+use quorate_replica::transfer::snapshot_worker::{self};
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::identity::IDENTITY_FILE;
 use quorate_storage::{Folder, FolderConfig, HeldWrites, Identity, Incarnation, KnownBoots, SnapshotReader};
@@ -86,7 +86,7 @@ impl World {
         let lives = self.begin_life(host, &mut config, &folder);
         self.keep_copy(host, &folder.identity, identity_before);
         let Folder { identity, boots: starts, held: _, wal, restored, snapshot: _, lock } = folder;
-        let snapshots = SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone()));
+        let snapshots = self.snapshot_worker(host);
         let (replica, actions) = Replica::new(config, identity, starts, restored, machine, now);
         let process = Process {
             replica,
@@ -293,9 +293,14 @@ impl World {
         reached.retain(|other| self.network.is_open(host, *other) && self.network.is_open(*other, host));
         let process = self.hosts[host].process.as_ref();
         let has_caught_up = process.is_some_and(|process| process.replica.status().replay_percent.is_none());
+        let memory_left_bytes = self.hosts[host].memory_left_bytes;
+        if memory_left_bytes.is_some() {
+            self.give(host, Event::MemoryLeft(memory_left_bytes));
+        }
         let report = PeerReport {
             node: node_id(host),
             memory_bytes_max: self.hosts[host].memory_bytes_max,
+            memory_left_bytes,
             has_caught_up,
             has_slow_disk: now < self.hosts[host].slow_until,
             reaches: Some(reached.into_iter().map(node_id).collect()),

@@ -2,17 +2,25 @@
 //! time, and a crash can happen around and inside each piece. The log is compacted only after all earlier
 //! writes are synced.
 
+use std::sync::Arc;
+
 use quorate_replica::replica::{Compaction, Event};
-use quorate_replica::transfer::snapshot_worker::Worked;
+use quorate_replica::transfer::snapshot_worker::{SnapshotWorker, Worked};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 
 use crate::invariants::Violation;
 use crate::report::trace_format::SnapshotText;
 use crate::world::network::HostIndex;
 use crate::world::schedule::MS;
-use crate::world::{ProcessEvent, World};
+use crate::world::{ProcessEvent, SimEvent, World};
 
 impl World {
+    /// For a process that starts.
+    pub(super) fn snapshot_worker(&self, host: HostIndex) -> SnapshotWorker {
+        let has_room = !self.options.faults.flags.restarts_for_snapshots;
+        SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone())).with_room(move |_| has_room)
+    }
+
     /// The replica asks for snapshot work.
     pub(crate) fn take_jobs(&mut self, host: HostIndex, jobs: Vec<SnapshotJob>) {
         let Some(process) = self.hosts[host].process.as_mut().filter(|_| !jobs.is_empty()) else { return };
@@ -52,6 +60,12 @@ impl World {
                 self.counts.received += u64::from(matches!(news, SnapshotNews::Complete { .. }));
                 self.give(host, Event::Snapshot(news));
                 self.schedule_snapshot_work(host);
+            }
+            Worked::MustRestart => {
+                self.line(format_args!("n{} ⌸ starts again to load a snapshot", host + 1));
+                self.counts.received += 1;
+                self.crash(host, false);
+                self.schedule.after(10 * MS, SimEvent::Start { host });
             }
         }
         Ok(())

@@ -16,6 +16,11 @@ pub struct LoadWorker {
 }
 
 impl LoadWorker {
+    /// See [`KeyLoader::without_keys`].
+    pub(crate) fn without_keys() -> Self {
+        Self { keys: KeyLoader::without_keys(), is_malformed: false }
+    }
+
     /// Loads the keys of a block. Each block must be given to exactly one worker, no matter which.
     pub fn load(&mut self, keys: &Keys, content: &[u8]) {
         self.records(keys.seed, &keys.first);

@@ -1,0 +1,39 @@
+//! Settings of the servers in a run.
+
+use serde::{Deserialize, Serialize};
+
+use crate::world::poison::Poison;
+
+/// Settings of the servers that differ from the defaults.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Flags {
+    /// The shortest and the longest election timeout, in ticks.
+    pub election_ticks: Option<(u32, u32)>,
+    pub append_bytes_max: Option<usize>,
+    /// A server takes a snapshot when applying its log again would need this work.
+    #[serde(default)]
+    pub replay_work_max: Option<u64>,
+    /// Each boot of a server has other limits of the state. Those of the founding entry must apply.
+    pub limits_differ: bool,
+    /// Each boot of a server has another memory limit: none, or from half of this to all of it.
+    pub memory_bytes_max: Option<u64>,
+    /// Keys that expire are evicted at this limit. Each boot of a server has another policy.
+    #[serde(default)]
+    pub evicts: bool,
+    /// No server has room for a snapshot beside its state, so each starts again to load one.
+    #[serde(default)]
+    pub restarts_for_snapshots: bool,
+    /// The probability that a message of the first server contains an impossible value.
+    #[serde(default)]
+    pub impossible_values: f64,
+    /// Bits flip on the disk of the leader, in its snapshots if it has any.
+    #[serde(default)]
+    pub rot_hits_leader: bool,
+    /// Members start again with an older or a newer program. The upgrade is never finished.
+    #[serde(default)]
+    pub programs_differ: bool,
+    /// Some writes end the servers that run them.
+    #[serde(default)]
+    pub poison: Option<Poison>,
+}
