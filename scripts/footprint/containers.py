@@ -1,0 +1,117 @@
+"""Servers with default settings in small containers. Data is written until it is refused, and no process may end."""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+
+from comparison.clusters import free_ports
+from comparison.quota import ROOT, write
+
+from . import servers
+from .kinds import Kind
+from .servers import Server, error_in, wait_for
+
+# Version 1 of control groups has a folder for each controller.
+OLD = os.path.join(ROOT, "memory")
+# A tool gives up after ten seconds without progress, and can be run again.
+TOOL_RUNS_MAX = 5
+# At full speed, more would be written during the transfer of a snapshot than the leader has memory to keep.
+JOIN_PAUSE_SECONDS = 0.2
+
+
+@contextlib.contextmanager
+def container(number: int, size: int) -> Iterator[str]:
+    """A control group with this many bytes of memory, and no swap."""
+    is_old = os.path.isdir(OLD)
+    with open("/proc/self/cgroup") as file:
+        own = next((line.strip().split(":")[2] for line in file if line.split(":")[1] == "memory"), "")
+    group = os.path.join(OLD + own if is_old else ROOT, f"quorate-memory-{os.getpid()}-{number}")
+    os.mkdir(group)
+    try:
+        write(group, "memory.limit_in_bytes" if is_old else "memory.max", str(size))
+        write(group, "memory.swappiness" if is_old else "memory.swap.max", "0")
+        yield group
+    finally:
+        os.rmdir(group)
+
+
+def fill(server: Server, kind: Kind, first: int) -> int:
+    """Adds elements until they are refused for lack of memory. Returns the number of the next one."""
+    step = kind.count // 10
+    while True:
+        error = error_in(server.send(kind.add(range(first, first + step))))
+        first += step
+        if error and error.startswith("OOM command"):
+            return first
+        if error and not error.startswith(("TRYAGAIN", "INDOUBT", "CLUSTERDOWN")):
+            raise OSError(error)
+
+
+def change(server: Server, kind: Kind, end: int, tool: list[str], pause: float) -> None:
+    """Removes the elements before `end` and adds them again, with pauses of this many seconds, while a tool works."""
+    step, first = kind.count // 100, 0
+    for _ in range(TOOL_RUNS_MAX):
+        job = subprocess.Popen([*tool, "--servers", f"127.0.0.1:{server.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        while job.poll() is None:
+            first = (first if first >= step else end) - step
+            server.send(kind.remove(range(first, first + step)))
+            server.send(kind.add(range(first, first + step)))
+            time.sleep(pause)
+        if job.returncode == 0:
+            return
+    raise OSError(f"{' '.join(tool[1:])} has failed")
+
+
+def trial(kind: Kind, folder: str, program: str, size: int) -> str:
+    """A cluster of three becomes full. One server misses the last part, and needs a snapshot beside its old data. Then a fourth joins."""
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
+    peers = ["--peers", ",".join(f"{at + 1}={address}" for at, address in enumerate(addresses[:3]))]
+    with contextlib.ExitStack() as stack:
+
+        def start(at: int, options: list[str]) -> Server:
+            group = stack.enter_context(container(at, size))
+            server = servers.quorate(program, os.path.join(folder, str(at + 1)), at + 1, options, group)
+            stack.callback(server.kill)
+            return server
+
+        first, second, third = (it.serve() for it in [start(at, peers) for at in range(3)])
+        done, step = 0, kind.count // 10
+        while first.info("used_memory") < first.info("maxmemory") * 0.8:
+            first.send(kind.add(range(done, done + step)))
+            done += step
+        wait_for("the third server", lambda: not error_in(third.send([[b"get", b"ready"]])))
+        peaks = [third.status("VmHWM")]
+        third.kill()
+        done = fill(first, kind, done)
+        change(first, kind, done, [program, "snapshot"], 0)
+        third.process = third.spawn()
+        fourth = start(3, ["--join", addresses[0], "--peer-listen", addresses[3]])
+        third.serve()
+        change(first, kind, done, [program, "members", "add", "4", addresses[3]], JOIN_PAUSE_SECONDS)
+        fill(first, kind, done)
+        everyone = [first, second, third, fourth]
+        for server in everyone:
+            if server.process.poll() is not None:
+                raise OSError(f"the server in {server.folder} has ended with {server.process.returncode}")
+            peaks.append(server.serve().status("VmHWM"))
+        with open(os.path.join(third.folder, "log")) as log:
+            restarts = log.read().count("restarts to load")
+        return f"{first.info('used_memory') / 1e6:,.0f} | {max(peaks) / 1e6:,.0f} | {restarts}"
+
+
+def run(kinds: list[Kind], folder: str, program: str, size: int) -> bool:
+    """Prints a row for each kind. Returns whether all servers have survived."""
+    print("| | counted at the end, MB | most memory of a process, MB | restarts for a snapshot | seconds |\n|---|---:|---:|---:|---:|")
+    is_good = True
+    for kind in kinds:
+        begun, own = time.monotonic(), os.path.join(folder, "cluster")
+        try:
+            print(f"| {kind.name} | {trial(kind, own, program, size)} | {time.monotonic() - begun:.0f} |", flush=True)
+        except OSError as error:
+            print(f"| {kind.name} | FAILED: {error} |", flush=True)
+            is_good = False
+        shutil.rmtree(own)
+    return is_good
