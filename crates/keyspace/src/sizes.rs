@@ -7,7 +7,7 @@ use crate::collection::{Collection, Kind};
 use crate::record::{Content, Record};
 use crate::view::LEVEL_OF_FUSES;
 
-/// From this level on, the count is within a tenth of the memory that the data really needs. `scripts/memory` compares them.
+/// From this level on, the count follows the memory that the data really needs. `scripts/memory` compares them.
 pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
 
 /// What a key and a deadline count below that level, besides the bytes of key and value.
