@@ -176,6 +176,11 @@ pub(crate) fn is_recent_ceiling() -> Option<bool> {
     is_on("memory-left-of-the-dead").then_some(true)
 }
 
+/// Each report of a server without memory allows what the data needs at that time.
+pub(crate) fn keeps_ceiling() -> Option<bool> {
+    is_on("memory-limit-creeps").then_some(false)
+}
+
 // --- snapshots, backups and the log ---
 
 /// The server starts again before the snapshot has its final name.

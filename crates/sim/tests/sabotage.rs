@@ -238,6 +238,11 @@ fn data_that_outgrows_a_server_is_found() {
 }
 
 #[test]
+fn a_memory_limit_that_follows_the_data_is_found() {
+    is_found("memory-limit-creeps", 1, 10);
+}
+
+#[test]
 fn a_dead_server_that_limits_the_memory_is_found() {
     is_found("memory-left-of-the-dead", 1, 10);
 }

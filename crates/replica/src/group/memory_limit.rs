@@ -19,8 +19,20 @@ const CEILING_LASTS_MS: u64 = 5_000;
 /// How far the count of the state may rise for the sake of one server.
 #[derive(Clone, Copy, Debug)]
 struct Ceiling {
-    bytes: u64,
+    left_bytes: u64,
+    /// `None` unless this server leads, and has applied the entries of earlier leaders. Before that, its count may be far too low, which is
+    /// no reason to evict the difference.
+    fixed_bytes: Option<u64>,
     heard_ms: u64,
+}
+
+impl Ceiling {
+    /// `used` is the count of this server.
+    fn bytes(&self, used: u64) -> u64 {
+        // A write is refused only above the limit, and 0 would be no limit.
+        let allowed = used.saturating_add(self.left_bytes / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
+        self.fixed_bytes.unwrap_or(allowed.max(1))
+    }
 }
 
 /// All limits are in bytes; 0 = no limit.
@@ -58,6 +70,11 @@ fn is_recent(age_ms: u64) -> bool {
     age_ms < CEILING_LASTS_MS
 }
 
+fn keeps_ceiling(left_bytes: u64) -> bool {
+    sabotage!(keeps_ceiling());
+    left_bytes == 0
+}
+
 impl Group {
     /// Why the cluster refuses writes that add data, if memory is the reason.
     pub(crate) fn memory_shortage(&self) -> Option<String> {
@@ -75,31 +92,44 @@ impl Group {
         })
     }
 
+    /// Whether the log still has a limit that the data exceeds, although this leader has a higher one. All servers report a shortage until an
+    /// entry brings it.
+    pub(super) fn has_memory_again(&self) -> bool {
+        let used = self.machine.memory().total();
+        let is_exceeded = |limit: u64| limit != 0 && used > limit;
+        self.memory_limit.in_log.is_some_and(is_exceeded) && !is_exceeded(self.memory_limit.current)
+    }
+
     /// A server says by how many bytes its process can grow.
     pub(crate) fn note_memory_left(&mut self, node: NodeId, left_bytes: Option<u64>) {
         let (used, heard_ms) = (self.machine.memory().total(), self.uptime_ms);
         let (membership, ceilings) = (self.node.membership(), &mut self.memory_limit.ceilings);
         let before = ceilings.remove(&node);
         ceilings.retain(|other, _| membership.contains(*other));
-        if let Some(left) = left_bytes.filter(|_| membership.contains(node)) {
-            // A write is refused only above the limit.
-            let bytes = used.saturating_add(left / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
+        if let Some(left_bytes) = left_bytes.filter(|_| membership.contains(node)) {
+            let mut new = Ceiling { left_bytes, fixed_bytes: None, heard_ms };
             // One write can exceed a limit. If the next limit included it, there would be no end.
-            let bytes = before.filter(|_| left == 0).map_or(bytes, |before| before.bytes.min(bytes));
-            ceilings.insert(node, Ceiling { bytes, heard_ms });
+            let kept = before.and_then(|before| before.fixed_bytes).filter(|_| keeps_ceiling(left_bytes));
+            new.fixed_bytes = kept.map(|kept| kept.min(new.bytes(used)));
+            ceilings.insert(node, new);
+        }
+        self.fix_ceilings();
+    }
+
+    fn fix_ceilings(&mut self) {
+        let used = self.machine.memory().total();
+        let knows_count = self.is_leader() && self.node.term_at(self.node.applied()) == Some(self.node.term());
+        for ceiling in self.memory_limit.ceilings.values_mut() {
+            ceiling.fixed_bytes = knows_count.then(|| ceiling.bytes(used));
         }
     }
 
     /// The server that allows least, and what it allows.
     fn lowest_ceiling(&self) -> Option<(NodeId, u64)> {
         sabotage!(lowest_ceiling());
-        let ceilings =
-            self.memory_limit.ceilings.iter().filter(|(_, it)| is_recent(self.uptime_ms - it.heard_ms));
-        let (node, lowest) = ceilings.min_by_key(|(_, ceiling)| ceiling.bytes)?;
-        // This server may have been far behind at that time. That is no reason to evict the difference.
-        let evicts = self.eviction.policy != EvictionPolicy::NoEviction;
-        let kept = if evicts { self.machine.memory().total().saturating_sub(1) } else { 0 };
-        Some((*node, lowest.bytes.max(kept).max(1)))
+        let used = self.machine.memory().total();
+        let recent = self.memory_limit.ceilings.iter().filter(|(_, it)| is_recent(self.uptime_ms - it.heard_ms));
+        recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 
     /// Why the cluster must not go to this level: its count of the same data would exceed the limit.
@@ -126,6 +156,7 @@ impl Group {
     }
 
     pub(super) fn choose_memory_limit(&mut self) {
+        self.fix_ceilings();
         if !self.is_leader() {
             return;
         }

@@ -251,7 +251,7 @@ impl Group {
         // The limit was lowered, so keys must go even without writes.
         let is_idle = self.node.commit() == self.node.last().index;
         let must_evict = is_idle && !self.evictions(0).items.is_empty();
-        if is_due && is_quiet || has_expired_keys || is_read || must_evict {
+        if (is_due || self.has_memory_again()) && is_quiet || has_expired_keys || is_read || must_evict {
             self.propose_time_entry(out);
         }
     }

@@ -100,18 +100,54 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
-/// A small deletion makes room for one write of any size.
+/// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than what it writes.
 #[test]
 fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
+    for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileLru, EvictionPolicy::AllKeysLru] {
+        let mut cluster = founded(3);
+        let leader = cluster.leader();
+        cluster.step(leader, Event::LimitMemory { bytes_max: 0, policy });
+        (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
+        let used = |cluster: &Cluster| cluster.servers[&leader].replica.status().memory.total();
+        let before = used(&cluster);
+        for number in 0..10 {
+            report_memory_left(&mut cluster, leader, Some(0));
+            cluster.call(leader, delete(&number.to_string()));
+            let key = format!("large:{number}");
+            cluster.call(leader, plain(Command::of(&[b"setrange", key.as_bytes(), b"900", b"x"]).unwrap()));
+        }
+        assert!(used(&cluster) < before + 1_500, "{policy:?}: {before} bytes before, {} after", used(&cluster));
+    }
+}
+
+#[test]
+fn a_leader_does_not_evict_what_was_written_since_its_last_look_as_a_follower() {
+    let mut cluster = Cluster::configured(3, |config| config.eviction = EvictionPolicy::AllKeysLru);
+    cluster.run(100);
+    let leader = cluster.leader();
+    for follower in (1..=3).map(id).filter(|node| *node != leader) {
+        cluster.step(follower, Event::MemoryLeft(Some(5_000)));
+    }
+    (0..200).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
+    cluster.cut.insert(leader);
+    cluster.run(100);
+    let next = cluster.leader();
+    assert_eq!(cluster.call(next, put("k", "")), Reply::OK);
+    assert_eq!(cluster.servers[&next].replica.status().keys, 201);
+}
+
+#[test]
+fn a_shortage_of_memory_ends_without_a_write() {
     let mut cluster = founded(3);
     let leader = cluster.leader();
-    (0..10).for_each(|number| assert_eq!(cluster.call(leader, put(&number.to_string(), "")), Reply::OK));
-    let is_accepted = |number: &u64| {
-        report_memory_left(&mut cluster, leader, Some(0));
-        assert_eq!(cluster.call(leader, delete(&number.to_string())), Reply::integer(1));
-        cluster.call(leader, put(&format!("large:{number}"), &"x".repeat(10_000))) == Reply::OK
-    };
-    assert_eq!((0..10).filter(is_accepted).count(), 1);
+    assert_eq!(cluster.call(leader, put("k", "")), Reply::OK);
+    report_memory_left(&mut cluster, leader, Some(0));
+    assert!(limit_in(&cluster.call(leader, put("k", ""))).is_some());
+    report_memory_left(&mut cluster, leader, Some(1_000));
+    cluster.run(200);
+    for server in cluster.servers.values() {
+        assert_eq!(server.replica.status().refuses_data, None);
+    }
 }
 
 #[test]

@@ -1,10 +1,17 @@
 //! One server has no memory left. The data must stop growing on all of them, and grow again when that server has room, or is dead.
 
+use quorate_raft::{Payload, Term};
+use quorate_keyspace::view::FULL_DISK;
+use quorate_replica::machine::entry::batch_head;
+
 use crate::checks::ailments::{Ailment, NOTICED_AFTER, SERVES_WITHIN};
 use crate::invariants::Violation;
 use crate::world::network::HostIndex;
 use crate::world::schedule::SECOND;
 use crate::world::{SimEvent, World};
+
+/// Several reports arrive in this time.
+const WATCHED_SECONDS: u64 = 4;
 
 impl World {
     /// The first of these voters runs out of memory.
@@ -24,6 +31,7 @@ impl World {
             let details = format!("n{} has no memory left, but no write is refused", ailing + 1);
             return Err(Violation { invariant: "memory left", details });
         }
+        self.check_that_limit_stays(ailing)?;
         let dies = self.random.faults.chance(0.5) && !self.hosts[ailing].is_rotten;
         if dies {
             self.crash(ailing, false);
@@ -42,5 +50,29 @@ impl World {
         }
         self.probe(|probe| probe.ask_at(&[]));
         Ok(())
+    }
+
+    /// Single writes exceed the limit, and so do sessions. No leader may take that for the next limit.
+    fn check_that_limit_stays(&mut self, ailing: HostIndex) -> Result<(), Violation> {
+        for _ in 0..WATCHED_SECONDS {
+            let before = self.latest_memory_limit();
+            self.run_until(self.now() + SECOND, |_| false)?;
+            if let (Some((term, old)), Some((same, new))) = (before, self.latest_memory_limit())
+                && term == same
+                && new > old
+            {
+                let details = format!("n{} has no memory left, but the limit rises from {old} to {new}", ailing + 1);
+                return Err(Violation { invariant: "memory left", details });
+            }
+        }
+        Ok(())
+    }
+
+    /// The term of the leader, and the limit in its last entry. `None` before it has applied one of its own.
+    fn latest_memory_limit(&self) -> Option<(Term, u64)> {
+        let leader = self.hosts[self.leading()?].process.as_ref()?.replica.raft()?;
+        let Payload::Data(payload) = &leader.entry(leader.last().index)?.payload else { return None };
+        let (_, limit) = batch_head(payload).filter(|(_, limit)| ![0, FULL_DISK].contains(limit))?;
+        (leader.term_at(leader.applied()) == Some(leader.term())).then_some((leader.term(), limit))
     }
 }

@@ -209,6 +209,11 @@ pub const SABOTAGES: &[Sabotage] = &[
         conditions::no_memory_left,
     ),
     named(
+        "memory-limit-creeps",
+        "the limit follows the writes that exceed it, although a server has no memory left",
+        conditions::no_memory_left,
+    ),
+    named(
         "restart-before-snapshot",
         "a server without room for a snapshot starts again before it has stored it",
         conditions::no_room_for_snapshots,
