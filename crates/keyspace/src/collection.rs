@@ -2,6 +2,7 @@
 
 mod compact;
 mod deadlines;
+mod fields;
 mod found;
 mod groups;
 mod lists;
@@ -103,6 +104,8 @@ pub(crate) enum Names<'a> {
     /// Each name stands after its hash.
     Tree(Paid<'a>),
     Small(std::vec::IntoIter<Pair<'a>>),
+    /// The fields of a packed hash, and how many they are.
+    Packed(Pairs<'a>, usize),
 }
 
 impl<'a> Iterator for Names<'a> {
@@ -116,6 +119,11 @@ impl<'a> Iterator for Names<'a> {
                 // As much as in a second tree, which only some servers may have.
                 pay_for_next(HASH_BYTES + member.len() + score.len()).then_some((member, score))
             }
+            Self::Packed(pairs, left) => {
+                let (field, value) = pairs.next()?;
+                *left -= 1;
+                pay_for_next(HASH_BYTES + field.len() + value.len()).then_some((field, value))
+            }
         }
     }
 
@@ -123,6 +131,7 @@ impl<'a> Iterator for Names<'a> {
         match self {
             Self::Tree(pairs) => pairs.size_hint(),
             Self::Small(pairs) => pairs.size_hint(),
+            Self::Packed(_, left) => (*left, Some(*left)),
         }
     }
 }
@@ -131,7 +140,9 @@ impl ExactSizeIterator for Names<'_> {}
 
 fn digest_of(key: &[u8], value: &[u8]) -> u64 {
     let lengths = (key.len() as u64) << 32 | value.len() as u64;
-    mix(u64::from(crc32c::crc32c_append(crc32c::crc32c(key), value)) ^ mix(lengths))
+    // Only hashes and streams have both parts, and a call is expensive even for no bytes.
+    let append = |sum, part: &[u8]| if part.is_empty() { sum } else { crc32c::crc32c_append(sum, part) };
+    mix(u64::from(append(append(0, key), value)) ^ mix(lengths))
 }
 
 fn hash_of(hasher: Hasher, name: &[u8]) -> [u8; HASH_BYTES] {
@@ -190,9 +201,11 @@ impl Collection {
     }
 
     /// Memory besides [`Collection::bytes`], by a formula that is the same on all servers.
+    #[inline]
     pub(crate) fn overhead_bytes(&self) -> usize {
         let scores = match &self.scores {
             Some(scores) => scores.bytes(),
+            None if self.kind != Kind::SortedSet => 0,
             None => {
                 self.small_set().map(|(_, member)| pair_bytes(HASH_BYTES + member.len(), SCORE_BYTES)).sum()
             }

@@ -28,6 +28,13 @@ impl Hasher {
     }
 }
 
+/// A key with its hash.
+#[derive(Clone, Copy)]
+pub(crate) struct Hashed<'a> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) hash: u64,
+}
+
 /// From the middle of the hash, because the shards use the bits at both ends.
 pub(crate) fn shard_of(hash: u64) -> usize {
     (hash >> 32) as usize % SHARDS
@@ -89,10 +96,9 @@ impl Database {
     pub(crate) fn change(
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
-        key: &[u8],
+        Hashed { bytes: key, hash }: Hashed<'_>,
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
-        let hash = hasher.hash(key);
         let (old, new, has_expired) = self.shard_mut(shard_of(hash)).change((hasher, hash), key, |slot| {
             let old = slot.stored();
             let has_expired = old.is_some_and(|old| is_expired(old.meta, now_ms));
@@ -156,7 +162,7 @@ impl Database {
     /// such field.
     pub(crate) fn remove_expired_fields(
         &mut self,
-        (hasher, seed, now_ms, version): (Hasher, u64, u64, u64),
+        (hasher, now_ms, version): (Hasher, u64, u64),
         count_max: usize,
     ) -> Option<(Vec<u8>, usize)> {
         let (due_ms, hash) = self.field_deadlines.first().filter(|(due, _)| *due <= now_ms)?;
@@ -164,11 +170,11 @@ impl Database {
         let found = self.shard(shard_of(hash)).and_then(|shard| shard.find(hash, is_it));
         let value = found.expect("every deadline belongs to a hash");
         let count = value.unpacked().map_or(0, |fields| fields.due(now_ms)).min(count_max);
-        let key = value.key().to_vec();
+        let (key, meta) = (value.key().to_vec(), Meta { version, ..value.meta });
         let mut is_empty = false;
         // Whether the key itself has expired does not matter.
-        self.change((hasher, 0, version), &key, |slot, version| {
-            slot.change_collection((seed, version), |fields| {
+        self.change((hasher, 0, version), Hashed { bytes: &key, hash }, |slot, _| {
+            slot.change_unpacked(meta, |fields| {
                 fields.remove_due(now_ms, count);
                 is_empty = fields.is_empty();
             });
@@ -186,6 +192,7 @@ impl Database {
 }
 
 /// In place of one deadline, another one stands there. 0 is none.
+#[inline(always)]
 fn replace(deadlines: &mut Deadlines, hash: u64, [before, after]: [u64; 2]) {
     if before != after {
         if before != 0 {

@@ -1,5 +1,6 @@
 //! What a command can change.
 
+mod collections;
 mod scripts;
 
 use std::sync::Arc;
@@ -7,8 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::SHARDS;
-use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind};
-use crate::database::{Database, is_expired};
+use crate::database::{Database, Hashed, is_expired};
 use crate::error::CommandError;
 use crate::fuse::{paid_ns, pay_bytes, pay_ns, seal};
 use crate::history::Mark;
@@ -19,9 +19,10 @@ use crate::record::Record;
 use crate::reply::Reply;
 use crate::scripts::Scripts;
 use crate::slot::{Slot, is_copied};
-use crate::spec::{Args, CommandResult, Spec};
+use crate::spec::{CommandResult, Spec};
 use crate::value::{Meta, Value};
-use crate::view::{Context, EXPIRED_WORK, LEVEL_OF_FUSES, View};
+use crate::view::{Context, LEVEL_OF_FUSES, View};
+pub(crate) use collections::ITEM_WORK;
 
 /// What happens to the deadline of a key that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,11 +73,6 @@ const SMALL_GAP: usize = 256;
 const SEALED_NS_MAX: u64 = 200_000;
 const SEALED_WORK_MAX: u64 = 5_000;
 
-/// The work of changing one item of a collection.
-pub(crate) const ITEM_WORK: u64 = 10;
-/// Bytes that an item of a collection needs besides its own, at most: a hash or a score, and lengths.
-const ITEM_OVERHEAD_BYTES: usize = 20;
-
 fn check_bytes(bytes: usize, limit: u64) -> Result<(), CommandError> {
     let bytes = bytes as u64;
     if bytes > limit { Err(CommandError::ValueTooLarge { bytes, limit }) } else { Ok(()) }
@@ -85,6 +81,17 @@ fn check_bytes(bytes: usize, limit: u64) -> Result<(), CommandError> {
 /// Whether the command or transaction that is running has changed this key already.
 fn is_changed(value: Record<'_>, state: &Keyspace) -> bool {
     value.meta().version == state.version()
+}
+
+/// Tells subscribers if the key that changes next is new.
+fn note_arrival(state: &mut Keyspace, database: u8, key: &[u8]) {
+    let has_expired = state.find(database, key).map(|old| is_expired(old.meta, state.now_ms()));
+    if has_expired == Some(true) {
+        state.news().happens(Events::EXPIRED, "expired", database, key);
+    }
+    if has_expired != Some(false) {
+        state.news().happens(Events::NEW, "new", database, key);
+    }
 }
 
 /// Adds what [`Keyspace::change`] has done to the history.
@@ -185,7 +192,7 @@ impl<'a> Edit<'a> {
         deadline: Deadline,
     ) -> Result<(), CommandError> {
         self.check_string(bytes.len())?;
-        self.change_for(bytes.len() as u64, key, |slot, version| {
+        self.change_for(bytes.len() as u64, self.view().state()?.hashed(key), |slot, version| {
             let deadline_ms = match deadline {
                 Deadline::Keep => slot.get().map_or(0, |old| old.meta.deadline_ms),
                 Deadline::Never => 0,
@@ -212,85 +219,6 @@ impl<'a> Edit<'a> {
             paid(pay_to_read(gap) && pay_bytes(gap))?;
         }
         self.change(key, |slot, version| slot.write(offset, bytes, version))
-    }
-
-    /// Checks that a collection may get these fields, values, members or elements, and counts the work.
-    pub(crate) fn admit(&self, key: &[u8], kind: Kind, added: &Args<'_>) -> Result<(), CommandError> {
-        let bytes = self.view().of_kind(key, kind).map(|found| found.map_or(0, Record::len));
-        // The sizes of the arguments can be checked without the data.
-        self.admit_all(*bytes.as_ref().unwrap_or(&0), added)?;
-        bytes.map(|_| ())
-    }
-
-    fn admit_all(&self, bytes: usize, added: &Args<'_>) -> Result<(), CommandError> {
-        added.iter().try_for_each(|item| self.check_value(item.len()))?;
-        let new: usize = added.iter().map(|item| item.len() + ITEM_OVERHEAD_BYTES).sum();
-        self.context.charge(added.len() as u64 * ITEM_WORK)?;
-        self.context.charge_bytes(new)?;
-        self.check_collection(bytes + new)
-    }
-
-    /// Fails if a collection may not have this size.
-    pub(crate) fn check_collection(&self, bytes: usize) -> Result<(), CommandError> {
-        let bytes = bytes as u64;
-        match bytes > COLLECTION_BYTES_MAX {
-            true => Err(CommandError::CollectionTooLarge { bytes, limit: COLLECTION_BYTES_MAX }),
-            false => Ok(()),
-        }
-    }
-
-    /// Changes a key that must have this type. A missing key counts as empty, and the key is deleted if it becomes empty. Call this
-    /// only if something will change.
-    pub(crate) fn collection<R>(
-        &mut self,
-        key: &[u8],
-        kind: Kind,
-        edit: impl FnOnce(&mut Collection) -> R,
-    ) -> Result<R, CommandError> {
-        let (seed, now_ms) = (self.view().state()?.seed(), self.view().state()?.now_ms());
-        let found = self.view().of_kind(key, kind)?;
-        paid(pay_ns(found.map_or(0, Record::opening_ns)))?;
-        let due = found.and_then(Record::unpacked).map_or(0, |found| found.due(now_ms));
-        self.context.charge(due as u64 * EXPIRED_WORK)?;
-        let (mut result, mut is_empty) = (None, false);
-        self.change(key, |slot, version| {
-            let edit = |collection: &mut Collection| {
-                collection.remove_due(now_ms, usize::MAX);
-                result = Some(edit(collection));
-                is_empty = collection.is_empty();
-            };
-            if slot.get().is_some_and(|old| old.kind.is_some()) {
-                slot.change_collection((seed, version), edit);
-                return;
-            }
-            let mut new = Collection::new(kind, seed);
-            edit(&mut new);
-            if !new.is_empty() {
-                slot.set_collection(new, Meta { version, deadline_ms: 0 });
-            }
-        })?;
-        if is_empty && self.view().get(key)?.is_some() {
-            self.remove(key)?;
-        }
-        Ok(result.expect("the key was changed"))
-    }
-
-    /// Replaces a key by a collection with these items, or removes it if there are none.
-    pub(crate) fn replace(
-        &mut self,
-        key: &[u8],
-        kind: Kind,
-        items: &Args<'_>,
-        fill: impl FnOnce(&mut Collection),
-    ) -> Result<(), CommandError> {
-        self.admit_all(0, items)?;
-        if items.is_empty() {
-            self.remove(key)?;
-            return Ok(());
-        }
-        let mut new = Collection::new(kind, self.view().state()?.seed());
-        fill(&mut new);
-        self.change(key, |slot, version| slot.set_collection(new, Meta { version, deadline_ms: 0 }))
     }
 
     /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if it never expires.
@@ -404,7 +332,7 @@ impl<'a> Edit<'a> {
 
     /// `edit` also gets the new version.
     fn change(&mut self, key: &[u8], edit: impl FnOnce(&mut Slot<'_>, u64)) -> Result<(), CommandError> {
-        self.change_for(0, key, edit)
+        self.change_for(0, self.view().state()?.hashed(key), edit)
     }
 
     /// The same if `edit` works for this time.
@@ -412,30 +340,23 @@ impl<'a> Edit<'a> {
     fn change_for(
         &mut self,
         work_ns: u64,
-        key: &[u8],
+        hashed: Hashed<'_>,
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Result<(), CommandError> {
-        self.view().state()?;
+        let key = hashed.bytes;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64 + work_ns, key.len())?;
         self.note(key);
         let (database, event, group) = (self.database, self.event, self.group);
         let state = self.state()?;
-        if !state.news().wants_events() {
-            let changed = state.change(database, key, edit);
-            note_change(state, changed, database, key, event);
-            return Ok(());
+        let wants_events = state.news().wants_events();
+        if wants_events {
+            note_arrival(state, database, key);
         }
-        let has_expired = state.find(database, key).is_some_and(|old| is_expired(old.meta, state.now_ms()));
-        let is_new = has_expired || state.find(database, key).is_none();
-        if has_expired {
-            state.news().happens(Events::EXPIRED, "expired", database, key);
-        }
-        if is_new {
-            state.news().happens(Events::NEW, "new", database, key);
-        }
-        let changed = state.change(database, key, edit);
+        let changed = state.change(database, hashed, edit);
         note_change(state, changed, database, key, event);
-        state.news().happens_in(group, event, database, key);
+        if wants_events {
+            state.news().happens_in(group, event, database, key);
+        }
         Ok(())
     }
 

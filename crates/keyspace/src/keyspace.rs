@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::command::{Call, Command, Transaction, WatchedKey};
 use crate::commands;
-use crate::database::{Database, Hasher, is_expired, shard_of};
+use crate::database::{Database, Hashed, Hasher, is_expired, shard_of};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -453,15 +453,19 @@ impl Keyspace {
         self.hasher.hash(key)
     }
 
+    pub(crate) fn hashed<'k>(&self, key: &'k [u8]) -> Hashed<'k> {
+        Hashed { bytes: key, hash: self.hasher.hash(key) }
+    }
+
     /// See [`Database::change`].
     #[inline]
     pub(crate) fn change(
         &mut self,
         database: u8,
-        key: &[u8],
+        key: Hashed<'_>,
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
-        self.news.changes(database, key, self.version);
+        self.news.changes(database, key.bytes, self.version);
         let at = (self.hasher, self.now_ms, self.version);
         self.databases[usize::from(database)].change(at, key, edit)
     }
@@ -477,7 +481,7 @@ impl Keyspace {
     pub(crate) fn restore(&mut self, database: u8, key: &[u8], old: Option<(Value, Meta)>) {
         self.remove(database, key);
         if let Some((value, meta)) = old {
-            self.change(database, key, |slot, _| slot.set(&value, meta));
+            self.change(database, self.hashed(key), |slot, _| slot.set(&value, meta));
         }
     }
 

@@ -223,13 +223,14 @@ impl<'a> Records<'a> {
         (Held::Shared(&outside[0]).block().ok().expect("a long key is a block"), outside.get(1))
     }
 
-    /// Reads the ends of a record, so that it is in the processor's cache.
-    pub(crate) fn touch(self, place: Place) -> u8 {
-        let end = place.next(self.index[place.number]);
-        self.records[place.at] ^ self.records[end.at - 1] ^ self.records[usize::midpoint(place.at, end.at)]
+    /// The bytes of a record, without looking at them.
+    #[inline]
+    pub(crate) fn bytes_of(self, place: Place) -> &'a [u8] {
+        &self.records[place.at..place.next(self.index[place.number]).at]
     }
 
     /// The parts of a record that lie outside, without looking at them.
+    #[inline]
     pub(crate) fn outside_of(self, place: Place) -> &'a [Body] {
         &self.outside[place.outside..place.next(self.index[place.number]).outside]
     }

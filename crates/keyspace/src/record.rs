@@ -90,9 +90,14 @@ impl<'a> Record<'a> {
         if let Content::Small(bytes) = self.content() { Some(bytes) } else { None }
     }
 
+    #[inline]
+    pub(crate) fn packed(self) -> Option<Packed<'a>> {
+        if let Content::Packed(packed) = self.content() { Some(packed) } else { None }
+    }
+
     /// What a change pays for opening it.
     pub(crate) fn opening_ns(self) -> u64 {
-        if let Content::Packed(packed) = self.content() { packed.opening_ns() } else { 0 }
+        self.packed().map_or(0, Packed::opening_ns)
     }
 
     /// The content for a command that reads it, if this is no string. `seed` is that of the keyspace.

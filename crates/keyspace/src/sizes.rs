@@ -42,7 +42,7 @@ pub(crate) struct Sizes {
     /// The same from that level on, if small collections are packed.
     packed_data: u64,
     packed_overhead: u64,
-    /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on. At least `packed_data`.
+    /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on.
     real: u64,
 }
 
@@ -92,7 +92,7 @@ impl Sizes {
         let (overhead, packed, packed_overhead, real) = match record.content() {
             Content::Small(_) | Content::Large(_) => (0, bytes, 0, of_string(bytes)),
             Content::Packed(packed) => {
-                (packed.overhead_bytes(), packed.block.len(), 0, of_block(packed.block.len()))
+                (packed.overhead_bytes(), packed.counted_bytes(), 0, of_block(packed.block.len()))
             }
             Content::Collection(collection) => {
                 let overhead = collection.overhead_bytes();
@@ -114,7 +114,9 @@ impl Sizes {
         let old = keys * OLD_KEY_BYTES + deadlines * OLD_DEADLINE_BYTES;
         match level {
             LEVEL_OF_REAL_MEMORY.. => {
-                [self.packed_data, self.real - self.packed_data + deadlines * DEADLINE_BYTES]
+                // Packed hashes need less than `packed_data` says.
+                let data = self.packed_data.min(self.real);
+                [data, self.real - data + deadlines * DEADLINE_BYTES]
             }
             LEVEL_OF_FUSES.. => [self.packed_data, self.packed_overhead + old],
             _ => [self.data, self.overhead + old],

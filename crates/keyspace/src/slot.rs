@@ -3,7 +3,7 @@
 use crate::collection::{Collection, Kind};
 use crate::page::{Page, Place};
 use crate::prices::pay_for;
-use crate::record::{Content, Held, Record};
+use crate::record::{Held, Record};
 use crate::value::large::Large;
 use crate::value::{Body, Meta, More, SMALL_BYTES_MAX, Value};
 
@@ -121,27 +121,16 @@ impl<'a> Slot<'a> {
         self.put(None, Held::Shared(&Body::of_more(More::Large(large))), meta);
     }
 
-    /// Changes the content and gives it a version. `None` if the key is missing, or a string.
-    pub(crate) fn change_collection<R>(
-        &mut self,
-        (seed, version): (u64, u64),
-        change: impl FnOnce(&mut Collection) -> R,
-    ) -> Option<R> {
-        let old = self.get()?;
-        let (kind, meta) = (old.kind?, Meta { version, ..old.meta });
-        if let Content::Packed(packed) = old.content() {
-            let mut collection = packed.open(seed);
-            let result = change(&mut collection);
-            self.set_collection(collection, meta);
-            return Some(result);
-        }
-        let (result, block) = self.change_more(meta, |more| match more {
-            More::Collection(collection) => Some((change(collection), collection.pack())),
-            More::Large(_) => None,
-        })??;
-        if let Some(block) = block {
+    /// Changes a collection that is not packed, and packs it if it has become small.
+    #[inline]
+    pub(crate) fn change_unpacked(&mut self, meta: Meta, change: impl FnOnce(&mut Collection)) {
+        let packed = self.change_more(meta, |more| {
+            let More::Collection(collection) = more else { return None };
+            change(collection);
+            Some((collection.kind(), collection.pack()?))
+        });
+        if let Some((kind, block)) = packed.flatten() {
             self.put(Some(kind), Held::Borrowed(&block), meta);
         }
-        Some(result)
     }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use crate::collection::{Found, Kind};
-use crate::database::{Database, is_expired};
+use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::fuse::{Fuse, is_blown, pay_bytes, pay_ns};
 use crate::keyspace::Keyspace;
@@ -336,9 +336,15 @@ impl<'a> View<'a> {
 
     /// A key of any type.
     pub fn get(&self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
+        self.get_hashed(self.state()?.hashed(key))
+    }
+
+    #[inline(always)]
+    fn get_hashed(&self, Hashed { bytes, hash }: Hashed<'_>) -> Result<Option<Record<'a>>, CommandError> {
         let state = self.state()?;
-        paid(pay_for(KEY_NS, key.len()))?;
-        Ok(state.get(self.database, key))
+        paid(pay_for(KEY_NS, bytes.len()))?;
+        let found = state.database(self.database).find(hash, bytes);
+        Ok(found.filter(|value| !is_expired(value.meta, state.now_ms())))
     }
 
     /// A key that must be a string.
@@ -352,9 +358,20 @@ impl<'a> View<'a> {
 
     /// A key that must have this type. `None` if it does not exist.
     pub(crate) fn of_kind(&self, key: &[u8], kind: Kind) -> Result<Option<Record<'a>>, CommandError> {
-        match self.get(key)? {
+        Ok(self.hashed_of_kind(key, kind)?.1)
+    }
+
+    /// The same, with the hash that a change of the key needs.
+    #[inline]
+    pub(crate) fn hashed_of_kind<'k>(
+        &self,
+        key: &'k [u8],
+        kind: Kind,
+    ) -> Result<(Hashed<'k>, Option<Record<'a>>), CommandError> {
+        let key = self.state()?.hashed(key);
+        match self.get_hashed(key)? {
             Some(value) if value.kind() != Some(kind) => Err(ErrorText::WrongType.into()),
-            value => Ok(value),
+            value => Ok((key, value)),
         }
     }
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::ops::Deref;
 
-use super::{Collection, Kind, Packed};
+use super::{Collection, HASH_BYTES, Kind, Names, Packed};
 use crate::fuse::pay_ns;
 use crate::prices::{FOUND_NS, pay_for};
 
@@ -21,7 +21,7 @@ impl Deref for Found<'_> {
         match self {
             Self::Open(collection) => collection,
             Self::Packed { packed, seed, opened } => opened.get_or_init(|| {
-                pay_ns(packed.opening_ns());
+                self.pay_to_open();
                 packed.open(*seed)
             }),
         }
@@ -31,6 +31,29 @@ impl Deref for Found<'_> {
 impl<'a> Found<'a> {
     pub(crate) fn packed(packed: Packed<'a>, seed: u64) -> Self {
         Self::Packed { packed, seed, opened: OnceCell::new() }
+    }
+
+    /// For commands that opened a packed collection when their prices were fixed, and now read its block.
+    pub(crate) fn pay_to_open(&self) {
+        if let Self::Packed { packed, .. } = self {
+            pay_ns(packed.opening_ns());
+        }
+    }
+
+    /// All fields of a hash with their values, like [`Collection::names`].
+    pub(crate) fn fields(&self) -> Names<'_> {
+        match self {
+            Self::Open(hash) => hash.names(0..hash.len()),
+            Self::Packed { packed, .. } => {
+                pay_ns(FOUND_NS);
+                Names::Packed(packed.fields(), packed.len())
+            }
+        }
+    }
+
+    /// Their bytes, like [`Collection::bytes_between`].
+    pub(crate) fn field_bytes(&self) -> usize {
+        self.fields().map(|(field, value)| HASH_BYTES + field.len() + value.len()).sum()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -52,8 +75,8 @@ impl<'a> Found<'a> {
         match self {
             Self::Open(collection) => collection.value(field),
             Self::Packed { packed, .. } => {
-                let pair = if pay_for(FOUND_NS, field.len()) { packed.pair(field) } else { None };
-                pair.map(|(_, value)| value)
+                pay_for(FOUND_NS, field.len()).then_some(())?;
+                packed.fields().find(|(other, _)| *other == field).map(|(_, value)| value)
             }
         }
     }

@@ -65,7 +65,13 @@ impl Collection {
     }
 
     /// The part of the digest that belongs to the elements before this place.
+    #[inline]
     fn digest_before(&self, place: usize) -> u64 {
+        if place == 0 || place == self.len() {
+            // Nearly all changes are at an end. The price is that of an empty sum below.
+            pay_for(FOUND_NS, 0);
+            return if place == 0 { 0 } else { self.digest };
+        }
         let sum = |places: Range<usize>| {
             let mut factor = place_factor(places.start);
             self.elements(places).fold(0u64, |sum, element| {

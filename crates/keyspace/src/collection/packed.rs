@@ -1,5 +1,5 @@
 //! Small collections as one block of bytes, in which they need about as much memory as in Redis. A command that changes one opens the
-//! block, and packs it again.
+//! block, and packs it again; only [hashes](super::fields) change without that.
 //!
 //! | part | bytes |
 //! |---|---|
@@ -8,8 +8,8 @@
 //! | digest | 8 |
 //! | items | |
 //!
-//! The items are the pairs of the collection. Those of sets with few members are [`compact`](super::compact) texts without hashes, which
-//! follow from the seed of the cluster. Before each member of a sorted set stands its score.
+//! The items are the pairs of the collection. Fields stand there without their hashes, which follow from the seed of the cluster. So do the
+//! members of a set that has few, as [`compact`](super::compact) texts. Before each member of a sorted set stands its score.
 
 use std::borrow::Cow;
 
@@ -19,17 +19,17 @@ use super::{
 };
 use crate::database::Hasher;
 use crate::prices::OPENED_ITEM_NS;
-use crate::tree::{Pair, Pairs, Tree, put_length, take_length};
+use crate::tree::{Pairs, Tree, put, put_length, take_length};
 
 /// A collection with more items or bytes is not packed. These limits and the length of a block are part of the replicated state, because
 /// they count for the memory limit.
-const ITEMS_MAX: usize = 128;
-const BYTES_MAX: usize = 2_048;
+pub(super) const ITEMS_MAX: usize = 128;
+pub(super) const BYTES_MAX: usize = 2_048;
 /// The lengths of longer members of a sorted set would need different numbers of bytes in its two trees.
 const SCORED_BYTES_MAX: usize = 119;
 /// Writing more members as compact texts would take too long.
 const COMPACT_MAX: usize = 32;
-const HEAD_BYTES: usize = 11;
+pub(super) const HEAD_BYTES: usize = 11;
 /// The numbers that a float can hold without gaps.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
@@ -42,9 +42,18 @@ pub(crate) struct Packed<'a> {
 
 fn has_pairs(kind: Kind, length: usize) -> bool {
     match kind {
-        Kind::Hash | Kind::List | Kind::Stream => true,
+        Kind::Hash => false,
+        Kind::List | Kind::Stream => true,
         Kind::Set | Kind::SortedSet => length > COMPACT_MAX,
     }
+}
+
+/// The first bytes of a block.
+pub(super) fn head(length: usize, bytes: usize, digest: u64) -> [u8; HEAD_BYTES] {
+    let mut head = [length as u8; HEAD_BYTES];
+    head[1..3].copy_from_slice(&(bytes as u16).to_le_bytes());
+    head[3..].copy_from_slice(&digest.to_le_bytes());
+    head
 }
 
 /// A whole number needs few bytes. 0 stands before the bytes of any other score.
@@ -83,15 +92,15 @@ impl Collection {
             return None;
         }
         let mut out = Vec::with_capacity(HEAD_BYTES + bytes + length);
-        out.push(length as u8);
-        out.extend_from_slice(&(bytes as u16).to_le_bytes());
-        out.extend_from_slice(&self.digest.to_le_bytes());
+        out.extend_from_slice(&head(length, bytes, self.digest));
         let keys = || self.pairs.between(0..length).map(|(key, _)| key);
         if self.kind == Kind::SortedSet && keys().any(|key| key.len() > SCORE_BYTES + SCORED_BYTES_MAX) {
             return None;
         }
         if has_pairs(self.kind, length) {
             self.pairs.write_to(&mut out);
+        } else if self.kind == Kind::Hash {
+            self.pairs.between(0..length).for_each(|(key, value)| put(&mut out, (&key[HASH_BYTES..], value)));
         } else if self.kind == Kind::SortedSet {
             for (score, member) in keys().map(|key| key.split_at(SCORE_BYTES)) {
                 put_score(&mut out, score);
@@ -115,6 +124,11 @@ impl<'a> Packed<'a> {
         usize::from(u16::from_le_bytes([self.block[1], self.block[2]]))
     }
 
+    /// The length of the block in logs below [`LEVEL_OF_REAL_MEMORY`](crate::LEVEL_OF_REAL_MEMORY), which count the hashes of fields.
+    pub(crate) fn counted_bytes(self) -> usize {
+        if self.kind == Kind::Hash { HEAD_BYTES + self.bytes() } else { self.block.len() }
+    }
+
     /// See [`Collection::overhead_bytes`].
     pub(crate) fn overhead_bytes(self) -> usize {
         // The second tree has a hash and a score for each member, the first one only the score.
@@ -126,7 +140,7 @@ impl<'a> Packed<'a> {
         whole_digest(self.kind, self.len(), self.own_digest())
     }
 
-    fn own_digest(self) -> u64 {
+    pub(super) fn own_digest(self) -> u64 {
         self.block[3..].first_chunk().map_or(0, |digest| u64::from_le_bytes(*digest))
     }
 
@@ -136,6 +150,11 @@ impl<'a> Packed<'a> {
 
     fn items(self) -> &'a [u8] {
         &self.block[HEAD_BYTES..]
+    }
+
+    /// The fields of a hash with their values.
+    pub(super) fn fields(self) -> Pairs<'a> {
+        Pairs(self.items())
     }
 
     pub(crate) fn opening_ns(self) -> u64 {
@@ -154,6 +173,16 @@ impl<'a> Packed<'a> {
         }
         let hasher = Hasher::new(seed);
         let mut out = Vec::with_capacity(self.bytes() + 1);
+        if self.kind == Kind::Hash {
+            for (field, value) in self.fields() {
+                put_length(&mut out, HASH_BYTES + field.len());
+                put_length(&mut out, value.len());
+                out.extend_from_slice(&hash_of(hasher, field));
+                out.extend_from_slice(field);
+                out.extend_from_slice(value);
+            }
+            return Cow::Owned(out);
+        }
         let mut rest = self.items();
         for _ in 0..self.len() {
             self.put_pair(&mut out, &mut rest, hasher).expect("the block was packed here");
@@ -181,16 +210,11 @@ impl<'a> Packed<'a> {
         Some(())
     }
 
-    /// The pair whose key has this name, if there are pairs.
-    pub(super) fn pair(self, name: &[u8]) -> Option<Pair<'a>> {
-        let name_at = if self.kind == Kind::SortedSet { SCORE_BYTES } else { HASH_BYTES };
-        Pairs(self.items()).find(|(key, _)| &key[name_at..] == name)
-    }
-
     /// The score of a member of a sorted set. That of a set means nothing.
     pub(super) fn score(self, member: &[u8]) -> Option<f64> {
         if self.has_pairs() {
-            let (key, _) = self.pair(member)?;
+            let name_at = if self.kind == Kind::SortedSet { SCORE_BYTES } else { HASH_BYTES };
+            let (key, _) = Pairs(self.items()).find(|(key, _)| &key[name_at..] == member)?;
             return Some(if self.kind == Kind::SortedSet { score_from_bytes(key) } else { 0.0 });
         }
         let mut wanted = Vec::with_capacity(member.len() + 2);

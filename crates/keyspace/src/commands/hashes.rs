@@ -2,9 +2,8 @@
 
 use super::counters::{decimal_sum, sum};
 use super::integer;
-use super::parts::{charge_names, copy, random_options, random_places, scan};
-use super::sets::remove;
-use crate::collection::{Collection, Found, Kind};
+use super::parts::{copy, random_options, random_places, scan};
+use crate::collection::{Found, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
@@ -106,21 +105,34 @@ fn set(edit: &mut Edit<'_>, command: u16, args: &Args<'_>) -> Result<usize, Comm
     if !fields.len().is_multiple_of(2) {
         return Err(CommandError::ArgumentCount { command });
     }
-    edit.admit(args[0], Kind::Hash, fields)?;
-    edit.collection(args[0], Kind::Hash, |hash| {
-        let set = |field: &&[&[u8]]| {
-            hash.set_deadline(field[0], None);
-            hash.set(field[0], field[1])
-        };
-        fields.chunks_exact(2).filter(set).count()
-    })
+    let opened = edit.open_for(args[0], Kind::Hash, fields)?;
+    edit.change_opened(
+        opened,
+        |packed, seed| packed.with_fields(seed, fields),
+        |hash| {
+            let set = |field: &&[&[u8]]| {
+                hash.set_deadline(field[0], None);
+                hash.set(field[0], field[1])
+            };
+            fields.chunks_exact(2).filter(set).count()
+        },
+    )
+}
+
+/// Sets the field that follows the key. It keeps its deadline.
+fn set_one(edit: &mut Edit<'_>, args: &Args<'_>, value: &[u8]) -> Result<usize, CommandError> {
+    edit.change_opened(
+        edit.open(args[0], Kind::Hash)?,
+        |packed, seed| packed.with_fields(seed, &[args[1], value]),
+        |hash| hash.set(args[1], value).into(),
+    )
 }
 
 fn hsetnx(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.admit(args[0], Kind::Hash, &args[1..])?;
     let is_new = value(&edit.view(), args, |old| old.is_none())?;
     if is_new {
-        edit.collection(args[0], Kind::Hash, |hash| hash.set(args[1], args[2]))?;
+        set_one(edit, args, args[2])?;
     }
     Ok(Reply::Integer(is_new.into()))
 }
@@ -149,8 +161,10 @@ enum Parts {
 fn all(view: &View<'_>, args: &Args<'_>, parts: Parts) -> CommandResult {
     let mut items = Vec::new();
     if let Some(hash) = find(view, args)? {
-        charge_names(view.context, &hash, 0..hash.len())?;
-        for (field, value) in hash.names(0..hash.len()) {
+        hash.pay_to_open();
+        view.context.charge(hash.len() as u64)?;
+        view.context.charge_bytes(hash.field_bytes())?;
+        for (field, value) in hash.fields() {
             items.extend((parts != Parts::Values).then(|| Reply::bytes(field)));
             items.extend((parts != Parts::Fields).then(|| Reply::bytes(value)));
         }
@@ -161,21 +175,26 @@ fn all(view: &View<'_>, args: &Args<'_>, parts: Parts) -> CommandResult {
 fn hdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let fields = &args[1..];
     edit.context.charge(fields.len() as u64 * ITEM_WORK)?;
-    let exists = |hash: &Collection| fields.iter().any(|field| hash.contains(field));
-    if !edit.view().hash(args[0])?.is_some_and(|hash| exists(&hash)) {
-        // Perhaps they have expired.
+    let has_any = |hash: Found<'_>| fields.iter().any(|field| hash.contains(field));
+    let view = edit.view();
+    // Perhaps they have expired. Logs of all levels count both searches.
+    let is_alive = view.hash(args[0])?.inspect(Found::pay_to_open).is_some_and(has_any);
+    if !is_alive || !view.collection(args[0], Kind::Hash)?.is_some_and(has_any) {
         return Ok(Reply::Integer(0));
     }
-    Ok(Reply::count(remove(edit, args[0], Kind::Hash, fields)?))
+    let removed = edit.change_opened(
+        edit.open(args[0], Kind::Hash)?,
+        |packed, seed| packed.without_fields(seed, fields),
+        |hash| fields.iter().filter(|field| hash.remove(field)).count(),
+    );
+    removed.map(Reply::count)
 }
 
 fn hincrby(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let number = integer(args[2])?;
     edit.admit(args[0], Kind::Hash, &args[1..])?;
     let sum = value(&edit.view(), args, |old| sum(old, number, ErrorText::HashNotAnInteger))??;
-    edit.collection(args[0], Kind::Hash, |hash| {
-        hash.set(args[1], itoa::Buffer::new().format(sum).as_bytes())
-    })?;
+    set_one(edit, args, itoa::Buffer::new().format(sum).as_bytes())?;
     Ok(Reply::Integer(sum))
 }
 
@@ -184,7 +203,7 @@ fn hincrbyfloat(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.admit(args[0], Kind::Hash, &args[1..])?;
     let sum =
         value(&edit.view(), args, |old| decimal_sum(edit.context, old, args[2], ErrorText::HashNotAFloat))??;
-    edit.collection(args[0], Kind::Hash, |hash| hash.set(args[1], sum.as_bytes()))?;
+    set_one(edit, args, sum.as_bytes())?;
     Ok(Reply::bytes(sum.as_bytes()))
 }
 

@@ -130,13 +130,17 @@ pub(super) fn end(argument: &[u8]) -> Result<End, CommandError> {
 }
 
 fn push(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {
-    edit.admit(args[0], Kind::List, &args[1..])?;
-    edit.collection(args[0], Kind::List, |list| {
-        for element in &args[1..] {
-            list.insert_element(if end == End::Left { 0 } else { list.len() }, element);
-        }
-        Reply::count(list.len())
-    })
+    let opened = edit.open_for(args[0], Kind::List, &args[1..])?;
+    edit.change_opened(
+        opened,
+        |_, _| None,
+        |list| {
+            for element in &args[1..] {
+                list.insert_element(if end == End::Left { 0 } else { list.len() }, element);
+            }
+            Reply::count(list.len())
+        },
+    )
 }
 
 fn push_if_present(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {

@@ -35,7 +35,7 @@ impl Keyspace {
         }
         // Transactions that watch one of the keys must fail.
         self.version += 1;
-        let (at, imported) = ((self.hasher, self.seed, self.now_ms, self.version), self.imported);
+        let (at, imported) = ((self.hasher, self.now_ms, self.version), self.imported);
         let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0

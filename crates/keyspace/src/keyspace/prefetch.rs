@@ -51,20 +51,21 @@ impl Keyspace {
         for (page, (database, hash)) in pages.iter_mut().zip(&places[..count]) {
             *page = self.database(*database).shard(shard_of(*hash)).and_then(|shard| shard.page(*hash));
         }
-        for page in pages.iter().flatten() {
-            touched += page.address();
-        }
-        for page in pages.iter().flatten() {
-            touched += usize::from(page.touch());
-        }
+        let pages = &pages[..count];
+        touched += pages.iter().flatten().map(|page| page.address()).sum::<usize>();
+        touched += pages.iter().flatten().map(|page| usize::from(page.touch())).sum::<usize>();
+        let mut inside: [&[u8]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
         let mut outside: [&[Body]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
-        for ((page, (_, hash)), outside) in pages.iter().zip(&places[..count]).zip(&mut outside) {
+        for (at, (page, (_, hash))) in pages.iter().zip(&places).enumerate() {
             // Comparing the keys would wait for each of them. The first candidate is nearly always right.
             let Some(records) = page.map(Page::records) else { continue };
             if let Some((_, place)) = records.places().find(|(tag, _)| *tag == tag_of(*hash)) {
-                touched += usize::from(records.touch(place));
-                *outside = records.outside_of(place);
+                (inside[at], outside[at]) = (records.bytes_of(place), records.outside_of(place));
             }
+        }
+        // Not in the loop above: its branches cannot be predicted, so the processor would wait for one record at a time.
+        for record in inside[..count].iter().filter(|record| !record.is_empty()) {
+            touched += usize::from(record[0] ^ record[record.len() / 2] ^ record[record.len() - 1]);
         }
         let bodies = || outside[..count].iter().copied().flatten();
         touched += bodies().filter(|body| matches!(body, Body::Block(_))).count();

@@ -118,7 +118,8 @@ impl Group {
 
     fn fix_ceilings(&mut self) {
         let used = self.machine.memory().total();
-        let knows_count = self.is_leader() && self.node.term_at(self.node.applied()) == Some(self.node.term());
+        let knows_count =
+            self.is_leader() && self.node.term_at(self.node.applied()) == Some(self.node.term());
         for ceiling in self.memory_limit.ceilings.values_mut() {
             ceiling.fixed_bytes = knows_count.then(|| ceiling.bytes(used));
         }
@@ -128,7 +129,8 @@ impl Group {
     fn lowest_ceiling(&self) -> Option<(NodeId, u64)> {
         sabotage!(lowest_ceiling());
         let used = self.machine.memory().total();
-        let recent = self.memory_limit.ceilings.iter().filter(|(_, it)| is_recent(self.uptime_ms - it.heard_ms));
+        let recent =
+            self.memory_limit.ceilings.iter().filter(|(_, it)| is_recent(self.uptime_ms - it.heard_ms));
         recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 

@@ -116,7 +116,11 @@ fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
             let key = format!("large:{number}");
             cluster.call(leader, plain(Command::of(&[b"setrange", key.as_bytes(), b"900", b"x"]).unwrap()));
         }
-        assert!(used(&cluster) < before + 1_500, "{policy:?}: {before} bytes before, {} after", used(&cluster));
+        assert!(
+            used(&cluster) < before + 1_500,
+            "{policy:?}: {before} bytes before, {} after",
+            used(&cluster)
+        );
     }
 }
 

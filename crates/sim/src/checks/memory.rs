@@ -1,7 +1,7 @@
 //! One server has no memory left. The data must stop growing on all of them, and grow again when that server has room, or is dead.
 
-use quorate_raft::{Payload, Term};
 use quorate_keyspace::view::FULL_DISK;
+use quorate_raft::{Payload, Term};
 use quorate_replica::machine::entry::batch_head;
 
 use crate::checks::ailments::{Ailment, NOTICED_AFTER, SERVES_WITHIN};
@@ -61,7 +61,8 @@ impl World {
                 && term == same
                 && new > old
             {
-                let details = format!("n{} has no memory left, but the limit rises from {old} to {new}", ailing + 1);
+                let details =
+                    format!("n{} has no memory left, but the limit rises from {old} to {new}", ailing + 1);
                 return Err(Violation { invariant: "memory left", details });
             }
         }

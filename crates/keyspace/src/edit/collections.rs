@@ -1,0 +1,155 @@
+//! How a command changes a collection.
+
+use super::Edit;
+use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed};
+use crate::database::Hashed;
+use crate::error::CommandError;
+use crate::fuse::pay_ns;
+use crate::prices::{KEY_NS, paid, pay_for};
+use crate::record::{Held, Record};
+use crate::spec::Args;
+use crate::value::Meta;
+use crate::view::EXPIRED_WORK;
+
+/// The work of changing one item of a collection.
+pub(crate) const ITEM_WORK: u64 = 10;
+/// Bytes that an item of a collection needs besides its own, at most: a hash or a score, and lengths.
+const ITEM_OVERHEAD_BYTES: usize = 20;
+
+/// A key that is missing or has this type. The command has paid for opening it.
+#[derive(Clone, Copy)]
+pub(crate) struct Opened<'k> {
+    key: Hashed<'k>,
+    kind: Kind,
+}
+
+impl Edit<'_> {
+    /// Checks that a collection may get these fields, values, members or elements, and counts the work.
+    pub(crate) fn admit(&self, key: &[u8], kind: Kind, added: &Args<'_>) -> Result<(), CommandError> {
+        self.admitted(key, kind, added).map(drop)
+    }
+
+    /// [`Edit::admit`] and [`Edit::open`] with one search for the key.
+    pub(crate) fn open_for<'k>(
+        &self,
+        key: &'k [u8],
+        kind: Kind,
+        added: &Args<'_>,
+    ) -> Result<Opened<'k>, CommandError> {
+        let (key, found) = self.admitted(key, kind, added)?;
+        // Logs of all levels count two searches.
+        paid(pay_for(KEY_NS, key.bytes.len()))?;
+        self.pay_to_open(found).map(|()| Opened { key, kind })
+    }
+
+    /// Prepares a change of a key that must have this type.
+    pub(crate) fn open<'k>(&self, key: &'k [u8], kind: Kind) -> Result<Opened<'k>, CommandError> {
+        let (key, found) = self.view().hashed_of_kind(key, kind)?;
+        self.pay_to_open(found).map(|()| Opened { key, kind })
+    }
+
+    #[inline]
+    fn admitted<'k>(
+        &self,
+        key: &'k [u8],
+        kind: Kind,
+        added: &Args<'_>,
+    ) -> Result<(Hashed<'k>, Option<Record<'_>>), CommandError> {
+        let found = self.view().hashed_of_kind(key, kind);
+        // The sizes of the arguments can be checked without the data.
+        self.admit_all(found.as_ref().ok().and_then(|(_, found)| *found).map_or(0, Record::len), added)?;
+        found
+    }
+
+    fn admit_all(&self, bytes: usize, added: &Args<'_>) -> Result<(), CommandError> {
+        added.iter().try_for_each(|item| self.check_value(item.len()))?;
+        let new: usize = added.iter().map(|item| item.len() + ITEM_OVERHEAD_BYTES).sum();
+        self.context.charge(added.len() as u64 * ITEM_WORK)?;
+        self.context.charge_bytes(new)?;
+        self.check_collection(bytes + new)
+    }
+
+    #[inline]
+    fn pay_to_open(&self, found: Option<Record<'_>>) -> Result<(), CommandError> {
+        let now_ms = self.view().state()?.now_ms();
+        paid(pay_ns(found.map_or(0, Record::opening_ns)))?;
+        let due = found.and_then(Record::unpacked).map_or(0, |found| found.due(now_ms));
+        self.context.charge(due as u64 * EXPIRED_WORK)
+    }
+
+    /// Fails if a collection may not have this size.
+    pub(crate) fn check_collection(&self, bytes: usize) -> Result<(), CommandError> {
+        let bytes = bytes as u64;
+        match bytes > COLLECTION_BYTES_MAX {
+            true => Err(CommandError::CollectionTooLarge { bytes, limit: COLLECTION_BYTES_MAX }),
+            false => Ok(()),
+        }
+    }
+
+    /// Changes a key that must have this type. A missing key counts as empty, and the key is deleted if it becomes empty. Call this
+    /// only if something will change.
+    pub(crate) fn collection<R>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: impl FnOnce(&mut Collection) -> R,
+    ) -> Result<R, CommandError> {
+        self.change_opened(self.open(key, kind)?, |_, _| None, edit)
+    }
+
+    /// The same for a key that was just opened. If it is packed, `in_block` gets it and the seed first, and can make the new block in
+    /// place of `edit`. Both must have the same result and price, and the block must not be empty.
+    pub(crate) fn change_opened<R>(
+        &mut self,
+        Opened { key, kind }: Opened<'_>,
+        in_block: impl FnOnce(Packed<'_>, u64) -> Option<(Vec<u8>, R)>,
+        edit: impl FnOnce(&mut Collection) -> R,
+    ) -> Result<R, CommandError> {
+        let (seed, now_ms) = (self.view().state()?.seed(), self.view().state()?.now_ms());
+        let (mut result, mut is_empty) = (None, false);
+        self.change_for(0, key, |slot, version| {
+            let old = slot.get();
+            let meta = Meta { version, deadline_ms: old.map_or(0, |old| old.meta.deadline_ms) };
+            let packed = old.and_then(Record::packed);
+            if let Some((block, done)) = packed.and_then(|packed| in_block(packed, seed)) {
+                result = Some(done);
+                return slot.put(Some(kind), Held::Borrowed(&block), meta);
+            }
+            let edit = |collection: &mut Collection| {
+                collection.remove_due(now_ms, usize::MAX);
+                result = Some(edit(collection));
+                is_empty = collection.is_empty();
+            };
+            if old.is_some() && packed.is_none() {
+                return slot.change_unpacked(meta, edit);
+            }
+            let mut new = packed.map_or_else(|| Collection::new(kind, seed), |packed| packed.open(seed));
+            edit(&mut new);
+            if old.is_some() || !new.is_empty() {
+                slot.set_collection(new, meta);
+            }
+        })?;
+        if is_empty && self.view().get(key.bytes)?.is_some() {
+            self.remove(key.bytes)?;
+        }
+        Ok(result.expect("the key was changed"))
+    }
+
+    /// Replaces a key by a collection with these items, or removes it if there are none.
+    pub(crate) fn replace(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        items: &Args<'_>,
+        fill: impl FnOnce(&mut Collection),
+    ) -> Result<(), CommandError> {
+        self.admit_all(0, items)?;
+        if items.is_empty() {
+            self.remove(key)?;
+            return Ok(());
+        }
+        let mut new = Collection::new(kind, self.view().state()?.seed());
+        fill(&mut new);
+        self.change(key, |slot, version| slot.set_collection(new, Meta { version, deadline_ms: 0 }))
+    }
+}
