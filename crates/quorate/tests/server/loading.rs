@@ -144,3 +144,33 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
     assert_eq!(client.call(&["DBSIZE"]), Frame::Integer(KEYS as i64));
     assert!(client.call(&["GET", "k7"]) == bulk(&value(7)));
 }
+
+/// Other threads have loaded the keys. If the main thread could not reuse what it frees of their memory, the data would need up to twice
+/// as much after a start.
+#[test]
+fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
+    const KEYS: usize = 400_000;
+    let folder = TempDir::new().unwrap();
+    let plan = Plan::alone(folder.path());
+    let append = |server: &Server, step: usize, text: &str| {
+        let script =
+            "for key = ARGV[1], ARGV[1] + 19999, ARGV[2] do redis.call('append', key, ARGV[3]) end return 1";
+        let mut client = server.client();
+        for first in (0..KEYS).step_by(20_000) {
+            let words = ["EVAL", script, "0", &first.to_string(), &step.to_string(), text];
+            assert_eq!(client.call(&words), Frame::Integer(1));
+        }
+    };
+    let server = plan.start();
+    server.serving();
+    append(&server, 1, &"v".repeat(150));
+    assert_eq!(run(&["snapshot", "--servers", &format!("127.0.0.1:{}", plan.port)], b"").0, 0);
+    server.kill();
+    let server = plan.start();
+    server.serving();
+    let number = |field| server.info(field).parse::<u64>().unwrap();
+    let before = number("used_memory_rss");
+    append(&server, 5, "v");
+    let (after, data) = (number("used_memory_rss"), number("used_memory"));
+    assert!(after < before + data / 4, "from {before} to {after} bytes, for data of {data}");
+}
