@@ -205,7 +205,7 @@ fn replace(deadlines: &mut Deadlines, hash: u64, [before, after]: [u64; 2]) {
 }
 
 /// The next deadline of a field; 0 if none expires.
-fn field_deadline(value: Record<'_>) -> u64 {
+pub(crate) fn field_deadline(value: Record<'_>) -> u64 {
     value.unpacked().and_then(Collection::next_deadline).unwrap_or(0)
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::DATABASES;
 use crate::collection::Kind;
-use crate::database::{Account, Database, Hasher, shard_of};
-use crate::deadlines::{Deadlines, Due};
+use crate::database::{Account, Database, Hasher, field_deadline, shard_of};
+use crate::deadlines::Deadlines;
 use crate::history::Chunk;
 use crate::keyspace::Keyspace;
 use crate::page::{PageBuilder, Place, tag_of};
@@ -35,8 +35,9 @@ pub struct KeyLoader {
 #[derive(Default)]
 struct LoadedDatabase {
     database: Database,
-    deadlines: Vec<Due>,
-    field_deadlines: Vec<Due>,
+    /// How many keys expire, and how many have fields that do. Lists that grow while the keys come would need four times their memory.
+    deadlines: usize,
+    field_deadlines: usize,
 }
 
 /// What a snapshot stores about a database besides its keys.
@@ -153,7 +154,7 @@ impl KeyLoader {
         let own = &mut self.databases[usize::from(database)];
         match Shard::of(self.keys.records(), &mut self.places, &mut self.page) {
             None => self.has_key_twice = true,
-            Some(_) if self.keeps_nothing => (own.deadlines, own.field_deadlines) = Default::default(),
+            Some(_) if self.keeps_nothing => (own.deadlines, own.field_deadlines) = (0, 0),
             Some(shard) => self.has_key_twice |= !merge(own.database.shard_mut(number), shard, hasher),
         }
         self.keys.clear();
@@ -173,7 +174,7 @@ impl KeyLoader {
             (!loader.has_key_twice && parts.all(|(all, part)| all.add(part, Hasher::new(seed))))
                 .then_some(())?;
         }
-        let mut databases: Vec<Database> = all.into_iter().map(LoadedDatabase::finish).collect();
+        let mut databases: Vec<Database> = all.into_iter().map(|all| all.finish(Hasher::new(seed))).collect();
         for DatabaseHead { number, emptied, removed } in heads {
             let database = &mut databases[usize::from(number)];
             database.emptied = emptied;
@@ -205,8 +206,8 @@ impl LoadedDatabase {
         self.database.keys += 1;
         self.database.sizes = self.database.sizes + sizes;
         self.database.digest = self.database.digest.wrapping_add(digest);
-        self.deadlines.extend((deadline_ms != 0).then_some((deadline_ms, hash)));
-        self.field_deadlines.extend((field_deadline_ms != 0).then_some((field_deadline_ms, hash)));
+        self.deadlines += usize::from(deadline_ms != 0);
+        self.field_deadlines += usize::from(field_deadline_ms != 0);
     }
 
     /// Returns `false` if both have the same key.
@@ -214,16 +215,26 @@ impl LoadedDatabase {
         self.database.keys += database.keys;
         self.database.sizes = self.database.sizes + database.sizes;
         self.database.digest = self.database.digest.wrapping_add(database.digest);
-        self.deadlines.extend(deadlines);
-        self.field_deadlines.extend(field_deadlines);
+        self.deadlines += deadlines;
+        self.field_deadlines += field_deadlines;
         let mut shards = database.shards.into_iter().enumerate().filter(|(_, shard)| !shard.is_empty());
         shards.all(|(number, shard)| {
             merge(self.database.shard_mut(number), Arc::unwrap_or_clone(shard), hasher)
         })
     }
 
-    fn finish(self) -> Database {
-        let [deadlines, field_deadlines] = [self.deadlines, self.field_deadlines].map(Deadlines::of);
+    fn finish(self, hasher: Hasher) -> Database {
+        let deadlines = self.sorted(self.deadlines, hasher, |record| record.meta.deadline_ms);
+        let field_deadlines = self.sorted(self.field_deadlines, hasher, field_deadline);
         Database { deadlines, field_deadlines, ..self.database }
+    }
+
+    /// The deadlines of the `count` keys that have one.
+    fn sorted(&self, count: usize, hasher: Hasher, deadline_ms: impl Fn(Record<'_>) -> u64) -> Deadlines {
+        let records = self.database.shards.iter().flat_map(|shard| shard.iter());
+        let due = records.map(|record| (deadline_ms(record), record.key)).filter(|(due_ms, _)| *due_ms != 0);
+        let mut all = Vec::with_capacity(count);
+        due.take(count).for_each(|(due_ms, key)| all.push((due_ms, hasher.hash(key))));
+        Deadlines::of(all)
     }
 }
