@@ -250,7 +250,9 @@ impl Node {
         }
         self.pairs = self.pairs + usize::from(change.put.is_some()) - usize::from(change.removes);
         self.bytes = bytes;
-        self.head = head_of(self.first_key());
+        if change.at == 0 {
+            self.head = head_of(change.put.map_or_else(|| self.first_key(), |(key, _)| key));
+        }
         true
     }
 
@@ -312,9 +314,10 @@ impl Node {
         let below = Edges { is_first: edges.is_first && place == 0, is_last: edges.is_last && is_last };
         self.bytes -= children[place].bytes;
         let new = children[place].change(&Change { at, ..*change }, below);
-        self.bytes += children[place].bytes + new.iter().map(|node| node.bytes).sum::<usize>();
+        self.bytes += children[place].bytes;
         self.pairs = self.pairs + usize::from(change.put.is_some()) - usize::from(change.removes);
         if !new.is_empty() {
+            self.bytes += new.iter().map(|node| node.bytes).sum::<usize>();
             children.splice(place + 1..place + 1, new);
         } else if change.removes {
             join(children, place);
@@ -336,6 +339,9 @@ impl Change<'_> {
     fn old_bytes(&self, leaf: &[u8], pairs: usize) -> Range<usize> {
         if self.at == pairs {
             return leaf.len()..leaf.len();
+        }
+        if self.at == 0 && !self.removes {
+            return 0..0;
         }
         let old = Pairs(leaf).bytes_of(self.at);
         old.start..if self.removes { old.end } else { old.start }

@@ -56,16 +56,19 @@ impl Collection {
     }
 
     /// When the next field expires.
+    #[inline]
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        if !self.has_deadlines() {
-            return None;
-        }
+        if self.has_deadlines() { self.first_deadline() } else { None }
+    }
+
+    fn first_deadline(&self) -> Option<u64> {
         let first = self.places_of(&[BY_TIME]).start;
         let (key, _) = self.more().get(first)?;
         key.get(1..).and_then(|rest| rest.first_chunk()).map(|bytes| u64::from_be_bytes(*bytes))
     }
 
     /// How many fields have expired.
+    #[inline]
     pub(crate) fn due(&self, now_ms: u64) -> usize {
         if self.next_deadline().is_none_or(|next| next > now_ms) {
             return 0;
@@ -75,11 +78,15 @@ impl Collection {
     }
 
     /// Removes fields that have expired, the oldest first.
+    #[inline]
     pub(crate) fn remove_due(&mut self, now_ms: u64, count_max: usize) {
         let count = self.due(now_ms).min(count_max);
-        if count == 0 {
-            return;
+        if count > 0 {
+            self.remove_oldest(count);
         }
+    }
+
+    fn remove_oldest(&mut self, count: usize) {
         let first = self.places_of(&[BY_TIME]).start;
         let due = self.more().between(first..first + count);
         let mut due: Vec<Vec<u8>> = due.map(|(key, _)| key[9..].to_vec()).collect();
