@@ -1,9 +1,12 @@
 """Servers with default settings in small containers. Data is written until it is refused, and no process may end."""
 
 import contextlib
+import glob
+import math
 import os
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -12,7 +15,7 @@ from comparison.quota import ROOT, write
 
 from . import servers
 from .kinds import Kind
-from .servers import Server, error_in, wait_for
+from .servers import Server, error_in
 
 # Version 1 of control groups has a folder for each controller.
 OLD = os.path.join(ROOT, "memory")
@@ -20,6 +23,8 @@ OLD = os.path.join(ROOT, "memory")
 TOOL_RUNS_MAX = 5
 # At full speed, more would be written during the transfer of a snapshot than the leader has memory to keep.
 JOIN_PAUSE_SECONDS = 0.2
+# The last lines of each log that are shown after a failure.
+LOG_LINES = 30
 
 
 @contextlib.contextmanager
@@ -38,16 +43,17 @@ def container(number: int, size: int) -> Iterator[str]:
         os.rmdir(group)
 
 
-def fill(server: Server, kind: Kind, first: int) -> int:
-    """Adds elements until they are refused for lack of memory. Returns the number of the next one."""
+def fill(server: Server, kind: Kind, first: int, bytes_max: float = math.inf) -> int:
+    """Adds elements until they count for these bytes, or are refused for lack of memory. Returns the number of the next one."""
     step = kind.count // 10
-    while True:
+    while server.info("used_memory") < bytes_max:
         error = error_in(server.send(kind.add(range(first, first + step))))
         first += step
         if error and error.startswith("OOM command"):
-            return first
+            break
         if error and not error.startswith(("TRYAGAIN", "INDOUBT", "CLUSTERDOWN")):
             raise OSError(error)
+    return first
 
 
 def change(server: Server, kind: Kind, end: int, tool: list[str], pause: float) -> None:
@@ -78,12 +84,8 @@ def trial(kind: Kind, folder: str, program: str, size: int) -> str:
             return server
 
         first, second, third = (it.serve() for it in [start(at, peers) for at in range(3)])
-        done, step = 0, kind.count // 10
-        while first.info("used_memory") < first.info("maxmemory") * 0.8:
-            first.send(kind.add(range(done, done + step)))
-            done += step
-        wait_for("the third server", lambda: not error_in(third.send([[b"get", b"ready"]])))
-        peaks = [third.status("VmHWM")]
+        done = fill(first, kind, 0, first.info("maxmemory") * 0.8)
+        peaks = [third.serve().status("VmHWM")]
         third.kill()
         done = fill(first, kind, done)
         change(first, kind, done, [program, "snapshot"], 0)
@@ -112,6 +114,9 @@ def run(kinds: list[Kind], folder: str, program: str, size: int) -> bool:
             print(f"| {kind.name} | {trial(kind, own, program, size)} | {time.monotonic() - begun:.0f} |", flush=True)
         except OSError as error:
             print(f"| {kind.name} | FAILED: {error} |", flush=True)
+            for path in sorted(glob.glob(os.path.join(own, "*", "log"))):
+                with open(path) as log:
+                    print(f"{path}:\n", *log.readlines()[-LOG_LINES:], file=sys.stderr)
             is_good = False
         shutil.rmtree(own)
     return is_good

@@ -11,17 +11,12 @@ from collections.abc import Callable, Iterable
 
 from comparison.clusters import free_ports
 
-from .kinds import Command
+from .kinds import encode
 
 WAIT_SECONDS = 180
 # Commands are sent in pipelines of about this many bytes.
 PIPELINE_BYTES = 256 << 10
 MARK = b"$4\r\nend.\r\n"
-
-
-def encode(words: Command) -> bytes:
-    """A command as clients send it."""
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%s\r\n" % (len(word), word) for word in words])
 
 
 def wait_for(what: str, condition: Callable[[], bool]) -> None:
@@ -62,16 +57,16 @@ class Server:
         self.process.kill()
         self.process.wait()
 
-    def send(self, commands: Iterable[Command]) -> bytes:
+    def send(self, commands: Iterable[bytes]) -> bytes:
         """Runs commands. Stops after the first pipeline with an error, and returns its answers, or those of the last one."""
         answers = b""
         with socket.create_connection(("127.0.0.1", self.port), timeout=WAIT_SECONDS) as connection:
             pipeline = bytearray()
-            for command in itertools.chain(commands, [None]):
-                pipeline += encode(command) if command else b""
+            for command in itertools.chain(commands, [b""]):
+                pipeline += command
                 if command and len(pipeline) < PIPELINE_BYTES:
                     continue
-                connection.sendall(pipeline + encode([b"echo", b"end."]))
+                connection.sendall(pipeline + encode(b"echo", b"end."))
                 pipeline, answers = bytearray(), b"\r\n"
                 while not answers.endswith(MARK):
                     received = connection.recv(1 << 20)
@@ -82,14 +77,14 @@ class Server:
                     break
         return answers
 
-    def run(self, commands: Iterable[Command]) -> None:
+    def run(self, commands: Iterable[bytes]) -> None:
         """Runs commands that must succeed."""
         if error := error_in(self.send(commands)):
             raise OSError(error)
 
     def info(self, name: str) -> int:
         """A number of `INFO`; 0 if there is none."""
-        lines = self.send([[b"info", b"all"]]).decode().splitlines()
+        lines = self.send([encode(b"info", b"all")]).decode().splitlines()
         return next((int(line.partition(":")[2]) for line in lines if line.startswith(f"{name}:")), 0)
 
     def status(self, name: str) -> int:
@@ -99,7 +94,7 @@ class Server:
 
     def serve(self) -> "Server":
         """Waits until it reads."""
-        wait_for("a server", lambda: not error_in(self.send([[b"get", b"ready"]])))
+        wait_for("a server", lambda: not error_in(self.send([encode(b"get", b"ready")])))
         return self
 
 
