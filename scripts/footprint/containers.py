@@ -10,12 +10,11 @@ import sys
 import time
 from collections.abc import Iterator
 
-from comparison.clusters import free_ports
 from comparison.quota import ROOT, write
 
 from . import servers
 from .kinds import Kind
-from .servers import Server, error_in
+from .servers import Server, error_in, free_ports
 
 # Version 1 of control groups has a folder for each controller.
 OLD = os.path.join(ROOT, "memory")

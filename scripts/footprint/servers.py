@@ -9,14 +9,24 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable
 
-from comparison.clusters import free_ports
-
 from .kinds import encode
 
 WAIT_SECONDS = 180
 # Commands are sent in pipelines of about this many bytes.
 PIPELINE_BYTES = 256 << 10
+# Below those that the kernel gives to clients.
+PORTS = itertools.count(10_000 + os.getpid() % 100 * 200)
 MARK = b"$4\r\nend.\r\n"
+
+
+def free_ports(count: int) -> list[int]:
+    """Ports that this process has not had before. A server may use its port minutes later, or again after a restart."""
+
+    def is_free(port: int) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) != 0
+
+    return list(itertools.islice(filter(is_free, PORTS), count))
 
 
 def wait_for(what: str, condition: Callable[[], bool]) -> None:

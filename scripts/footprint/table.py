@@ -7,11 +7,9 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from comparison.clusters import free_ports
-
 from . import servers
 from .kinds import FAR, MILLION, PART, Kind, encode
-from .servers import Server, wait_for
+from .servers import Server, free_ports, wait_for
 
 # jemalloc gives free memory back within this time. The last megabytes need twice its time of decay.
 SETTLES_SECONDS = 23
