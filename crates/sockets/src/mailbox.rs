@@ -117,8 +117,8 @@ impl<T> Mailbox<T> {
         poll_fn(|context| {
             self.send();
             self.waker.set(Some(context.waker().clone()));
-            Poll::Pending
+            Poll::<()>::Pending
         })
-        .await
+        .await;
     }
 }
