@@ -41,8 +41,7 @@ pub enum Backlog {
 }
 
 impl SentCommand {
-    /// Its memory.
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.words.as_ref().map_or_else(|why| why.len(), |words| bytes_of(words))
     }
 }
