@@ -98,6 +98,7 @@ def trial(kind: Kind, folder: str, program: str, size: int) -> str:
             if server.process.poll() is not None:
                 raise OSError(f"the server in {server.folder} has ended with {server.process.returncode}")
             peaks.append(server.serve().status("VmHWM"))
+        # The kernel forgets the peak of a server when it restarts for a snapshot.
         with open(os.path.join(third.folder, "log")) as log:
             restarts = log.read().count("restarts to load")
         return f"{first.info('used_memory') / 1e6:,.0f} | {max(peaks) / 1e6:,.0f} | {restarts}"

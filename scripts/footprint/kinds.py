@@ -33,8 +33,6 @@ class Kind:
     add: Commands
     # Removes as many elements as the range has: these, or the oldest.
     remove: Commands
-    # The most memory that it may need, as a multiple of what Redis needs.
-    times_redis: float = 1.1
 
 
 def encode(*words: bytes) -> bytes:
@@ -96,10 +94,10 @@ def uuid(number: int) -> tuple[int, int]:
     return number * 2_654_435_761 % 2**32, number
 
 
-def sorted_set(name: str, member: bytes, numbers_of: Numbers, times_redis: float = Kind.times_redis) -> Kind:
+def sorted_set(name: str, member: bytes, numbers_of: Numbers) -> Kind:
     """Members with scores in no order."""
     add = each(b"zadd", [b"%07d", member], lambda number: (score(number), *numbers_of(number)))
-    return Kind(name, MILLION, add, each(b"zrem", [member], numbers_of), times_redis)
+    return Kind(name, MILLION, add, each(b"zrem", [member], numbers_of))
 
 
 def queue() -> Kind:
@@ -166,8 +164,7 @@ KINDS = [
     Kind("field of a large hash", MILLION, each(b"hset", [MEMBER, b"v" * 13], alone), each(b"hdel", [MEMBER], alone)),
     Kind("member of a large set", MILLION, each(b"sadd", [MEMBER], alone), each(b"srem", [MEMBER], alone)),
     sorted_set("member of a large sorted set", MEMBER, alone),
-    # Each member is stored twice, see decision 53.
-    sorted_set("the same, if it is a UUID", UUID, uuid, 1.25),
+    sorted_set("the same, if it is a UUID", UUID, uuid),
     queue(),
     stream(),
     mix(),

@@ -13,7 +13,7 @@ from .servers import Server, free_ports, wait_for
 
 # jemalloc gives free memory back within this time. The last megabytes need twice its time of decay.
 SETTLES_SECONDS = 23
-# How far the count may be from the real memory.
+# How far the real memory may be above that of Redis, and the count away from the real memory.
 TOLERANCE = 0.1
 # Elements that are replaced in one go.
 CHANGED = 20 * PART
@@ -74,7 +74,7 @@ def rows(kinds: list[Kind], folder: str, programs: tuple[str, str | None], turns
         in_redis = (steps[1][others[number]][0] - steps[0][others[number]][0]) / kind.count if others else None
         is_counted = all(abs(counted - it) <= it * TOLERANCE for it in (real, later))
         cells = [f"{it:,.{1 if it < 100 else 0}f}" if it else "–" for it in (real, later if turns else None, counted, in_redis)]
-        yield f"| {kind.name} | {' | '.join(cells)} |", is_counted and real <= (in_redis or real) * kind.times_redis
+        yield f"| {kind.name} | {' | '.join(cells)} |", is_counted and real <= (in_redis or real) * (1 + TOLERANCE)
     for server in own + others:
         server.kill()
         shutil.rmtree(server.folder)
