@@ -41,7 +41,8 @@ pub enum Backlog {
 }
 
 impl SentCommand {
-    fn bytes(&self) -> usize {
+    /// Its memory.
+    pub fn bytes(&self) -> usize {
         self.words.as_ref().map_or_else(|why| why.len(), |words| bytes_of(words))
     }
 }

@@ -32,7 +32,8 @@ pub enum Part {
 }
 
 impl Part {
-    fn cost(&self) -> usize {
+    /// Its memory in bytes, if no value is shared.
+    pub fn cost(&self) -> usize {
         match self {
             Self::Encoded(bytes) => SLOT_BYTES + bytes.len(),
             Self::Data(_, data) => SLOT_BYTES + data_bytes(data),

@@ -27,6 +27,8 @@ pub(crate) mod memory;
 const LOG_MAX_BYTES_MIN: u64 = 1 << 20;
 /// `--log-tail` is this part of `--log-max` by default.
 const LOG_TAIL_PART: u64 = 32;
+/// Socket threads at most. With far fewer, the main loop is the limit.
+const SOCKET_THREADS_MAX: u64 = 16;
 /// Addresses of `--join` at most.
 const JOIN_MAX: usize = 16;
 
@@ -190,6 +192,16 @@ pub struct ServeConfig {
         default_value = "20000"
     )]
     pub(crate) max_connections: usize,
+    /// Threads that read from clients and write to them, so that the main thread has more time for commands. They help with hundreds
+    /// of clients, if each has a core of its own
+    #[arg(
+        long,
+        value_name = "N",
+        env = "QUORATE_SOCKET_THREADS",
+        value_parser = RangedU64ValueParser::<usize>::new().range(..=SOCKET_THREADS_MAX),
+        default_value = "0"
+    )]
+    pub(crate) socket_threads: usize,
     /// Maximum memory for keys, values and sessions, such as 8GiB. Beyond it, --memory-policy decides. 0: no limit
     /// [default: half of this machine's memory]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]

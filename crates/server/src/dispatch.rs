@@ -34,13 +34,13 @@ async fn serve(
     let mut client = Client::new(id, identity, addresses, port, Instant::now());
     let reading = turns::reading(&server, &mut client);
     let socket = server.clients.sockets.open(stream, reading);
-    let connection = Rc::new(Connection::new(client, Rc::clone(&socket), reading));
+    let connection = Rc::new(Connection::new(client, socket.clone(), reading));
     server.clients.connections.add(Rc::clone(&connection));
     tell(&server, Input::Connected(id));
-    let client = ServedClient { server, connection };
-    let why = socket.serve(&client).await;
-    turns::closed(&client.server, &client.connection, why);
-    drop(client);
+    let client = ServedClient { server: Rc::clone(&server), connection: Rc::clone(&connection) };
+    let why = socket.serve(client).await;
+    turns::closed(&server, &connection, why);
+    drop(connection);
     socket.linger().await;
 }
 

@@ -8,6 +8,7 @@
 //! | reads (`read_thread.rs`) | reads that take more than a few milliseconds | a leader that is busy for an election timeout is replaced |
 //! | signs of life (`replica/pulse.rs`) | speaks for the main thread during a large write | the same |
 //! | watchdog (`replica/running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |
+//! | sockets (`quorate-sockets`), with `--socket-threads` | read, parse and write for clients | the kernel needs longer for that than a command |
 //! | TLS (`quorate-sockets`) | handshakes with clients | each takes as long as many commands |
 //! | passwords (`users/passwords.rs`) | hashes passwords | each takes as long as thousands of commands |
 //!

@@ -157,6 +157,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let passwords = PasswordThread::start().context("the thread for passwords")?;
     let server = Rc::new(Server::new(config, random()?, tls, passwords));
     let config = &server.config;
+    server.clients.sockets.start_threads(config.socket_threads).context("--socket-threads")?;
     let mut accepting = accept_clients(&server, clients);
     http::start(&server).await?;
     tokio::task::spawn_local(monitor::run(Rc::clone(&server)));

@@ -131,8 +131,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
             // The client still gets its answers.
             Ok(0) => self.end(),
             Ok(bytes) => {
-                let received = &self.socket.all.received_bytes;
-                received.set(received.get() + bytes as u64);
+                self.socket.all.counts.received.add(bytes);
                 self.last_bytes += if is_leaving { bytes } else { 0 };
                 self.arrived = Instant::now().saturating_duration_since(self.socket.all.started);
                 Step::More(bytes)
@@ -176,7 +175,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
         let socket = self.socket;
         while socket.state.get() == State::Open {
             let reading = socket.reading.get();
-            if reading == Reading::Nothing {
+            if reading == Reading::Nothing || socket.is_paused.get() {
                 return false;
             }
             if self.input.is_empty() {

@@ -2,7 +2,7 @@
 
 use quorate_connections::SentCommand;
 
-/// The side of the server that knows what commands do. The task of a socket calls it.
+/// The side of the server that knows what commands do. The task of a socket calls it, or the one that hears from its thread.
 pub trait Receiver {
     /// The client has sent this.
     fn command(&self, command: SentCommand);
@@ -23,8 +23,8 @@ pub trait Receiver {
 /// Why a connection has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closed {
-    /// The client has closed it, or [`Socket::close`](crate::Socket::close) or
-    /// [`Socket::end`](crate::Socket::end) was called.
+    /// The client has closed it, or [`ClientSocket::close`](crate::ClientSocket::close) or
+    /// [`ClientSocket::end`](crate::ClientSocket::end) was called.
     Regularly,
     /// It has sent an HTTP request. A web page may be trying to write to this database.
     IsBrowser,

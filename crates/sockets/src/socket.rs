@@ -1,4 +1,4 @@
-//! One client, for the main loop.
+//! One client, on the thread that reads from it and writes to it.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -8,7 +8,6 @@ use std::task::Waker;
 use std::time::Duration;
 
 use quorate_connections::{MESSAGES_UNREAD_BYTES_MAX, Page, Part};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::time::timeout;
 
 use crate::reader::Reader;
@@ -36,12 +35,13 @@ pub enum Reading {
 }
 
 /// See the module.
-#[derive(Debug)]
-pub struct Socket {
+pub(crate) struct Socket {
     pub(crate) all: Rc<Sockets>,
     pub(crate) stream: ClientStream,
     page: RefCell<Page>,
     pub(crate) reading: Cell<Reading>,
+    /// Nothing is read until [`Socket::go_on`], whatever `reading` says.
+    pub(crate) is_paused: Cell<bool>,
     pub(crate) state: Cell<State>,
     pub(crate) taking: Cell<Taking>,
     /// What the receiver has heard last.
@@ -95,6 +95,7 @@ impl Socket {
             stream,
             page: RefCell::default(),
             reading: Cell::new(reading),
+            is_paused: Cell::default(),
             state: Cell::new(State::Open),
             taking: Cell::new(Taking::Lately),
             pace: Cell::new(Pace::Fast),
@@ -106,7 +107,7 @@ impl Socket {
     }
 
     /// The client gets this next. [`Socket::flush`] must follow.
-    pub fn give(&self, part: Part) {
+    pub(crate) fn give(&self, part: Part) {
         let mut page = self.page.borrow_mut();
         if matches!(part, Part::Message(_)) && page.unsent_bytes() > MESSAGES_UNREAD_BYTES_MAX {
             // Nothing else limits messages.
@@ -119,7 +120,7 @@ impl Socket {
 
     /// Sends as much as possible. The task of this socket does the rest. Returns how the client reads, if that has changed.
     #[must_use]
-    pub fn flush(&self) -> Option<Pace> {
+    pub(crate) fn flush(&self) -> Option<Pace> {
         let is_done = matches!(self.write(), Written::All) && self.state.get() == State::Open;
         self.note_growth();
         if !is_done {
@@ -129,14 +130,23 @@ impl Socket {
     }
 
     /// Changes what may be read.
-    pub fn read(&self, reading: Reading) {
+    pub(crate) fn read(&self, reading: Reading) {
         if self.reading.replace(reading) != Reading::All {
             self.wake();
         }
     }
 
+    pub(crate) fn pause(&self) {
+        self.is_paused.set(true);
+    }
+
+    pub(crate) fn go_on(&self) {
+        self.is_paused.set(false);
+        self.wake();
+    }
+
     /// The connection ends when everything was written.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         if matches!(self.state.get(), State::Open | State::Ended) {
             self.state.set(State::Ending);
             self.wake();
@@ -144,21 +154,19 @@ impl Socket {
     }
 
     /// The connection ends at once.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.set(State::Closed(Closed::Regularly));
         self.wake();
     }
 
-    /// Whether the client has closed the connection, or at least its side of it. Asks the kernel.
-    pub fn is_gone(&self) -> bool {
-        let mut socket = [PollFd::new(self.stream.socket(), PollFlags::RDHUP)];
-        let polled = poll(&mut socket, Some(&Timespec::default()));
-        polled.is_ok_and(|ready| ready > 0)
+    /// Memory of the unfinished command and of unread answers, in bytes. A value that others hold, too, counts in part.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.input_bytes.get() + self.page.borrow().memory_bytes()
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A value that others hold, too, counts in part.
-    pub fn memory_bytes(&self) -> usize {
-        self.input_bytes.get() + self.page.borrow().memory_bytes()
+    /// The same after the last turn, if no value is shared. This is quick.
+    pub(crate) fn noted_bytes(&self) -> usize {
+        self.noted_bytes.get()
     }
 
     pub(crate) fn note_growth(&self) {
@@ -168,7 +176,7 @@ impl Socket {
     }
 
     /// Runs the task of this socket.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -213,7 +221,7 @@ impl Socket {
                 Ok(0) => return Written::Gone,
                 Ok(bytes) => {
                     page.written(bytes);
-                    self.all.sent_bytes.set(self.all.sent_bytes.get() + bytes as u64);
+                    self.all.counts.sent.add(bytes);
                     self.taking.set(Taking::Lately);
                     budget = budget.saturating_sub(bytes);
                     if budget == 0 {
@@ -236,7 +244,7 @@ impl Socket {
     }
 
     /// Reads and writes until the connection has ended.
-    pub async fn serve(&self, receiver: &impl Receiver) -> Closed {
+    pub(crate) async fn serve(&self, receiver: &impl Receiver) -> Closed {
         let mut reader = Reader::new(self, receiver);
         poll_fn(|context| reader.poll(context)).await;
         drop(reader);
@@ -254,7 +262,7 @@ impl Socket {
     }
 
     /// Lets a client that has broken the protocol read why. Must follow [`Socket::serve`].
-    pub async fn linger(&self) {
+    pub(crate) async fn linger(&self) {
         if self.is_out_of_step.get() && !matches!(self.state.get(), State::Closed(_)) {
             // The result does not matter: the connection ends.
             let _ = timeout(LINGER, self.stream.linger()).await;

@@ -1,16 +1,24 @@
-//! What all sockets of clients share.
+//! What the sockets of one thread share. Those of the main loop also know the socket threads.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
+use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use crate::buffers::Buffers;
+use crate::client_socket::{ClientSocket, Whereabouts};
+use crate::mailbox::Order;
 use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
+use crate::thread::SocketThread;
 use crate::turns::Turns;
 
+/// The next socket thread gets clients when all before it have this many. A thread with few clients sends small batches.
+const THREAD_CLIENTS: usize = 64;
+
 /// See the module.
-#[derive(Debug)]
 pub struct Sockets {
     pub(crate) buffers: Buffers,
     pub(crate) turns: Turns,
@@ -20,27 +28,83 @@ pub struct Sockets {
     pub(crate) is_leaving: Cell<bool>,
     /// See [`Sockets::take_growth`].
     pub(crate) growth_bytes: Cell<usize>,
-    pub(crate) received_bytes: Cell<u64>,
-    pub(crate) sent_bytes: Cell<u64>,
+    pub(crate) counts: Arc<Counts>,
+    /// The sums at the last [`Sockets::reset_counts`].
+    uncounted: Cell<(u64, u64)>,
+    threads: OnceCell<Vec<Rc<SocketThread>>>,
+}
+
+/// Bytes from the clients of one thread, and to them. It has a cache line of its own.
+#[derive(Default)]
+#[repr(align(64))]
+pub(crate) struct Counts {
+    pub(crate) received: Count,
+    pub(crate) sent: Count,
+}
+
+/// Only one thread adds to it, so it needs no locked instruction.
+#[derive(Default)]
+pub(crate) struct Count(AtomicU64);
+
+impl Count {
+    pub(crate) fn add(&self, bytes: usize) {
+        self.0.store(self.get() + bytes as u64, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 impl Sockets {
-    /// No sockets yet.
+    /// No sockets yet, and no socket threads.
     pub fn new(started: Instant) -> Rc<Self> {
+        Self::counting_in(started, Arc::default())
+    }
+
+    pub(crate) fn counting_in(started: Instant, counts: Arc<Counts>) -> Rc<Self> {
         Rc::new(Self {
             buffers: Buffers::default(),
             turns: Turns::default(),
             started,
             is_leaving: Cell::default(),
             growth_bytes: Cell::default(),
-            received_bytes: Cell::default(),
-            sent_bytes: Cell::default(),
+            counts,
+            uncounted: Cell::default(),
+            threads: OnceCell::new(),
         })
     }
 
-    /// A client has come. [`Socket::serve`] must follow.
-    pub fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> Rc<Socket> {
-        Rc::new(Socket::new(Rc::clone(self), stream, reading))
+    /// Starts socket threads. They end with the runtime of the caller.
+    ///
+    /// # Panics
+    /// If it was called before.
+    pub fn start_threads(self: &Rc<Self>, count: usize) -> io::Result<()> {
+        let threads = (0..count).map(|_| SocketThread::start(self)).collect::<io::Result<_>>()?;
+        assert!(self.threads.set(threads).is_ok(), "socket threads are started once");
+        Ok(())
+    }
+
+    fn threads(&self) -> &[Rc<SocketThread>] {
+        self.threads.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Chooses a socket thread for a client, if there is any.
+    pub fn assign(&self, stream: ClientStream) -> io::Result<ClientStream> {
+        let threads = self.threads().iter().enumerate();
+        // The first of those with equal numbers.
+        match threads.min_by_key(|(_, thread)| thread.clients().max(THREAD_CLIENTS - 1)) {
+            Some((number, thread)) => stream.move_to(number, &thread.runtime),
+            None => Ok(stream),
+        }
+    }
+
+    /// A client has come. [`ClientSocket::serve`] must follow before the next `await`.
+    pub fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> ClientSocket {
+        ClientSocket(match stream.thread {
+            Some(number) => Whereabouts::Far(Rc::new(self.threads()[number].open(stream, reading))),
+            None => Whereabouts::Here(Rc::new(Socket::new(Rc::clone(self), stream, reading))),
+        })
     }
 
     /// Whether commands must wait for the next turn of the main loop.
@@ -56,11 +120,22 @@ impl Sockets {
     /// The main loop has ended a turn.
     pub fn turned(&self, now: Instant) {
         self.turns.ended(now);
+        // The next turn may follow at once, and take long.
+        self.threads().iter().for_each(|thread| thread.orders.send());
     }
 
-    /// The server is shutting down: commands that have begun to arrive are still read, and no others. [`Socket::wake`] must follow for each.
+    /// Waits while a socket thread has not taken many answers and messages. Nothing else limits their memory.
+    pub async fn wait_for_threads(&self) {
+        for thread in self.threads() {
+            thread.catch_up().await;
+        }
+    }
+
+    /// The server is shutting down: commands that have begun to arrive are still read, and no others. [`ClientSocket::wake`] must follow for
+    /// each.
     pub fn leave(&self) {
         self.is_leaving.set(true);
+        self.threads().iter().for_each(|thread| thread.orders.push(Order::Leave));
     }
 
     /// Bytes of memory that sockets have gained since the last call.
@@ -70,12 +145,17 @@ impl Sockets {
 
     /// Bytes from clients, and to them, since the last [`Sockets::reset_counts`].
     pub fn counts(&self) -> (u64, u64) {
-        (self.received_bytes.get(), self.sent_bytes.get())
+        let ((received, sent), before) = (self.sums(), self.uncounted.get());
+        (received - before.0, sent - before.1)
     }
 
     /// Counts from zero again.
     pub fn reset_counts(&self) {
-        self.received_bytes.set(0);
-        self.sent_bytes.set(0);
+        self.uncounted.set(self.sums());
+    }
+
+    fn sums(&self) -> (u64, u64) {
+        let all = self.threads().iter().map(|thread| &thread.counts).chain([&self.counts]);
+        all.fold((0, 0), |(received, sent), it| (received + it.received.get(), sent + it.sent.get()))
     }
 }

@@ -2,12 +2,15 @@
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, IoSlice, Read, Write};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use bytes::BufMut;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustls::ServerConnection;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 
 /// Encrypted bytes that may wait for the socket.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
@@ -20,7 +23,10 @@ const LINGER_READ_BYTES: usize = 16 << 10;
 /// See the module documentation.
 #[derive(Debug)]
 pub struct ClientStream {
-    socket: TcpStream,
+    /// Only [`ClientStream::weak`] shares it.
+    socket: Arc<TcpStream>,
+    /// The number of the socket thread that hears when it is ready.
+    pub(crate) thread: Option<usize>,
     /// After the handshake.
     tls: Option<RefCell<Box<ServerConnection>>>,
 }
@@ -58,6 +64,12 @@ fn is_empty(socket: &TcpStream) {
     let _ = socket.try_io(Interest::READABLE, end);
 }
 
+/// Whether the client has closed the connection, or at least its side of it.
+pub(crate) fn is_gone(socket: &TcpStream) -> bool {
+    let polled = poll(&mut [PollFd::new(socket, PollFlags::RDHUP)], Some(&Timespec::default()));
+    polled.is_ok_and(|ready| ready > 0)
+}
+
 impl ClientStream {
     /// `tls`: after the handshake.
     pub fn new(socket: TcpStream, tls: Option<ServerConnection>) -> Self {
@@ -65,7 +77,19 @@ impl ClientStream {
             tls.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
             RefCell::new(Box::new(tls))
         });
-        Self { socket, tls }
+        Self { socket: Arc::new(socket), thread: None, tls }
+    }
+
+    /// The same stream for the socket thread with this number and runtime.
+    pub(crate) fn move_to(self, thread: usize, runtime: &Handle) -> io::Result<Self> {
+        let socket = Arc::into_inner(self.socket).expect("nothing shares it yet").into_std()?;
+        let _entered = runtime.enter();
+        Ok(Self { socket: Arc::new(TcpStream::from_std(socket)?), thread: Some(thread), tls: self.tls })
+    }
+
+    /// The socket below, for another thread.
+    pub(crate) fn weak(&self) -> Weak<TcpStream> {
+        Arc::downgrade(&self.socket)
     }
 
     /// The socket below.
@@ -133,7 +157,7 @@ impl ClientStream {
     /// Whether unread bytes have arrived. Asks the kernel, because the runtime may not have heard of them yet.
     pub fn has_unread(&self) -> bool {
         let mut byte = [0; 1];
-        let peeked = rustix::net::recv(&self.socket, &mut byte, rustix::net::RecvFlags::PEEK);
+        let peeked = rustix::net::recv(self.socket(), &mut byte, rustix::net::RecvFlags::PEEK);
         matches!(peeked, Ok((1.., _)))
     }
 
@@ -175,7 +199,7 @@ impl ClientStream {
 
     /// Closes the sending side, and discards what the client still sends until it closes its side.
     pub async fn linger(&self) -> io::Result<()> {
-        let stream = &self.socket;
+        let stream = self.socket();
         rustix::net::shutdown(stream, rustix::net::Shutdown::Write)?;
         // On the heap, because a local array would enlarge the task of every connection.
         let mut discarded = vec![0; LINGER_READ_BYTES];

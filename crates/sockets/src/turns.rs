@@ -49,6 +49,15 @@ impl Turns {
     /// A turn of the main loop has ended.
     pub(crate) fn ended(&self, now: Instant) {
         self.ended.set(Some(now));
+        self.go_on();
+    }
+
+    /// All sockets wait until [`Turns::go_on`].
+    pub(crate) fn pause(&self) {
+        self.is_overdue.set(true);
+    }
+
+    pub(crate) fn go_on(&self) {
         self.is_overdue.set(false);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
     }

@@ -60,6 +60,7 @@ mod rust_client;
 mod scripts;
 mod sentinel;
 mod snapshots;
+mod socket_threads;
 mod steady;
 mod stream_reads;
 mod subscribers;

@@ -2,14 +2,13 @@
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_connections::{Backlog, Clients};
 use quorate_replica::command::ReplyError;
 use quorate_replica::replica::ConnectionId;
-use quorate_sockets::{Reading, Socket};
+use quorate_sockets::{ClientSocket, Reading};
 
 use super::client::Client;
 use super::session_shares::SessionShares;
@@ -21,7 +20,7 @@ pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     /// The address of the client.
     pub(crate) ip: IpAddr,
-    pub(crate) socket: Rc<Socket>,
+    pub(crate) socket: ClientSocket,
     client: RefCell<Client>,
     /// What its next command has waited for.
     pub(crate) known: RefCell<Known>,
@@ -56,7 +55,7 @@ impl Known {
 }
 
 impl Connection {
-    pub(crate) fn new(client: Client, socket: Rc<Socket>, reading: Reading) -> Self {
+    pub(crate) fn new(client: Client, socket: ClientSocket, reading: Reading) -> Self {
         Self {
             id: client.id,
             ip: client.address.ip(),

@@ -63,15 +63,17 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, address: SocketAddr, kin
         true => server.tls.thread.handshake(server.tls.clients(), stream).await,
         false => peeked.map(|_| ClientStream::new(stream, None)),
     };
-    match secured {
+    let must_encrypt = server.config.requires_tls() || !server.config.plain_clients && !is_local(address);
+    if let (Ok(stream), true) = (&secured, must_encrypt && !is_encrypted) {
+        // If this fails, the client is gone already.
+        let _ = stream.try_write(NOT_ENCRYPTED, &[]);
+        return;
+    }
+    match secured.and_then(|stream| server.clients.sockets.assign(stream)) {
         Ok(stream) if is_encrypted => {
             server.clients.connections.count_encrypted(true);
             serve(Rc::clone(&server), stream, Identity::stranger(), addresses, kind).await;
             server.clients.connections.count_encrypted(false);
-        }
-        Ok(stream) if server.config.requires_tls() || !server.config.plain_clients && !is_local(address) => {
-            // If this fails, the client is gone already.
-            let _ = stream.try_write(NOT_ENCRYPTED, &[]);
         }
         Ok(stream) => serve(server, stream, Identity::stranger(), addresses, kind).await,
         Err(error) => {

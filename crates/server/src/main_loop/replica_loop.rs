@@ -86,6 +86,7 @@ impl<'a> ReplicaLoop<'a> {
                 // Gives the sockets a turn.
                 tokio::task::yield_now().await;
             }
+            self.server.clients.sockets.wait_for_threads().await;
             if let Some(ended) = poll_fn(|context| self.collect_events(context)).await {
                 return ended;
             }

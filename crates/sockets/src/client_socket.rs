@@ -1,0 +1,109 @@
+//! One client, for the main loop, on whichever thread its socket is.
+
+use std::rc::Rc;
+
+use quorate_connections::Part;
+
+use crate::mailbox::ClientOrder;
+use crate::receiver::{Closed, Pace, Receiver};
+use crate::socket::{Reading, Socket};
+use crate::stream::is_gone;
+use crate::thread::FarSocket;
+
+/// See the module. On a socket thread, everything happens a little later, but in the same order.
+#[derive(Clone)]
+pub struct ClientSocket(pub(crate) Whereabouts);
+
+#[derive(Clone)]
+pub(crate) enum Whereabouts {
+    Here(Rc<Socket>),
+    Far(Rc<FarSocket>),
+}
+
+use Whereabouts::{Far, Here};
+
+impl ClientSocket {
+    /// The client gets this next. [`ClientSocket::flush`] or [`ClientSocket::wake`] must follow.
+    #[inline]
+    pub fn give(&self, part: Part) {
+        match &self.0 {
+            Here(socket) => socket.give(part),
+            Far(socket) => socket.give(part),
+        }
+    }
+
+    /// Sends as much as possible. The task of this socket does the rest. Returns how the client reads, if that has changed and the receiver
+    /// will not hear it.
+    #[inline]
+    #[must_use]
+    pub fn flush(&self) -> Option<Pace> {
+        match &self.0 {
+            Here(socket) => return socket.flush(),
+            Far(socket) => socket.flush(),
+        }
+        None
+    }
+
+    /// Runs the task of this socket. A socket thread does that by itself.
+    pub fn wake(&self) {
+        if let Here(socket) = &self.0 {
+            socket.wake();
+        }
+    }
+
+    /// Changes what may be read.
+    pub fn read(&self, reading: Reading) {
+        match &self.0 {
+            Here(socket) => socket.read(reading),
+            Far(socket) => socket.order(ClientOrder::Read(reading)),
+        }
+    }
+
+    /// The connection ends when everything was written.
+    pub fn end(&self) {
+        match &self.0 {
+            Here(socket) => socket.end(),
+            Far(socket) => socket.order(ClientOrder::End),
+        }
+    }
+
+    /// The connection ends at once.
+    pub fn close(&self) {
+        match &self.0 {
+            Here(socket) => socket.close(),
+            Far(socket) => socket.order(ClientOrder::Close),
+        }
+    }
+
+    /// Whether the client has closed the connection, or at least its side of it. Asks the kernel.
+    pub fn is_gone(&self) -> bool {
+        match &self.0 {
+            Here(socket) => is_gone(socket.stream.socket()),
+            Far(socket) => socket.is_gone(),
+        }
+    }
+
+    /// Memory of the unfinished command and of unread answers, in bytes. A value that others hold, too, counts in part.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.0 {
+            Here(socket) => socket.memory_bytes(),
+            Far(socket) => socket.memory_bytes.get(),
+        }
+    }
+
+    /// Reads and writes until the connection has ended.
+    pub async fn serve(&self, receiver: impl Receiver + 'static) -> Closed {
+        match &self.0 {
+            Here(socket) => socket.serve(&receiver).await,
+            Far(socket) => socket.serve(Rc::new(receiver)).await,
+        }
+    }
+
+    /// Lets a client that has broken the protocol read why. Must follow [`ClientSocket::serve`].
+    pub async fn linger(&self) {
+        match &self.0 {
+            Here(socket) => socket.linger().await,
+            Far(socket) => socket.linger().await,
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! A socket thread and its sockets, as the main loop sees them. A client never changes its thread.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::future::poll_fn;
+use std::io;
+use std::rc::Rc;
+use std::sync::{Arc, Weak, mpsc};
+use std::task::Poll;
+
+use quorate_connections::Part;
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle, LocalOptions};
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+
+use crate::mailbox::{Batches, ClientNumber, ClientOrder, ClientReport, Mailbox, Newcomer, Order, Report};
+use crate::receiver::{Closed, Receiver};
+use crate::socket::Reading;
+use crate::sockets::{Counts, Sockets};
+use crate::stream::{ClientStream, is_gone};
+use crate::worker;
+
+/// The main loop waits if the thread has not taken between one and two times this many bytes of answers and messages.
+const UNTAKEN_BYTES: usize = 8 << 20;
+
+/// See the module.
+pub(crate) struct SocketThread {
+    pub(crate) runtime: Handle,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) orders: Mailbox<Order>,
+    clients: RefCell<HashMap<ClientNumber, Rc<Served>>>,
+    last_number: Cell<ClientNumber>,
+    /// Bytes of answers and messages since the last [`Order::Confirm`], and the last of those orders.
+    given_bytes: Cell<usize>,
+    unconfirmed: RefCell<VecDeque<oneshot::Receiver<()>>>,
+}
+
+/// A socket on such a thread.
+pub(crate) struct FarSocket {
+    thread: Rc<SocketThread>,
+    number: ClientNumber,
+    /// Does not keep the socket open.
+    stream: Weak<TcpStream>,
+    /// As the thread has reported it.
+    pub(crate) memory_bytes: Cell<usize>,
+    is_open: Cell<Option<oneshot::Receiver<()>>>,
+}
+
+/// Who gets the reports about one client.
+struct Served {
+    socket: Rc<FarSocket>,
+    receiver: Rc<dyn Receiver>,
+    closed: Cell<Option<oneshot::Sender<Closed>>>,
+}
+
+impl SocketThread {
+    /// `sockets` are those of the main loop, on which this must run.
+    pub(crate) fn start(sockets: &Rc<Sockets>) -> io::Result<Rc<Self>> {
+        let ((orders, ordered), (reports, reported)) = (Mailbox::new(), Mailbox::new());
+        let (started, counts) = (sockets.started, Arc::<Counts>::default());
+        let ((tell, told), own_counts) = (mpsc::channel(), Arc::clone(&counts));
+        std::thread::Builder::new().name("sockets".to_owned()).spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
+            let Ok(runtime) = runtime.map_err(|error| tell.send(Err(error))) else { return };
+            let _ = tell.send(Ok(runtime.handle().clone()));
+            // In a task, so that it takes turns with the sockets.
+            let _ = runtime.block_on(runtime.spawn_local(worker::run(started, own_counts, reports, ordered)));
+        })?;
+        let thread = Rc::new(Self {
+            runtime: told.recv().map_err(io::Error::other)??,
+            counts,
+            orders,
+            clients: RefCell::default(),
+            last_number: Cell::default(),
+            given_bytes: Cell::default(),
+            unconfirmed: RefCell::default(),
+        });
+        let sender = Rc::clone(&thread);
+        spawn_local(async move { sender.orders.run().await });
+        spawn_local(Rc::clone(&thread).listen(Rc::clone(sockets), reported));
+        Ok(thread)
+    }
+
+    pub(crate) fn clients(&self) -> usize {
+        self.clients.borrow().len()
+    }
+
+    /// The stream must belong to the runtime of this thread. [`FarSocket::serve`] must follow before the next `await`.
+    pub(crate) fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> FarSocket {
+        self.last_number.update(|last| last + 1);
+        let (number, weak, (is_open, was_closed)) =
+            (self.last_number.get(), stream.weak(), oneshot::channel());
+        self.orders.push(Order::Serve(Box::new(Newcomer { number, stream, reading, is_open })));
+        let (thread, is_open) = (Rc::clone(self), Cell::new(Some(was_closed)));
+        FarSocket { thread, number, stream: weak, memory_bytes: Cell::default(), is_open }
+    }
+
+    /// Waits while the thread is far behind with its orders. It never waits for the main loop to take them.
+    pub(crate) async fn catch_up(&self) {
+        loop {
+            let oldest = {
+                let mut unconfirmed = self.unconfirmed.borrow_mut();
+                if unconfirmed.len() > 1 { unconfirmed.pop_front() } else { None }
+            };
+            let Some(oldest) = oldest else { return };
+            let _ = oldest.await;
+        }
+    }
+
+    async fn listen(self: Rc<Self>, sockets: Rc<Sockets>, mut reports: Batches<Report>) {
+        while let Some(batch) = reports.recv().await {
+            poll_fn(|context| if sockets.turns.must_wait(context) { Poll::Pending } else { Poll::Ready(()) })
+                .await;
+            let mut last: Option<Rc<Served>> = None;
+            for report in batch {
+                match report {
+                    Report::Of(number, report) => {
+                        let same = last.take().filter(|last| last.socket.number == number);
+                        let client = same.or_else(|| self.clients.borrow().get(&number).cloned());
+                        last.insert(client.expect("nothing follows the end of a client"))
+                            .hear(report, &sockets);
+                    }
+                    Report::Pauses => self.orders.push(Order::GoOn),
+                }
+            }
+        }
+    }
+}
+
+impl Served {
+    fn hear(&self, report: ClientReport, sockets: &Sockets) {
+        let Self { socket, receiver, closed } = self;
+        match report {
+            ClientReport::Command(command) => receiver.command(command),
+            ClientReport::TurnEnds => receiver.turn_ends(),
+            ClientReport::Pauses => socket.order(ClientOrder::GoOn),
+            ClientReport::Ended => receiver.ended(),
+            ClientReport::Reads(pace) => receiver.reads(pace),
+            ClientReport::Holds(bytes) => {
+                let growth = bytes.saturating_sub(socket.memory_bytes.replace(bytes));
+                sockets.growth_bytes.update(|sum| sum + growth);
+                receiver.grows();
+            }
+            ClientReport::Closed(why) => {
+                socket.thread.clients.borrow_mut().remove(&socket.number);
+                socket.memory_bytes.set(0);
+                // If the receiver is gone, the server ends.
+                let _ = closed.take().map(|closed| closed.send(why));
+            }
+        }
+    }
+}
+
+impl FarSocket {
+    pub(crate) fn order(&self, order: ClientOrder) {
+        self.thread.orders.push(Order::For(self.number, order));
+    }
+
+    pub(crate) fn give(&self, part: Part) {
+        let SocketThread { orders, given_bytes, unconfirmed, .. } = &*self.thread;
+        given_bytes.update(|sum| sum + part.cost());
+        self.order(ClientOrder::Give(part));
+        if given_bytes.get() >= UNTAKEN_BYTES {
+            given_bytes.set(0);
+            let (taken, was_taken) = oneshot::channel();
+            orders.push(Order::Confirm(taken));
+            unconfirmed.borrow_mut().push_back(was_taken);
+        }
+    }
+
+    /// The client has got all that there is for now.
+    pub(crate) fn flush(&self) {
+        self.thread.orders.send_if_many();
+    }
+
+    /// Asks the kernel, because the report of the thread could come too late.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.stream.upgrade().is_none_or(|stream| is_gone(&stream))
+    }
+
+    pub(crate) async fn serve(self: &Rc<Self>, receiver: Rc<dyn Receiver>) -> Closed {
+        let (closed, why) = oneshot::channel();
+        let served = Served { socket: Rc::clone(self), receiver, closed: Cell::new(Some(closed)) };
+        self.thread.clients.borrow_mut().insert(self.number, Rc::new(served));
+        why.await.unwrap_or(Closed::Regularly)
+    }
+
+    /// Waits until the thread has closed the socket.
+    pub(crate) async fn linger(&self) {
+        if let Some(is_open) = self.is_open.take() {
+            let _ = is_open.await;
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The inside of a socket thread. Its sockets are the same as those of the main loop, but their receiver only writes reports.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_connections::SentCommand;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::mailbox::{Batches, ClientNumber, ClientOrder, ClientReport, Mailbox, Newcomer, Order, Report};
+use crate::receiver::{Pace, Receiver};
+use crate::socket::Socket;
+use crate::sockets::{Counts, Sockets};
+
+/// After commands of this many bytes, a client waits until the main loop has seen them, so that it cannot delay the others.
+const CLIENT_AHEAD_BYTES: usize = 64 << 10;
+/// The same for all clients together. This limits the memory of the reports.
+const THREAD_AHEAD_BYTES: usize = 4 << 20;
+/// The memory of a socket is reported at once if it has changed by this part (1/n). Measuring looks at each unread answer.
+const CHANGED_PART: usize = 8;
+/// In any case, it is reported this often: its part of a shared value changes when others drop theirs.
+const MEASURE_EVERY: Duration = Duration::from_millis(100);
+
+struct Worker {
+    sockets: Rc<Sockets>,
+    reports: Mailbox<Report>,
+    clients: RefCell<HashMap<ClientNumber, Rc<Forwarder>>>,
+    /// Bytes of commands since the last pause.
+    ahead_bytes: Cell<usize>,
+}
+
+/// Reports what one client does.
+struct Forwarder {
+    worker: Rc<Worker>,
+    number: ClientNumber,
+    socket: Socket,
+    /// Bytes of commands since its last pause.
+    ahead_bytes: Cell<usize>,
+    /// [`Socket::noted_bytes`] and [`Socket::memory_bytes`] at the last measurement.
+    measured: Cell<(usize, usize)>,
+}
+
+/// Follows orders until the main loop has ended.
+pub(crate) async fn run(
+    started: Instant,
+    counts: Arc<Counts>,
+    reports: Mailbox<Report>,
+    mut orders: Batches<Order>,
+) {
+    let sockets = Sockets::counting_in(started, counts);
+    let worker =
+        Rc::new(Worker { sockets, reports, clients: RefCell::default(), ahead_bytes: Cell::default() });
+    let (sender, measurer) = (Rc::clone(&worker), Rc::clone(&worker));
+    spawn_local(async move { sender.reports.run().await });
+    spawn_local(async move { measurer.measure_regularly().await });
+    while let Some(batch) = orders.recv().await {
+        worker.follow(batch);
+    }
+}
+
+impl Worker {
+    fn follow(self: &Rc<Self>, batch: Vec<Order>) {
+        let mut orders = batch.into_iter().peekable();
+        while let Some(order) = orders.next() {
+            match order {
+                Order::Serve(newcomer) => self.serve(*newcomer),
+                Order::For(number, first) => {
+                    let Some(client) = self.clients.borrow().get(&number).cloned() else { continue };
+                    client.follow(first);
+                    // One write for all of its answers.
+                    let is_same = |next: &Order| matches!(next, Order::For(other, _) if *other == number);
+                    while let Some(Order::For(_, next)) = orders.next_if(is_same) {
+                        client.follow(next);
+                    }
+                    client.flush();
+                }
+                Order::GoOn => self.sockets.turns.go_on(),
+                Order::Confirm(taken) => drop(taken),
+                Order::Leave => {
+                    self.sockets.leave();
+                    self.clients.borrow().values().for_each(|client| client.socket.wake());
+                }
+            }
+        }
+    }
+
+    fn serve(self: &Rc<Self>, Newcomer { number, stream, reading, is_open }: Newcomer) {
+        let client = Rc::new(Forwarder {
+            worker: Rc::clone(self),
+            number,
+            socket: Socket::new(Rc::clone(&self.sockets), stream, reading),
+            ahead_bytes: Cell::default(),
+            measured: Cell::default(),
+        });
+        self.clients.borrow_mut().insert(number, Rc::clone(&client));
+        spawn_local(async move {
+            client.serve().await;
+            drop((client, is_open));
+        });
+    }
+
+    async fn measure_regularly(&self) {
+        loop {
+            sleep(MEASURE_EVERY).await;
+            let clients = self.clients.borrow();
+            clients
+                .values()
+                .filter(|client| client.socket.noted_bytes() > 0)
+                .for_each(|client| client.measure());
+        }
+    }
+}
+
+impl Forwarder {
+    async fn serve(&self) {
+        let mut serving = pin!(self.socket.serve(self));
+        let why = poll_fn(|context| {
+            let polled = serving.as_mut().poll(context);
+            self.measure_if_changed();
+            self.worker.reports.send_if_many();
+            polled
+        })
+        .await;
+        self.worker.clients.borrow_mut().remove(&self.number);
+        self.report(ClientReport::Closed(why));
+        self.socket.linger().await;
+    }
+
+    fn report(&self, report: ClientReport) {
+        self.worker.reports.push(Report::Of(self.number, report));
+    }
+
+    fn follow(&self, order: ClientOrder) {
+        match order {
+            ClientOrder::Give(part) => self.socket.give(part),
+            ClientOrder::Read(reading) => self.socket.read(reading),
+            ClientOrder::GoOn => self.socket.go_on(),
+            ClientOrder::End => self.socket.end(),
+            ClientOrder::Close => self.socket.close(),
+        }
+    }
+
+    fn flush(&self) {
+        if let Some(pace) = self.socket.flush() {
+            self.reads(pace);
+        }
+        self.measure_if_changed();
+    }
+
+    fn measure_if_changed(&self) {
+        let (before, _) = self.measured.get();
+        if self.socket.noted_bytes().abs_diff(before) > before / CHANGED_PART {
+            self.measure();
+        }
+    }
+
+    fn measure(&self) {
+        let bytes = self.socket.memory_bytes();
+        if self.measured.replace((self.socket.noted_bytes(), bytes)).1 != bytes {
+            self.report(ClientReport::Holds(bytes));
+        }
+    }
+}
+
+/// Whether the count has reached this limit. Then it begins again.
+fn is_reached(count: &Cell<usize>, limit: usize) -> bool {
+    count.get() >= limit && count.take() > 0
+}
+
+impl Receiver for Forwarder {
+    fn command(&self, command: SentCommand) {
+        let bytes = size_of::<Report>() + command.bytes();
+        self.ahead_bytes.update(|sum| sum + bytes);
+        self.worker.ahead_bytes.update(|sum| sum + bytes);
+        self.report(ClientReport::Command(command));
+    }
+
+    fn turn_ends(&self) {
+        self.report(ClientReport::TurnEnds);
+        if is_reached(&self.ahead_bytes, CLIENT_AHEAD_BYTES) {
+            self.socket.pause();
+            self.report(ClientReport::Pauses);
+        }
+        if is_reached(&self.worker.ahead_bytes, THREAD_AHEAD_BYTES) {
+            self.worker.sockets.turns.pause();
+            self.worker.reports.push(Report::Pauses);
+        }
+    }
+
+    fn ended(&self) {
+        self.report(ClientReport::Ended);
+    }
+
+    fn reads(&self, pace: Pace) {
+        self.report(ClientReport::Reads(pace));
+    }
+
+    fn grows(&self) {
+        // Each socket reports its own memory.
+        self.worker.sockets.take_growth();
+    }
+}
