@@ -139,13 +139,16 @@ impl Group {
         let [before, after] =
             [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
         let limit = self.configured_limit();
-        (limit != 0 && after > limit.max(before)).then(|| {
+        let why = format!("the new version counts memory more exactly: the data needs {after} bytes instead of {before}");
+        if limit != 0 && after > limit.max(before) {
             let needed = (after + after / 16).div_ceil(1 << 20);
-            format!(
-                "the new version counts memory more exactly: the data needs {after} bytes instead of {before}, and --memory-max is {limit}. \
-                 Delete data, or give all servers --memory-max {needed}MiB or more (without a restart: CONFIG SET maxmemory {needed}mb)"
-            )
-        })
+            return Some(format!(
+                "{why}, and --memory-max is {limit}. Delete data, or give all servers --memory-max {needed}MiB or more (without a restart: \
+                 CONFIG SET maxmemory {needed}mb)"
+            ));
+        }
+        let (node, _) = self.lowest_ceiling().filter(|(_, ceiling)| after > before.max(*ceiling))?;
+        Some(format!("{why}, and server {} has nearly no memory left. Delete data, or give it more memory", node.get()))
     }
 
     /// New settings for memory.

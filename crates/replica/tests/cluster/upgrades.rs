@@ -104,6 +104,10 @@ fn an_upgrade_is_not_finished_if_the_new_count_exceeds_the_memory_limit() {
     let limit =
         Event::LimitMemory { bytes_max: 2 << 20, policy: quorate_replica::EvictionPolicy::NoEviction };
     fleet.cluster.step(fleet.cluster.leader(), limit);
+    let leader = fleet.cluster.leader();
+    fleet.cluster.step(leader, Event::MemoryLeft(Some(1_000)));
+    fleet.refuses(&format!("server {} has nearly no memory left", leader.get()));
+    fleet.cluster.step(leader, Event::MemoryLeft(Some(1 << 20)));
     fleet.accepts(ChangeStage::Begun);
     assert_eq!(fleet.levels(), [Some(LEVEL_OF_REAL_MEMORY); 3]);
     assert_eq!(fleet.cluster.call(id(1), put("k", "v")), Reply::OK);
