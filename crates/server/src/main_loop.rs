@@ -9,6 +9,7 @@
 //! | signs of life (`replica/pulse.rs`) | speaks for the main thread during a large write | the same |
 //! | watchdog (`replica/running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |
 //! | sockets (`quorate-sockets`), with `--socket-threads` | read, parse and write for clients | the kernel needs longer for that than a command |
+//! | links (`peers/link_thread.rs`), with the same flag | encrypts, writes and reads for the links to other servers | the same |
 //! | TLS (`quorate-sockets`) | handshakes with clients | each takes as long as many commands |
 //! | passwords (`users/passwords.rs`) | hashes passwords | each takes as long as thousands of commands |
 //!

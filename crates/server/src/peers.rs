@@ -8,8 +8,11 @@ mod acceptor;
 mod callers;
 mod check;
 mod dialler;
+mod frames;
 mod greeting;
+mod line;
 mod link;
+mod link_thread;
 pub(crate) mod reports;
 mod routes;
 mod versions;
@@ -37,7 +40,9 @@ use crate::replica::inbox::Inbox;
 use crate::tls::Tls;
 use callers::Callers;
 use greeting::Greeting;
-use link::{Line, Link};
+use line::Line;
+use link::Link;
+use link_thread::LinkThread;
 use reports::Reports;
 use routes::{PeerRoute, Routes};
 use versions::Versions;
@@ -52,6 +57,7 @@ pub(crate) struct Peers {
     /// Receives what the others send.
     inbox: Rc<Inbox>,
     pub(crate) reports: Reports,
+    pub(crate) thread: LinkThread,
     /// Signals that a connection to a server has ended.
     pub(crate) has_lost: Notify,
     /// Signals that a first attempt to connect to a server has ended.
@@ -108,6 +114,7 @@ impl Peers {
             replica,
             inbox,
             reports: Reports::default(),
+            thread: LinkThread::default(),
             has_lost: Notify::new(),
             tried: Notify::new(),
             lines: Arc::default(),
@@ -147,12 +154,17 @@ impl Peers {
         }
     }
 
-    /// Sends as many queued messages as possible.
+    /// Sends as many queued messages as possible, or lets the thread for links do that.
     pub(crate) fn flush(&self) {
+        let send = if self.thread.is_started() { Line::wake } else { Line::flush };
         let state = self.state.borrow();
-        for link in state.links.values().chain(&state.joins) {
-            link.flush();
-        }
+        let lines = state.links.values().chain(&state.joins).map(|link| &link.line);
+        lines.filter(|line| line.has_queued()).for_each(send);
+    }
+
+    /// Sends the last messages of this process. The thread for links could be too late.
+    pub(crate) fn finish(&self) {
+        self.state.borrow().links.values().for_each(|link| link.line.flush());
     }
 
     /// A server's address for clients, if it has connected since this process started.
@@ -268,7 +280,7 @@ impl Peers {
             state.links.entry(id).or_insert_with(|| begin(Link::new(Some(id), address), self));
         }
         *self.lines.lock().unwrap_or_else(PoisonError::into_inner) =
-            state.links.iter().map(|(id, link)| (*id, link.line())).collect();
+            state.links.iter().map(|(id, link)| (*id, link.line.clone())).collect();
         let unknown = state.routes.unknown();
         let joins = self.own_cluster().is_none() || !unknown.is_empty();
         if !joins {

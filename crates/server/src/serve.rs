@@ -157,7 +157,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let passwords = PasswordThread::start().context("the thread for passwords")?;
     let server = Rc::new(Server::new(config, random()?, tls, passwords));
     let config = &server.config;
-    server.clients.sockets.start_threads(config.socket_threads).context("--socket-threads")?;
+    start_socket_threads(&server).context("--socket-threads")?;
     let mut accepting = accept_clients(&server, clients);
     http::start(&server).await?;
     tokio::task::spawn_local(monitor::run(Rc::clone(&server)));
@@ -206,6 +206,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
             }
         } => None,
     };
+    server.peers.finish();
     if ended.is_none() {
         disk.finish();
         server.replica.finish_record();
@@ -216,6 +217,14 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     // The operating system frees the memory of millions of keys faster than we do.
     std::mem::forget(Rc::clone(&server));
     Ok(ended)
+}
+
+fn start_socket_threads(server: &Server) -> io::Result<()> {
+    let count = server.config.socket_threads;
+    if count > 0 {
+        server.peers.thread.start()?;
+    }
+    server.clients.sockets.start_threads(count)
 }
 
 async fn bind_for_clients(config: &ServeConfig) -> anyhow::Result<Vec<(PortKind, TcpListener)>> {

@@ -9,14 +9,15 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::BytesMut;
 use quorate_basis::log_throttle::LogThrottle;
 use quorate_basis::open_files::are_too_many;
 use quorate_raft::NodeId;
 use quorate_replica::replica::Event;
-use quorate_replica::wire::{self, PEER_FRAME_BYTES_MAX, PeerMessage, ServiceMessage};
+use quorate_replica::wire::{PeerMessage, ServiceMessage};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tracing::warn;
@@ -25,6 +26,7 @@ use super::Peers;
 use super::callers::{Call, Purpose};
 use super::check::Direction;
 use super::dialler::{GREETING_TIMEOUT, prepare};
+use super::frames::{Frames, Messages};
 use super::greeting::{Greeting, NoGreeting};
 use crate::figures::counters::Counters;
 use crate::tls::peers::unproven;
@@ -32,10 +34,8 @@ use crate::tls::peers::unproven;
 /// Connections that have not sent a greeting yet. Above this, the oldest is closed. A server sends its
 /// greeting at once, so it always gets in.
 const UNIDENTIFIED_MAX: usize = 64;
-/// Bytes of one read, unless a large frame is expected.
-const READ_BYTES: usize = 64 << 10;
-/// Bytes read in one turn, so that other tasks get theirs.
-const READ_BYTES_PER_TURN: usize = 256 << 10;
+/// Turns that the thread for links may read ahead of the main loop. Each has a limited number of bytes.
+const TURNS_AHEAD_MAX: usize = 16;
 /// The pause after accepting has failed, usually because there are no files or memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -109,7 +109,7 @@ async fn serve(
     stream: TcpStream,
     address: SocketAddr,
 ) -> Result<(), String> {
-    prepare(&stream).map_err(|error| error.to_string())?;
+    let stream = prepare(peers, stream).map_err(|error| error.to_string())?;
     let tls = peers.tls.peers();
     let mut buffer = BytesMut::new();
     let greeting = timeout(GREETING_TIMEOUT, async {
@@ -134,7 +134,7 @@ async fn serve(
     let (from, purpose) = (greeting.from, Purpose::of(&greeting));
     let Call { serial, is_over, has_sent } = peers.begin_call(from, purpose);
     let result = tokio::select! {
-        result = receive(peers, from, (&mut stream, &has_sent), &mut buffer) => result,
+        result = receive(peers, Frames::new(stream, buffer, from, peers.config.id), &has_sent) => result,
         // The server has connected again, and this connection is obsolete.
         _ = is_over => Ok(()),
     };
@@ -216,29 +216,36 @@ impl Purpose {
 
 /// Receives messages from one server until the connection ends.
 async fn receive(
-    peers: &Rc<Peers>,
-    peer: NodeId,
-    (stream, has_sent): (&mut (impl AsyncRead + Unpin), &Cell<bool>),
-    buffer: &mut BytesMut,
+    peers: &Peers,
+    mut frames: Frames<impl AsyncRead + Unpin + Send + 'static>,
+    has_sent: &Cell<bool>,
 ) -> Result<(), String> {
-    let mut read = 0;
-    loop {
-        while let Some(missing) = hand_on(peers, peer, buffer)? {
-            if read >= READ_BYTES_PER_TURN {
-                read = 0;
-                tokio::task::yield_now().await;
-            }
-            // Room for the announced length, but never more than has arrived.
-            buffer.reserve(missing.min(buffer.len()).max(READ_BYTES));
-            match stream.read_buf(buffer).await {
-                // The link to that server reports the failure.
-                Ok(0) | Err(_) => return Ok(()),
-                Ok(bytes) => {
-                    has_sent.set(true);
-                    read += bytes;
-                }
-            }
+    if !peers.thread.is_started() {
+        while let Some(messages) = frames.next().await? {
+            hand_on(peers, messages, has_sent).await;
         }
+        return Ok(());
+    }
+    let (to_loop, mut from_thread) = mpsc::channel(TURNS_AHEAD_MAX);
+    let read = peers.thread.run(async move {
+        while let Some(messages) = frames.next().await? {
+            // If the receiver is gone, this task is about to be aborted.
+            let _ = to_loop.send(messages).await;
+        }
+        Ok(())
+    });
+    let take = async {
+        while let Some(messages) = from_thread.recv().await {
+            hand_on(peers, messages, has_sent).await;
+        }
+    };
+    tokio::join!(read, take).0
+}
+
+/// Gives messages to the main loop, and waits if that must catch up first.
+async fn hand_on(peers: &Peers, messages: Messages, has_sent: &Cell<bool>) {
+    has_sent.set(true);
+    for (envelope, bytes) in messages {
         poll_fn(|context| {
             if peers.inbox.takes_peers() {
                 return Poll::Ready(());
@@ -247,48 +254,12 @@ async fn receive(
             Poll::Pending
         })
         .await;
-    }
-}
-
-/// Handles all whole frames. Returns how many bytes the next one still needs, or `None` if the main loop must
-/// catch up first.
-fn hand_on(peers: &Peers, peer: NodeId, buffer: &mut BytesMut) -> Result<Option<usize>, String> {
-    const PREFIX: usize = size_of::<u32>();
-    loop {
-        let Some(prefix) = buffer.first_chunk::<PREFIX>() else { return Ok(Some(PREFIX)) };
-        let length = u32::from_le_bytes(*prefix) as usize;
-        if length > PEER_FRAME_BYTES_MAX {
-            return Err(format!(
-                "node {} sends a frame of {length} bytes, the limit is {PEER_FRAME_BYTES_MAX}",
-                peer.get()
-            ));
-        }
-        if buffer.len() < PREFIX + length {
-            return Ok(Some(PREFIX + length - buffer.len()));
-        }
-        if !peers.inbox.takes_peers() {
-            return Ok(None);
-        }
-        buffer.advance(PREFIX);
-        // Copied, because log entries keep parts of it for a long time, and would keep the whole read buffer.
-        let frame = Bytes::copy_from_slice(&buffer[..length]);
-        buffer.advance(length);
-        let envelope = wire::decode(&frame)
-            .map_err(|error| format!("node {} sent an invalid message: {}", peer.get(), error.0))?;
-        if envelope.from != peer || envelope.to != peers.config.id {
-            return Err(format!(
-                "node {} sends a message from node {} to node {}",
-                peer.get(),
-                envelope.from.get(),
-                envelope.to.get()
-            ));
-        }
         if let PeerMessage::Service(ServiceMessage::ServerReport { json }) = &envelope.message {
-            if let Some(report) = peers.reports.note(peer, json) {
+            if let Some(report) = peers.reports.note(envelope.from, json) {
                 peers.inbox.event(Event::Reported(report));
             }
         } else {
-            peers.inbox.peer(Event::Peer(envelope), length);
+            peers.inbox.peer(Event::Peer(envelope), bytes);
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
                 if link.peer.is_some() {
                     peers.inbox.event(Event::LinkUp(peer));
                 }
-                let error = link.carry().await;
+                let error = peers.thread.run(link.line.clone().carry()).await;
                 peers.has_lost.notify_one();
                 if link.peer.is_some() {
                     peers.inbox.event(Event::LinkDown(peer));
@@ -79,7 +79,7 @@ pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
 async fn connect(peers: &Rc<Peers>, link: &Link) -> Result<(NodeId, TlsStream<TcpStream>), String> {
     // Only this address counts: a process that answers anywhere else may run on a copy of the data folder.
     let stream = reach(&link.address, resolve).await?;
-    prepare(&stream).map_err(|error| error.to_string())?;
+    let stream = prepare(peers, stream).map_err(|error| error.to_string())?;
     let heard_from = stream.peer_addr().map_err(|error| error.to_string())?.ip();
     let tls = peers.tls.peers();
     let secured = timeout(GREETING_TIMEOUT, tls.clone().connect(stream)).await;
@@ -123,14 +123,14 @@ async fn reach(address: &Address, resolve: impl Fn(&Address) -> Addresses) -> Re
     Err(last)
 }
 
-pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn prepare(peers: &Peers, stream: TcpStream) -> io::Result<TcpStream> {
     use rustix::net::sockopt;
     stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENCE_MAX)?;
-    sockopt::set_tcp_keepintvl(stream, Duration::from_secs(1))?;
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(SILENCE_MAX.as_millis()).expect("seconds"))?;
-    Ok(())
+    sockopt::set_socket_keepalive(&stream, true)?;
+    sockopt::set_tcp_keepidle(&stream, SILENCE_MAX)?;
+    sockopt::set_tcp_keepintvl(&stream, Duration::from_secs(1))?;
+    sockopt::set_tcp_user_timeout(&stream, u32::try_from(SILENCE_MAX.as_millis()).expect("seconds"))?;
+    peers.thread.adopt(stream)
 }
 
 #[cfg(test)]

@@ -1,0 +1,100 @@
+//! Reads the frames that another server sends, and decodes them. Nothing that arrives is trusted.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes, BytesMut};
+use quorate_raft::NodeId;
+use quorate_replica::wire::{self, PEER_FRAME_BYTES_MAX, PeerEnvelope};
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// Bytes of one read, unless a large frame is expected.
+const READ_BYTES: usize = 64 << 10;
+/// Bytes read in one turn, so that other tasks get theirs.
+const READ_BYTES_PER_TURN: usize = 256 << 10;
+/// The length stands before each frame.
+const PREFIX_BYTES: usize = size_of::<u32>();
+
+/// The messages of one turn, each with its length in bytes. There are none if only a part of a frame has come.
+pub(super) type Messages = Vec<(PeerEnvelope, usize)>;
+
+/// See the module.
+pub(super) struct Frames<S> {
+    stream: S,
+    buffer: BytesMut,
+    from: NodeId,
+    to: NodeId,
+    /// Bytes since other tasks have had their turn.
+    read_bytes: usize,
+}
+
+impl<S: AsyncRead + Unpin> Frames<S> {
+    /// `buffer` has the bytes that came with the greeting.
+    pub(super) fn new(stream: S, buffer: BytesMut, from: NodeId, to: NodeId) -> Self {
+        Self { stream, buffer, from, to, read_bytes: 0 }
+    }
+
+    /// Waits until something arrives. `None` at the end of the connection. An error describes what the other side did wrong.
+    pub(super) async fn next(&mut self) -> Result<Option<Messages>, String> {
+        if self.read_bytes >= READ_BYTES_PER_TURN {
+            self.read_bytes = 0;
+            tokio::task::yield_now().await;
+        }
+        poll_fn(|context| self.poll(context)).await
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Messages>, String>> {
+        let (mut messages, before) = (Messages::new(), self.read_bytes);
+        loop {
+            let missing = self.decode(&mut messages)?;
+            if self.read_bytes >= READ_BYTES_PER_TURN {
+                break;
+            }
+            // Room for the announced length, but never more than has arrived.
+            self.buffer.reserve(missing.min(self.buffer.len()).max(READ_BYTES));
+            match pin!(self.stream.read_buf(&mut self.buffer)).poll(context) {
+                Poll::Ready(Ok(bytes @ 1..)) => self.read_bytes += bytes,
+                // The next call sees the end again.
+                _ if self.read_bytes > before || !messages.is_empty() => break,
+                // The link to that server reports the failure.
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(Ok(None)),
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        Poll::Ready(Ok(Some(messages)))
+    }
+
+    /// Takes all whole frames out of the buffer. Returns how many bytes the next one still needs.
+    fn decode(&mut self, messages: &mut Messages) -> Result<usize, String> {
+        let Self { buffer, from, to, .. } = self;
+        while let Some(prefix) = buffer.first_chunk() {
+            let length = u32::from_le_bytes(*prefix) as usize;
+            if length > PEER_FRAME_BYTES_MAX {
+                return Err(format!(
+                    "node {} sends a frame of {length} bytes, the limit is {PEER_FRAME_BYTES_MAX}",
+                    from.get()
+                ));
+            }
+            if buffer.len() < PREFIX_BYTES + length {
+                return Ok(PREFIX_BYTES + length - buffer.len());
+            }
+            buffer.advance(PREFIX_BYTES);
+            // Copied, because log entries keep parts of it for a long time, and would keep the whole read buffer.
+            let frame = Bytes::copy_from_slice(&buffer[..length]);
+            buffer.advance(length);
+            let envelope = wire::decode(&frame)
+                .map_err(|error| format!("node {} sent an invalid message: {}", from.get(), error.0))?;
+            if (envelope.from, envelope.to) != (*from, *to) {
+                return Err(format!(
+                    "node {} sends a message from node {} to node {}",
+                    from.get(),
+                    envelope.from.get(),
+                    envelope.to.get()
+                ));
+            }
+            messages.push((envelope, length));
+        }
+        Ok(PREFIX_BYTES)
+    }
+}
