@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use quorate_connections::Part;
 
-use crate::mailbox::ClientOrder;
+use crate::orders::ClientOrder;
 use crate::receiver::{Closed, Pace, Receiver};
 use crate::socket::{Reading, Socket};
 use crate::stream::is_gone;

@@ -10,7 +10,7 @@
 //! | `receiver` | who hears what a client does |
 //! | `turns` | sockets wait when the main loop is late |
 //! | `thread`, `worker` | a socket thread from the outside, and from the inside |
-//! | `mailbox` | what it tells the main loop, and the reverse |
+//! | `orders`, `mailbox` | what it tells the main loop and the reverse, and how that travels |
 //! | `buffers` | memory for reading and writing |
 //! | `stream`, `handshakes` | encrypted or not |
 //! | `listener` | ports |
@@ -22,6 +22,7 @@ mod client_socket;
 mod handshakes;
 pub mod listener;
 mod mailbox;
+mod orders;
 mod reader;
 mod receiver;
 mod socket;
@@ -30,6 +31,8 @@ mod stream;
 mod thread;
 mod turns;
 mod worker;
+
+use std::sync;
 
 pub use client_socket::ClientSocket;
 pub use handshakes::{FIRST_BYTE, TlsThread};

@@ -1,90 +1,48 @@
-//! What the main loop and a socket thread tell each other, and how it travels. Waking a thread costs as much as the system call for a
-//! command, so one batch carries what has happened to many clients.
+//! Carries items from one thread to another, in order. Waking a thread costs as much as the system call for a command, so a batch has what
+//! has happened to many clients, and only a receiver that has found nothing is woken.
+//!
+//! There is no limit here: each sender pauses after a number of bytes.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::mem::{replace, swap};
+use std::sync::PoisonError;
 use std::task::{Poll, Waker};
 
-use quorate_connections::{Part, SentCommand};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::oneshot;
-
-use crate::receiver::{Closed, Pace};
-use crate::socket::Reading;
-use crate::stream::ClientStream;
+// `tests/mailbox.rs` has those of `loom`.
+use super::sync::{Arc, Mutex};
 
 /// A batch with this many items leaves at the next opportunity, so that both threads work at the same time.
 const BATCH_ITEMS: usize = 256;
+/// A batch that was taken keeps memory for this many items.
+const KEPT_ITEMS_MAX: usize = 16 * BATCH_ITEMS;
 
-/// A client of one thread. No number is used twice, so what comes late for one client cannot reach another.
-pub(crate) type ClientNumber = u64;
-
-/// To a socket thread.
-pub(crate) enum Order {
-    Serve(Box<Newcomer>),
-    For(ClientNumber, ClientOrder),
-    /// The answer to [`Report::Pauses`].
-    GoOn,
-    /// The thread drops this, which shows that it has taken all earlier orders.
-    Confirm(oneshot::Sender<()>),
-    /// See [`Sockets::leave`](crate::Sockets::leave).
-    Leave,
-}
-
-pub(crate) struct Newcomer {
-    pub(crate) number: ClientNumber,
-    pub(crate) stream: ClientStream,
-    pub(crate) reading: Reading,
-    /// The thread drops this when it has closed the socket.
-    pub(crate) is_open: oneshot::Sender<()>,
-}
-
-/// The methods of [`Socket`](crate::socket::Socket).
-pub(crate) enum ClientOrder {
-    Give(Part),
-    Read(Reading),
-    /// The answer to [`ClientReport::Pauses`].
-    GoOn,
-    End,
-    Close,
-}
-
-/// To the main loop.
-pub(crate) enum Report {
-    Of(ClientNumber, ClientReport),
-    /// The thread has passed on much, and reads from no client until the loop has seen this.
-    Pauses,
-}
-
-/// The methods of [`Receiver`](crate::Receiver).
-pub(crate) enum ClientReport {
-    Command(SentCommand),
-    TurnEnds,
-    /// The same as [`Report::Pauses`] for one client.
-    Pauses,
-    Ended,
-    Reads(Pace),
-    /// Its socket has this many bytes of memory.
-    Holds(usize),
-    /// Nothing follows.
-    Closed(Closed),
-}
-
-/// Batches in the order in which they were sent. The channel has no limit: each sender pauses after a number of bytes.
-pub(crate) type Batches<T> = UnboundedReceiver<Vec<T>>;
-
-/// Collects items for another thread.
+/// The side of the thread that sends.
 pub(crate) struct Mailbox<T> {
     items: RefCell<Vec<T>>,
-    to: UnboundedSender<Vec<T>>,
+    shared: Arc<Mutex<Shared<T>>>,
     /// The task of [`Mailbox::run`].
     waker: Cell<Option<Waker>>,
 }
 
+/// The side of the thread that receives.
+pub(crate) struct Batches<T>(Arc<Mutex<Shared<T>>>);
+
+/// Invariant: there is a waker only if there are no items, and the mailbox is not closed.
+struct Shared<T> {
+    /// Changes places with the lists of both threads, so that no thread frees what the other has allocated.
+    items: Vec<T>,
+    is_closed: bool,
+    receiver: Option<Waker>,
+}
+
 impl<T> Mailbox<T> {
     pub(crate) fn new() -> (Self, Batches<T>) {
-        let (to, batches) = unbounded_channel();
-        (Self { items: RefCell::default(), to, waker: Cell::default() }, batches)
+        let shared = Arc::new(Mutex::new(Shared { items: Vec::new(), is_closed: false, receiver: None }));
+        (
+            Self { items: RefCell::default(), shared: Arc::clone(&shared), waker: Cell::default() },
+            Batches(shared),
+        )
     }
 
     /// The item leaves when all tasks that are ready now have had their turn, or earlier.
@@ -97,11 +55,12 @@ impl<T> Mailbox<T> {
 
     /// Sends the items at once.
     pub(crate) fn send(&self) {
-        let mut items = self.items.borrow_mut();
+        let items = &mut *self.items.borrow_mut();
         if !items.is_empty() {
-            let next = Vec::with_capacity(items.len().min(2 * BATCH_ITEMS));
-            // If the receiver is gone, the server ends.
-            let _ = self.to.send(std::mem::replace(&mut items, next));
+            self.tell(|shared| match shared.items.is_empty() {
+                true => swap(&mut shared.items, items),
+                false => shared.items.append(items),
+            });
         }
     }
 
@@ -120,5 +79,46 @@ impl<T> Mailbox<T> {
             Poll::<()>::Pending
         })
         .await;
+    }
+
+    fn tell(&self, change: impl FnOnce(&mut Shared<T>)) {
+        let receiver = {
+            let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+            change(&mut shared);
+            shared.receiver.take()
+        };
+        // Without the lock, because the receiver needs it next.
+        receiver.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl<T> Drop for Mailbox<T> {
+    fn drop(&mut self) {
+        self.tell(|shared| shared.is_closed = true);
+    }
+}
+
+impl<T> Batches<T> {
+    /// Waits for items, and puts all of them into an empty list. Returns false if none can come any more.
+    ///
+    /// The other tasks of this thread run first: they finish the last batch, and a sender makes no system call meanwhile.
+    pub(crate) async fn take(&self, batch: &mut Vec<T>) -> bool {
+        assert!(batch.is_empty(), "items of the last batch are left");
+        batch.shrink_to(KEPT_ITEMS_MAX);
+        let mut has_waited = false;
+        poll_fn(|context| {
+            if !replace(&mut has_waited, true) {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if shared.items.is_empty() && !shared.is_closed {
+                shared.receiver = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            swap(&mut shared.items, batch);
+            Poll::Ready(!batch.is_empty())
+        })
+        .await
     }
 }

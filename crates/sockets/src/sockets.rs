@@ -1,15 +1,18 @@
 //! What the sockets of one thread share. Those of the main loop also know the socket threads.
 
 use std::cell::{Cell, OnceCell};
+use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
 
 use crate::buffers::Buffers;
 use crate::client_socket::{ClientSocket, Whereabouts};
-use crate::mailbox::Order;
+use crate::orders::Order;
 use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
 use crate::thread::SocketThread;
@@ -17,6 +20,8 @@ use crate::turns::Turns;
 
 /// The next socket thread gets clients when all before it have this many. A thread with few clients sends small batches.
 const THREAD_CLIENTS: usize = 64;
+/// How long one turn of the main loop waits for threads that are behind. Its heartbeats must leave in time.
+const BEHIND_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// See the module.
 pub struct Sockets {
@@ -124,10 +129,11 @@ impl Sockets {
         self.threads().iter().for_each(|thread| thread.orders.send());
     }
 
-    /// Waits while a socket thread has not taken many answers and messages. Nothing else limits their memory.
+    /// Slows down the main loop while a socket thread has not taken many answers and messages. Nothing else limits their memory.
     pub async fn wait_for_threads(&self) {
-        for thread in self.threads() {
-            thread.catch_up().await;
+        for thread in self.threads().iter().filter(|thread| thread.may_be_behind()) {
+            let most = BEHIND_WAIT_MAX / self.threads().len() as u32;
+            let _ = timeout(most, poll_fn(|context| thread.poll_caught_up(context))).await;
         }
     }
 

@@ -4,17 +4,20 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Weak, mpsc};
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
+use foldhash::fast::FixedState;
 use quorate_connections::Part;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle, LocalOptions};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-use crate::mailbox::{Batches, ClientNumber, ClientOrder, ClientReport, Mailbox, Newcomer, Order, Report};
+use crate::mailbox::{Batches, Mailbox};
+use crate::orders::{ClientNumber, ClientOrder, ClientReport, Newcomer, Order, Report};
 use crate::receiver::{Closed, Receiver};
 use crate::socket::Reading;
 use crate::sockets::{Counts, Sockets};
@@ -29,7 +32,7 @@ pub(crate) struct SocketThread {
     pub(crate) runtime: Handle,
     pub(crate) counts: Arc<Counts>,
     pub(crate) orders: Mailbox<Order>,
-    clients: RefCell<HashMap<ClientNumber, Rc<Served>>>,
+    clients: RefCell<HashMap<ClientNumber, Rc<Served>, FixedState>>,
     last_number: Cell<ClientNumber>,
     /// Bytes of answers and messages since the last [`Order::Confirm`], and the last of those orders.
     given_bytes: Cell<usize>,
@@ -96,32 +99,40 @@ impl SocketThread {
         FarSocket { thread, number, stream: weak, memory_bytes: Cell::default(), is_open }
     }
 
-    /// Waits while the thread is far behind with its orders. It never waits for the main loop to take them.
-    pub(crate) async fn catch_up(&self) {
-        loop {
-            let oldest = {
-                let mut unconfirmed = self.unconfirmed.borrow_mut();
-                if unconfirmed.len() > 1 { unconfirmed.pop_front() } else { None }
-            };
-            let Some(oldest) = oldest else { return };
-            let _ = oldest.await;
-        }
+    pub(crate) fn may_be_behind(&self) -> bool {
+        self.unconfirmed.borrow().len() > 1
     }
 
-    async fn listen(self: Rc<Self>, sockets: Rc<Sockets>, mut reports: Batches<Report>) {
-        while let Some(batch) = reports.recv().await {
-            poll_fn(|context| if sockets.turns.must_wait(context) { Poll::Pending } else { Poll::Ready(()) })
+    /// `Pending` while the thread is far behind with its orders. It never waits for the main loop to take them.
+    pub(crate) fn poll_caught_up(&self, context: &mut Context<'_>) -> Poll<()> {
+        while self.may_be_behind() {
+            let unconfirmed = &mut *self.unconfirmed.borrow_mut();
+            let _ = ready!(Pin::new(&mut unconfirmed[0]).poll(context));
+            unconfirmed.pop_front();
+        }
+        Poll::Ready(())
+    }
+
+    async fn listen(self: Rc<Self>, sockets: Rc<Sockets>, reports: Batches<Report>) {
+        let mut batch = Vec::new();
+        while reports.take(&mut batch).await {
+            let mut reports = batch.drain(..).peekable();
+            while let Some(report) = reports.next() {
+                let Report::Of(number, first) = report else {
+                    self.orders.push(Order::GoOn);
+                    continue;
+                };
+                // Like the task of a socket on the main loop.
+                poll_fn(
+                    |context| if sockets.turns.must_wait(context) { Poll::Pending } else { Poll::Ready(()) },
+                )
                 .await;
-            let mut last: Option<Rc<Served>> = None;
-            for report in batch {
-                match report {
-                    Report::Of(number, report) => {
-                        let same = last.take().filter(|last| last.socket.number == number);
-                        let client = same.or_else(|| self.clients.borrow().get(&number).cloned());
-                        last.insert(client.expect("nothing follows the end of a client"))
-                            .hear(report, &sockets);
-                    }
-                    Report::Pauses => self.orders.push(Order::GoOn),
+                let client = self.clients.borrow().get(&number).cloned();
+                let client = client.expect("nothing follows the end of a client");
+                client.hear(first, &sockets);
+                let is_same = |next: &Report| matches!(next, Report::Of(other, _) if *other == number);
+                while let Some(Report::Of(_, next)) = reports.next_if(is_same) {
+                    client.hear(next, &sockets);
                 }
             }
         }

@@ -8,11 +8,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use foldhash::fast::FixedState;
 use quorate_connections::SentCommand;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::mailbox::{Batches, ClientNumber, ClientOrder, ClientReport, Mailbox, Newcomer, Order, Report};
+use crate::mailbox::{Batches, Mailbox};
+use crate::orders::{ClientNumber, ClientOrder, ClientReport, Newcomer, Order, Report};
 use crate::receiver::{Pace, Receiver};
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
@@ -29,7 +31,7 @@ const MEASURE_EVERY: Duration = Duration::from_millis(100);
 struct Worker {
     sockets: Rc<Sockets>,
     reports: Mailbox<Report>,
-    clients: RefCell<HashMap<ClientNumber, Rc<Forwarder>>>,
+    clients: RefCell<HashMap<ClientNumber, Rc<Forwarder>, FixedState>>,
     /// Bytes of commands since the last pause.
     ahead_bytes: Cell<usize>,
 }
@@ -50,7 +52,7 @@ pub(crate) async fn run(
     started: Instant,
     counts: Arc<Counts>,
     reports: Mailbox<Report>,
-    mut orders: Batches<Order>,
+    orders: Batches<Order>,
 ) {
     let sockets = Sockets::counting_in(started, counts);
     let worker =
@@ -58,14 +60,15 @@ pub(crate) async fn run(
     let (sender, measurer) = (Rc::clone(&worker), Rc::clone(&worker));
     spawn_local(async move { sender.reports.run().await });
     spawn_local(async move { measurer.measure_regularly().await });
-    while let Some(batch) = orders.recv().await {
-        worker.follow(batch);
+    let mut batch = Vec::new();
+    while orders.take(&mut batch).await {
+        worker.follow(&mut batch);
     }
 }
 
 impl Worker {
-    fn follow(self: &Rc<Self>, batch: Vec<Order>) {
-        let mut orders = batch.into_iter().peekable();
+    fn follow(self: &Rc<Self>, batch: &mut Vec<Order>) {
+        let mut orders = batch.drain(..).peekable();
         while let Some(order) = orders.next() {
             match order {
                 Order::Serve(newcomer) => self.serve(*newcomer),

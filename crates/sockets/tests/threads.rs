@@ -5,13 +5,16 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_connections::{Part, SentCommand};
 use quorate_sockets::{ClientSocket, ClientStream, Pace, Reading, Receiver, Sockets};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{spawn_local, yield_now};
+use tokio::time::timeout;
 
 /// More than the buffers of the kernel and all reports together.
 const FLOOD_BYTES: usize = 256 << 20;
@@ -97,6 +100,37 @@ fn a_thread_stops_reading_while_the_main_loop_is_stuck() {
         assert!(received < 8 * COMMAND_BYTES as u64, "{received} bytes were read");
         for _ in 0..sent {
             commands.recv().await.unwrap();
+        }
+    });
+}
+
+/// An answer whose thread is stuck until the sender is dropped.
+struct Stuck(mpsc::Receiver<()>);
+
+impl AsRef<[u8]> for Stuck {
+    fn as_ref(&self) -> &[u8] {
+        b"+OK\r\n"
+    }
+}
+
+impl Drop for Stuck {
+    fn drop(&mut self) {
+        let _ = self.0.recv();
+    }
+}
+
+/// A thread is like that while hundreds of clients read large values. The leader would lose its office.
+#[test]
+fn the_main_loop_goes_on_while_a_thread_takes_no_answers() {
+    with_clients(1, async |Clients { sockets, all, .. }| {
+        let ((_release, stuck), large) = (mpsc::channel(), Bytes::from(vec![0; 8 << 20]));
+        all[0].1.give(Part::Encoded(Bytes::from_owner(Stuck(stuck))));
+        (0..3).for_each(|_| all[0].1.give(Part::Encoded(large.clone())));
+        for _ in 0..2 {
+            let begun = Instant::now();
+            sockets.turned(begun);
+            timeout(Duration::from_secs(10), sockets.wait_for_threads()).await.expect("it waits without end");
+            assert!(begun.elapsed() >= Duration::from_millis(10), "nothing slows down the answers");
         }
     });
 }

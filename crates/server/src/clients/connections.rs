@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 use std::time::Instant;
 
+use foldhash::fast::FixedState;
 use quorate_basis::log_throttle::LogThrottle;
 use quorate_connections::Clients;
 use quorate_replica::replica::ConnectionId;
@@ -18,7 +19,7 @@ use crate::figures::counters::Counters;
 
 /// All client connections, by id.
 pub(crate) struct Connections {
-    by_id: RefCell<HashMap<ConnectionId, Rc<Connection>>>,
+    by_id: RefCell<HashMap<ConnectionId, Rc<Connection>, FixedState>>,
     last_id: Cell<u64>,
     encrypted: Cell<usize>,
     /// The task that waits until there are no connections.
