@@ -22,13 +22,12 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 pub(crate) mod memory;
+mod threads;
 
 /// The smallest `--log-max`: with less, a server does little but take snapshots.
 const LOG_MAX_BYTES_MIN: u64 = 1 << 20;
 /// `--log-tail` is this part of `--log-max` by default.
 const LOG_TAIL_PART: u64 = 32;
-/// Socket threads at most. With far fewer, the main loop is the limit.
-const SOCKET_THREADS_MAX: u64 = 16;
 /// Addresses of `--join` at most.
 const JOIN_MAX: usize = 16;
 
@@ -193,14 +192,8 @@ pub struct ServeConfig {
     )]
     pub(crate) max_connections: usize,
     /// Threads that read from clients and write to them, so that the main thread has more time for commands. They help with hundreds
-    /// of clients, if each has a core of its own
-    #[arg(
-        long,
-        value_name = "N",
-        env = "QUORATE_SOCKET_THREADS",
-        value_parser = RangedU64ValueParser::<usize>::new().range(..=SOCKET_THREADS_MAX),
-        default_value = "0"
-    )]
+    /// of clients, if each has a core of its own. auto: none below 4 cores, otherwise half of the cores minus one, at most 8
+    #[arg(long, value_name = "N", env = "QUORATE_SOCKET_THREADS", value_parser = threads::parse, default_value = "0")]
     pub(crate) socket_threads: usize,
     /// Maximum memory for keys, values and sessions, such as 8GiB. Beyond it, --memory-policy decides. 0: no limit
     /// [default: half of this machine's memory]

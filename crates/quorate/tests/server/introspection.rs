@@ -129,7 +129,9 @@ fn info_has_the_common_fields_with_plausible_values() {
     fields.into_iter().for_each(|(field, value)| assert_eq!(client.info(field), value, "{field}"));
     let peak: u64 = client.info("used_memory_peak").parse().unwrap();
     assert!(peak >= client.info("used_memory").parse().unwrap());
-    for field in ["total_net_input_bytes", "total_net_output_bytes", "used_cpu_user"] {
+    for field in
+        ["total_net_input_bytes", "total_net_output_bytes", "used_cpu_user", "used_cpu_user_main_thread"]
+    {
         wait_for(field, || (client.info(field).parse::<f64>().unwrap() > 0.0).then_some(()));
     }
     wait_for("a second with commands", || (client.info("instantaneous_ops_per_sec") != "0").then_some(()));

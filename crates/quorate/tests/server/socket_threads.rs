@@ -51,6 +51,7 @@ fn server_with(threads: &str, folder: &TempDir) -> Server {
     plan.flags = vec!["--socket-threads".to_owned(), threads.to_owned()];
     let server = plan.start();
     server.serving();
+    assert_eq!(server.info("quorate_socket_threads"), threads);
     server
 }
 

@@ -159,8 +159,11 @@ fn strangers_can_send_only_small_commands() {
     assert!(error(&mut stranger, &format!("AUTH {long}")).contains("unauthenticated"));
     assert_eq!(stranger.receive(), None);
     let mut known = server.client();
-    accepts(&mut known, &["AUTH secret"]);
-    assert_eq!(known.call(&["SET", "k", &long]), ok());
+    // In one packet: the second command must not be decoded before the first has run.
+    known.send_raw(
+        format!("AUTH secret\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{long}\r\n", long.len()).as_bytes(),
+    );
+    assert_eq!([known.receive(), known.receive()], [Some(ok()), Some(ok())]);
 }
 
 #[test]

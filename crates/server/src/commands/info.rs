@@ -110,6 +110,7 @@ pub(super) fn describe_server(
 fn clients(server: &Server, _: &Status, text: &mut String) {
     line(text, "connected_clients", server.clients.connections.count());
     line(text, "quorate_encrypted_clients", server.clients.connections.encrypted());
+    line(text, "quorate_socket_threads", server.config.socket_threads);
     line(text, "maxclients", server.config.max_connections);
     line(text, "blocked_clients", server.clients.states().waiting());
     line(text, "tracking_clients", server.clients.states().tracking().count().0);
@@ -226,20 +227,26 @@ fn stats(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_latest_tick_us", counters.latest_tick_us.get());
 }
 
-/// User and system time of this process in seconds, from the 14th and 15th field; 0 on other systems than Linux.
 fn cpu(_: &Server, _: &Status, text: &mut String) {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name of the program, in brackets, may contain spaces.
-    let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
-    let mut seconds = || {
-        let ticks: f64 = fields.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(0.0);
-        ticks / rustix::param::clock_ticks_per_second() as f64
-    };
-    let (user, system) = (seconds(), seconds());
+    let [user, system] = processor_seconds("/proc/self/stat");
     line(text, "used_cpu_sys", format_args!("{system:.6}"));
     line(text, "used_cpu_user", format_args!("{user:.6}"));
     line(text, "used_cpu_sys_children", "0.000000");
     line(text, "used_cpu_user_children", "0.000000");
+    let [user, system] = processor_seconds("/proc/thread-self/stat");
+    line(text, "used_cpu_sys_main_thread", format_args!("{system:.6}"));
+    line(text, "used_cpu_user_main_thread", format_args!("{user:.6}"));
+}
+
+/// User and system time, from the 14th and 15th field; 0 on other systems than Linux.
+fn processor_seconds(path: &str) -> [f64; 2] {
+    let stat = std::fs::read_to_string(path).unwrap_or_default();
+    // The name of the program, in brackets, may contain spaces.
+    let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
+    std::array::from_fn(|_| {
+        let ticks: f64 = fields.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(0.0);
+        ticks / rustix::param::clock_ticks_per_second() as f64
+    })
 }
 
 /// The time of a command includes replication.

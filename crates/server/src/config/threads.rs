@@ -1,0 +1,34 @@
+//! How many socket threads a server has.
+
+use std::num::NonZero;
+use std::thread::available_parallelism;
+
+/// With far fewer threads, the main loop is the limit.
+const THREADS_MAX: usize = 16;
+const AUTO_THREADS_MAX: usize = 8;
+
+/// The value of `--socket-threads`.
+pub(super) fn parse(text: &str) -> Result<usize, String> {
+    if text == "auto" {
+        // It knows the quota of a container.
+        return Ok(for_cores(available_parallelism().map_or(1, NonZero::get)));
+    }
+    let count = text.parse().ok().filter(|count| *count <= THREADS_MAX);
+    count.ok_or_else(|| format!("expected auto, or a number from 0 to {THREADS_MAX}"))
+}
+
+/// The other cores are for the main loop, links, disk, snapshots and the kernel.
+fn for_cores(cores: usize) -> usize {
+    (cores / 2).saturating_sub(1).min(AUTO_THREADS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn auto_leaves_half_of_the_cores_to_other_threads() {
+        assert_eq!([1, 3, 4, 8, 16, 64].map(for_cores), [0, 0, 1, 3, 7, 8]);
+        assert!(parse("auto").is_ok() && parse("16") == Ok(16) && parse("17").is_err());
+    }
+}
