@@ -20,6 +20,11 @@ pub(crate) fn first(waiting: &Waiting, numbers: &BTreeSet<u64>, kind: Kind) -> O
     is_on("last-waiter-first").then(last)
 }
 
+/// A client that has gone gets elements until its socket thread has reported that.
+pub(crate) fn is_connected() -> Option<bool> {
+    is_on("element-for-the-gone").then_some(true)
+}
+
 /// The last command of a client that had to wait runs first.
 pub(crate) fn next(arrived: &mut Arrived) -> Option<Option<SentCommand>> {
     is_on("last-command-first").then(|| arrived.commands.pop_back())

@@ -468,6 +468,7 @@ impl Waiter {
     }
 
     fn is_connected(&self, look: &Look<'_>) -> bool {
+        sabotage!(is_connected());
         (look.is_connected)(self.request.connection)
     }
 }

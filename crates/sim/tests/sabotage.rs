@@ -233,6 +233,11 @@ fn an_election_that_never_ends_is_found() {
 }
 
 #[test]
+fn an_element_for_a_client_that_has_gone_is_found() {
+    is_found("element-for-the-gone", 1, 10);
+}
+
+#[test]
 fn data_that_outgrows_a_server_is_found() {
     is_found("memory-left-ignored", 1, 5);
 }

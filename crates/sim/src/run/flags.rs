@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::run::duration;
 use crate::world::poison::Poison;
+use crate::world::schedule::Micros;
 
 /// Settings of the servers that differ from the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +26,9 @@ pub struct Flags {
     /// No server has room for a snapshot beside its state, so each starts again to load one.
     #[serde(default)]
     pub restarts_for_snapshots: bool,
+    /// The servers have a socket thread, whose reports take up to this time.
+    #[serde(with = "duration::or_off", default)]
+    pub socket_thread_delay: Option<Micros>,
     /// The probability that a message of the first server contains an impossible value.
     #[serde(default)]
     pub impossible_values: f64,

@@ -33,6 +33,7 @@ const VISITORS: u64 = 0x7669_7369_7421;
 const TRANSACTIONS: u64 = 0x7472_616e_7361;
 const GUESTS: u64 = 0x6775_6573_7473;
 const MEMORY: u64 = 0x6d65_6d6f_7279;
+const THREADS: u64 = 0x7468_7265_6164;
 const AILMENTS: u64 = 0x6169_6c6d_656e;
 
 /// Everything that is decided before a run begins.
@@ -332,6 +333,9 @@ impl Options {
                 options.faults.ailment = Some(Ailment::ALL[choice]);
             }
             options.run_out_of_memory(&mut Prng::new(prng.clone().draw() ^ MEMORY));
+            let threads = &mut Prng::new(prng.clone().draw() ^ THREADS);
+            options.faults.flags.socket_thread_delay =
+                threads.chance(0.2).then(|| threads.between(50, 10 * MS));
         }
         options.workload.transactions = Prng::new(prng.clone().draw() ^ TRANSACTIONS).between(0, 3) as u32;
         options.workload.visitors = Prng::new(prng.clone().draw() ^ VISITORS).below(5) as u32;

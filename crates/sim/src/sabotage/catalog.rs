@@ -390,6 +390,11 @@ pub const SABOTAGES: &[Sabotage] = &[
         "the last command of a client that had to wait runs first",
         conditions::relayed,
     ),
+    named(
+        "element-for-the-gone",
+        "a waiting client that has gone gets an element, because its socket thread has not reported the end yet",
+        conditions::socket_threads,
+    ),
     named("watch-forgotten", "EXEC does not know which keys its client has watched", conditions::visitors),
     named(
         "keys-by-local-clock",

@@ -36,7 +36,7 @@ pub enum Received {
 }
 
 impl Sent {
-    fn connection(&self) -> u64 {
+    pub(super) fn connection(&self) -> u64 {
         match self {
             Self::Request(Request { connection, .. }) | Self::Words(connection, _) => connection.0,
         }
@@ -81,6 +81,12 @@ impl ClientLinks {
     /// Whether the server considers it open.
     pub(super) fn is_open(&self, connection: u64) -> bool {
         self.connections.get(&connection).is_some_and(|connection| connection.server_open)
+    }
+
+    /// The server and its process, if that considers it open.
+    pub(super) fn server_of(&self, connection: u64) -> Option<(HostIndex, u64)> {
+        let connection = self.connections.get(&connection).filter(|connection| connection.server_open)?;
+        Some((connection.host, connection.life?))
     }
 
     fn get(&mut self, connection: u64) -> Option<&mut Connection> {

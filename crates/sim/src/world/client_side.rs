@@ -23,12 +23,14 @@ use quorate_resp::Protocol;
 use super::World;
 use super::client_links::Received;
 use super::network::HostIndex;
+use super::socket_thread::{Mailbox, check_gone};
 use crate::invariants::{Violation, violation};
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct ClientSide {
     pub clients: Clients,
+    pub(super) mailbox: Mailbox,
     /// The connections that wait for an element.
     turns: BTreeMap<ConnectionId, Turn>,
     arrivals: u64,
@@ -270,9 +272,17 @@ impl World {
             let published = Published { has_gap: true, ..Published::default() };
             side.clients.step(Input::Published(&published), &mut output);
         }
-        let is_connected = &|connection: ConnectionId| self.client_links.is_open(connection.0);
+        let gone = side.mailbox.gone();
+        let is_connected = &|it: ConnectionId| self.client_links.is_open(it.0) && !gone.contains(&it);
+        // A repeat asks at once, because it may have an answer. Without data, the replica refuses all.
+        let waits = |it: &ConnectionId| {
+            side.clients.is_waiting(*it) && side.turns.get(it).is_some_and(|turn| !turn.is_over)
+        };
+        let idle: Vec<ConnectionId> =
+            gone.iter().copied().filter(|it| waits(it) && keyspace.is_some()).collect();
         let look = Look { keyspace, sessions, changed, now, is_leaving: process.is_leaving, is_connected };
         side.clients.step(Input::Look(look), &mut output);
+        check_gone(host, &idle, &output.requests)?;
         side.check_order(host, &output.requests)?;
         self.carry_out(host, output);
         self.run_commands(host)

@@ -20,6 +20,7 @@ pub mod schedule;
 pub mod shell;
 mod shutdown;
 pub mod snapshots;
+mod socket_thread;
 pub(crate) mod subscribers;
 
 use std::collections::VecDeque;
@@ -48,6 +49,7 @@ use crate::world::operator::Operator;
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, Schedule};
+use crate::world::socket_thread::Report;
 
 pub type ClientIndex = usize;
 
@@ -126,6 +128,8 @@ pub enum ProcessEvent {
     Tick,
     /// The replica processes what has arrived.
     Wake,
+    /// Reports of a socket thread reach the main loop.
+    Batch,
     /// A long write has run.
     Finished,
     Synced,
@@ -358,9 +362,9 @@ impl World {
             SimEvent::ClientWakes { client } => self.client_wakes(client),
             SimEvent::Dialled { connection } => self.dialled(connection),
             SimEvent::DialAnswered { connection, life } => self.dial_answered(connection, life),
-            SimEvent::ToServer { sent } => self.request_arrives(sent)?,
+            SimEvent::ToServer { sent } => self.socket_hears(Report::Sent(sent))?,
             SimEvent::ToClient { connection, received } => self.answer_arrives(connection, &received)?,
-            SimEvent::ServerSeesEnd { connection } => self.server_sees_end(connection),
+            SimEvent::ServerSeesEnd { connection } => self.socket_hears(Report::Closed(connection))?,
             SimEvent::ClientSeesEnd { connection } => self.client_sees_end(connection),
         }
         Ok(())
@@ -393,6 +397,7 @@ impl World {
                 self.ticks(host)
             }
             ProcessEvent::Wake => self.wake(host),
+            ProcessEvent::Batch => self.take_batch(host),
             ProcessEvent::Finished => self.finish_step(host),
             ProcessEvent::Synced => self.synced(host),
             ProcessEvent::Idle { turn } => self.idle(host, turn),

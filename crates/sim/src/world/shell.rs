@@ -15,7 +15,7 @@ use quorate_replica::config::QUICK_READ_WORK_MAX;
 use quorate_replica::event::{ChangedKey, Heard};
 use quorate_replica::replica::{Actions, Answer, Config, Event, Notice, PeerReport, Replica, Request};
 use quorate_replica::sabotage::{take_read_work, take_scripts};
-use quorate_replica::transfer::snapshot_worker::{self};
+use quorate_replica::transfer::snapshot_worker;
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::identity::IDENTITY_FILE;
 use quorate_storage::{Folder, FolderConfig, HeldWrites, Identity, Incarnation, KnownBoots, SnapshotReader};

@@ -21,6 +21,13 @@ pub(in crate::sabotage) fn visitors(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 20 * MS;
 }
 
+/// The same with socket threads that are late, and connections that break.
+pub(in crate::sabotage) fn socket_threads(options: &mut Options, prng: &mut Prng) {
+    visitors(options, prng);
+    options.faults.flags.socket_thread_delay = Some(20 * MS);
+    options.workload.connection_cut = Some(200 * MS);
+}
+
 /// Subscribers whose servers lose their folders.
 pub(in crate::sabotage) fn lost_subscribers(options: &mut Options, prng: &mut Prng) {
     visitors(options, prng);

@@ -1,0 +1,101 @@
+//! A socket thread between the clients and the main loop. It passes on what they do in order, but late, and in batches of any size. So
+//! the loop answers clients that have gone, and gets commands of those that it has closed.
+//!
+//! Checks that a waiting client whose end has reached the server gets no element, although the loop has not heard of that end yet.
+
+use std::collections::VecDeque;
+
+use quorate_replica::command::Operation;
+use quorate_replica::replica::{ConnectionId, Request};
+
+use super::client_links::Sent;
+use super::network::HostIndex;
+use super::{ProcessEvent, World};
+use crate::invariants::{Violation, violation};
+
+/// What a client has done.
+#[derive(Debug)]
+pub(super) enum Report {
+    Sent(Sent),
+    Closed(u64),
+}
+
+/// The reports that the main loop has not taken.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox(VecDeque<Report>);
+
+impl Mailbox {
+    /// The clients that have gone. Only the kernel can tell the loop.
+    pub(super) fn gone(&self) -> Vec<ConnectionId> {
+        let closed = |report: &Report| match report {
+            Report::Closed(number) => Some(ConnectionId(*number)),
+            Report::Sent(_) => None,
+        };
+        self.0.iter().filter_map(closed).collect()
+    }
+}
+
+/// `gone` have waited for an element, and `requests` are what a look at the data has led to.
+pub(super) fn check_gone(
+    host: HostIndex,
+    gone: &[ConnectionId],
+    requests: &[Request],
+) -> Result<(), Violation> {
+    let takes = |it: &&Request| gone.contains(&it.connection) && !matches!(it.operation, Operation::Read(_));
+    let Some(Request { connection, .. }) = requests.iter().find(takes) else { return Ok(()) };
+    let details = format!("n{} takes an element for connection {}, which is closed", host + 1, connection.0);
+    violation("no element for a client that has gone", details)
+}
+
+impl World {
+    /// This has reached the socket of a server.
+    pub(super) fn socket_hears(&mut self, report: Report) -> Result<(), Violation> {
+        let number = match &report {
+            Report::Sent(sent) => sent.connection(),
+            Report::Closed(number) => *number,
+        };
+        let server = self.options.faults.flags.socket_thread_delay.and(self.client_links.server_of(number));
+        let Some((host, process)) =
+            server.and_then(|(host, life)| Some((host, self.hosts[host].alive(life)?)))
+        else {
+            return self.loop_hears(report);
+        };
+        let Mailbox(reports) = &mut process.client_side.mailbox;
+        reports.push_back(report);
+        if reports.len() == 1 {
+            self.send_batch_later(host);
+        }
+        Ok(())
+    }
+
+    fn send_batch_later(&mut self, host: HostIndex) {
+        let delay =
+            self.random.client_links.between(0, self.options.faults.flags.socket_thread_delay.unwrap_or(0));
+        self.schedule_in_process(host, delay, ProcessEvent::Batch);
+    }
+
+    /// The main loop takes all reports, or the first ones.
+    pub(super) fn take_batch(&mut self, host: HostIndex) -> Result<(), Violation> {
+        let is_cut = self.random.client_links.chance(0.3);
+        let Some(process) = &self.hosts[host].process else { return Ok(()) };
+        let waiting = process.client_side.mailbox.0.len() as u64;
+        let count = if is_cut { self.random.client_links.between(1, waiting) } else { waiting };
+        if count < waiting {
+            self.send_batch_later(host);
+        }
+        for _ in 0..count {
+            let process = self.hosts[host].process.as_mut();
+            let Some(report) = process.and_then(|it| it.client_side.mailbox.0.pop_front()) else { break };
+            self.loop_hears(report)?;
+        }
+        Ok(())
+    }
+
+    fn loop_hears(&mut self, report: Report) -> Result<(), Violation> {
+        match report {
+            Report::Sent(sent) => return self.request_arrives(sent),
+            Report::Closed(number) => self.server_sees_end(number),
+        }
+        Ok(())
+    }
+}
