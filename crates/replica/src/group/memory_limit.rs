@@ -139,7 +139,9 @@ impl Group {
         let [before, after] =
             [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
         let limit = self.configured_limit();
-        let why = format!("the new version counts memory more exactly: the data needs {after} bytes instead of {before}");
+        let why = format!(
+            "the new version counts memory more exactly: the data needs {after} bytes instead of {before}"
+        );
         if limit != 0 && after > limit.max(before) {
             let needed = (after + after / 16).div_ceil(1 << 20);
             return Some(format!(
@@ -148,7 +150,10 @@ impl Group {
             ));
         }
         let (node, _) = self.lowest_ceiling().filter(|(_, ceiling)| after > before.max(*ceiling))?;
-        Some(format!("{why}, and server {} has nearly no memory left. Delete data, or give it more memory", node.get()))
+        Some(format!(
+            "{why}, and server {} has nearly no memory left. Delete data, or give it more memory",
+            node.get()
+        ))
     }
 
     /// New settings for memory.
