@@ -7,6 +7,7 @@ pub mod certificates;
 pub mod clock;
 pub mod cluster_key;
 pub mod file_disk;
+pub mod groups;
 pub mod json;
 pub mod log_output;
 pub mod log_throttle;

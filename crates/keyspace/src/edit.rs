@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::SHARDS;
 use crate::database::{Database, Hashed, is_expired};
-use crate::error::CommandError;
+use crate::error::{CommandError, ErrorText};
 use crate::fuse::{paid_ns, pay_bytes, pay_ns, seal};
 use crate::history::Mark;
 use crate::keyspace::Keyspace;
@@ -263,7 +263,7 @@ impl<'a> Edit<'a> {
 
     /// The same, but subscribers are told another name.
     pub(crate) fn remove_as(&mut self, key: &[u8], event: &'static str) -> Result<bool, CommandError> {
-        self.view().state()?;
+        self.view().touch(key)?;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64, key.len())?;
         self.note(key);
         let database = self.database;
@@ -321,6 +321,9 @@ impl<'a> Edit<'a> {
 
     /// Exchanges two databases.
     pub fn swap(&mut self, first: u8, second: u8) -> Result<(), CommandError> {
+        if !self.view().state()?.placement().is_alone() {
+            return Err(ErrorText::CrossSlot.into());
+        }
         self.prepare(CHANGED_KEY_NS, 0)?;
         let (numbers, state) = ([first, second], self.state()?);
         let emptied = state.swap(numbers, [state.version(); 2]);
@@ -344,6 +347,7 @@ impl<'a> Edit<'a> {
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Result<(), CommandError> {
         let key = hashed.bytes;
+        self.view().touch(key)?;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64 + work_ns, key.len())?;
         self.note(key);
         let (database, event, group) = (self.database, self.event, self.group);

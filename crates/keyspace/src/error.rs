@@ -90,6 +90,11 @@ pub enum CommandError {
         /// The number of the command.
         command: u16,
     },
+    /// Another group of servers has the key.
+    OtherGroup {
+        /// Its number.
+        group: u8,
+    },
     /// The data uses more memory than allowed.
     OutOfMemory {
         /// The memory in use, in bytes.
@@ -252,6 +257,7 @@ error_texts! {
     157 PlaceOutOfRange "ERR invalid longitude,latitude pair: longitudes go from -180 to 180, latitudes from -85.05112878 to 85.05112878"
     147 NeedsData "ERR the arguments are right, but there is no data"
     231 Imported "READONLY a move between this cluster and another server keeps this database closed: see `quorate import SOURCE --status`"
+    232 CrossSlot "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, or keep them in one of the databases 1 to 15"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
     145 NumberOfFields "ERR Number of fields must be a positive integer"
@@ -274,6 +280,7 @@ const INVALID_PLACE: u8 = 15;
 const NO_CENTER: u8 = 16;
 const NO_AREA: u8 = 17;
 const DUMP_VERSION: u8 = 18;
+const OTHER_GROUP: u8 = 19;
 
 impl CommandError {
     /// The code and numbers that represent the error in snapshots and in the digest of the state.
@@ -293,13 +300,18 @@ impl CommandError {
             Self::NoCenter { command } => (NO_CENTER, [command.into(), 0]),
             Self::NoArea { command } => (NO_AREA, [command.into(), 0]),
             Self::DumpVersion { version } => (DUMP_VERSION, [version, 0]),
+            Self::OtherGroup { group } => (OTHER_GROUP, [group.into(), 0]),
             Self::OutOfMemory { used, limit } => (OUT_OF_MEMORY, [used, limit]),
         }
     }
 
     /// Whether nothing of a transaction or script may stay in which this happens.
     pub(crate) fn undoes(self) -> bool {
-        matches!(self, Self::Plain(ErrorText::TooMuchWork | ErrorText::ScriptSteps | ErrorText::ScriptBytes))
+        use ErrorText::{CrossSlot, ScriptBytes, ScriptSteps, TooMuchWork};
+        matches!(
+            self,
+            Self::Plain(TooMuchWork | ScriptSteps | ScriptBytes | CrossSlot) | Self::OtherGroup { .. }
+        )
     }
 
     /// Whether the command has not run because memory or a disk is full.
@@ -326,6 +338,7 @@ impl CommandError {
             NO_CENTER => u16::try_from(first).ok().map(|command| Self::NoCenter { command }),
             DUMP_VERSION => Some(Self::DumpVersion { version: first }),
             NO_AREA => u16::try_from(first).ok().map(|command| Self::NoArea { command }),
+            OTHER_GROUP => u8::try_from(first).ok().map(|group| Self::OtherGroup { group }),
             code => ErrorText::decode(code).map(Self::Plain),
         }
     }
@@ -341,6 +354,11 @@ impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Plain(text) => f.write_str(text.text()),
+            Self::OtherGroup { group } => write!(
+                f,
+                "WRONGGROUP the key belongs to group {group}; nothing was changed. Connect to a proxy of all groups, and name the keys of a \
+                 script in KEYS"
+            ),
             Self::KeyTooLarge { bytes, limit } => {
                 write!(f, "ERR the key has {bytes} bytes, the limit is {limit}")
             }

@@ -23,6 +23,7 @@ use quorate_lua::Edition;
 
 use crate::scripts::{Scripts, split_head};
 use crate::slot::Slot;
+use crate::slots::Placement;
 use crate::spec::{Args, Function, Spec};
 use crate::value::{Meta, Value, mix};
 use crate::view::{Context, FULL_DISK, View};
@@ -44,6 +45,7 @@ pub struct Keyspace {
     /// The replicated time. Only the timestamps of log entries change it.
     now_ms: u64,
     imported: Imported,
+    placement: Placement,
     /// Keys that were removed because they had expired, since this server has loaded its state, …
     expired: u64,
     /// … and because memory was full. Neither is part of the replicated state.
@@ -75,6 +77,7 @@ impl Keyspace {
             version: 0,
             now_ms: 0,
             imported: Imported::default(),
+            placement: Placement::ALONE,
             expired: 0,
             evicted: 0,
             discarded: Vec::new(),
@@ -101,8 +104,8 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let (version, now_ms) = (self.version, self.now_ms);
-        Self { databases, scripts, history, version, now_ms, ..Self::new(self.seed) }
+        let (version, now_ms, placement) = (self.version, self.now_ms, self.placement);
+        Self { databases, scripts, history, version, now_ms, placement, ..Self::new(self.seed) }
     }
 
     /// The last changes. No part of the replicated state.
@@ -136,6 +139,17 @@ impl Keyspace {
     pub fn set_seed(&mut self, seed: u64) {
         assert_eq!(self.keys(), 0, "the seed was changed after the first key");
         (self.seed, self.hasher) = (seed, Hasher::new(seed));
+    }
+
+    /// Which keys this group has.
+    #[inline]
+    pub fn placement(&self) -> Placement {
+        self.placement
+    }
+
+    /// Sets what the founding entry or a snapshot contains.
+    pub fn set_placement(&mut self, placement: Placement) {
+        self.placement = placement;
     }
 
     /// The number of write commands so far.
@@ -252,8 +266,10 @@ impl Keyspace {
         let answer = |call: &Call| self.read_one(call, context).into();
         match command {
             Command::Single(call) => answer(call),
-            Command::Transaction(transaction) if !self.are_unchanged(&transaction.watched) => Reply::NilArray,
             Command::Transaction(transaction) => {
+                if let Some(reply) = self.refusal_of(&transaction.watched, context) {
+                    return reply;
+                }
                 let replies: Vec<Reply> = transaction.commands.iter().map(answer).collect();
                 let bytes = replies.iter().map(Reply::value_bytes).sum();
                 context.charge_bytes(bytes).and_then(|()| context.checked_all(replies)).into()
@@ -265,6 +281,7 @@ impl Keyspace {
         let arguments = call.arguments();
         check_keys_of(call, &arguments, context)?;
         pay_arguments(call.spec, &arguments, call.bytes())?;
+        self.check_slots(call, &arguments, context)?;
         match call.spec.run {
             Function::Read(run) => {
                 context.checked(run(&View::new(Some(self), context, call.database), &arguments))
@@ -300,8 +317,22 @@ impl Keyspace {
         WatchedKey { database, key: Bytes::copy_from_slice(key), version, observed: self.version }
     }
 
-    fn are_unchanged(&self, watched: &[WatchedKey]) -> bool {
-        watched.iter().all(|watched| self.is_unchanged(watched))
+    /// The reply of a transaction that must not run because of its watched keys.
+    fn refusal_of(&self, watched: &[WatchedKey], context: &Context) -> Option<Reply> {
+        let touched =
+            watched.iter().try_for_each(|it| context.touched.key(self.placement, it.database, &it.key));
+        match touched {
+            Ok(()) => (!watched.iter().all(|watched| self.is_unchanged(watched))).then_some(Reply::NilArray),
+            Err(error) => Some(Reply::Error(error)),
+        }
+    }
+
+    #[inline(always)]
+    fn check_slots(&self, call: &Call, arguments: &Args<'_>, context: &Context) -> Result<(), CommandError> {
+        if self.placement.is_alone() {
+            return Ok(());
+        }
+        context.touched.arguments(self.placement, (call.spec, call.database), arguments)
     }
 
     fn is_unchanged(&self, WatchedKey { database, key, version, observed }: &WatchedKey) -> bool {
@@ -382,8 +413,8 @@ impl Keyspace {
         context: &Context,
         bytes_max: Option<u64>,
     ) -> Reply {
-        if !self.are_unchanged(&transaction.watched) {
-            return Reply::NilArray;
+        if let Some(reply) = self.refusal_of(&transaction.watched, context) {
+            return reply;
         }
         self.version += 1;
         let changes = transaction.commands.iter().filter(|call| call.spec.is_write()).count() as u64;
@@ -523,6 +554,7 @@ fn run(edit: &mut Edit<'_>, call: &Call) -> Result<Reply, CommandError> {
     let arguments = call.arguments();
     check_keys_of(call, &arguments, edit.context)?;
     pay_arguments(call.spec, &arguments, call.bytes())?;
+    edit.view().state()?.check_slots(call, &arguments, edit.context)?;
     edit.check_import(call.spec, call.database)?;
     edit.begin(call.spec, call.database);
     let result = match call.spec.run {

@@ -12,6 +12,7 @@ use crate::keyspace::Keyspace;
 use crate::prices::{KEY_NS, SHARD_NS, SORTED_KEY_NS, paid, pay_for};
 use crate::record::Record;
 use crate::reply::Reply;
+use crate::slots::Touched;
 use crate::spec::{Args, CommandResult, Spec};
 use crate::value::mix;
 
@@ -76,7 +77,7 @@ pub struct Context {
     /// Compared with [`ESTIMATED_BYTES_MAX`].
     estimated_bytes: Cell<usize>,
     fuse: Fuse,
-    is_import: bool,
+    pub(crate) touched: Touched,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
 }
@@ -104,7 +105,7 @@ impl Context {
             work_max: ANY_WORK,
             estimated_bytes: Cell::new(0),
             fuse: Fuse::of_read(),
-            is_import: false,
+            touched: Touched::default(),
             permissions: None,
         }
     }
@@ -122,12 +123,13 @@ impl Context {
 
     /// Whether an import sends the command, see [`Imported`](crate::keyspace::Imported).
     #[must_use]
-    pub fn importing(self, is_import: bool) -> Self {
-        Self { is_import, ..self }
+    pub fn importing(mut self, is_import: bool) -> Self {
+        self.touched.is_import = is_import;
+        self
     }
 
     pub(crate) fn is_import(&self) -> bool {
-        self.is_import
+        self.touched.is_import
     }
 
     /// What the command costs below its own count.
@@ -249,6 +251,7 @@ impl Context {
 
     /// The reply of a transaction.
     pub(crate) fn checked_all(&self, replies: Vec<Reply>) -> CommandResult {
+        self.touched.check()?;
         // Lists have paid already.
         let values = replies.iter().filter(|reply| matches!(reply, Reply::Value(_)));
         paid(pay_bytes(values.map(Reply::shared_bytes).sum()))?;
@@ -326,7 +329,15 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn data(&self) -> Result<&'a Database, CommandError> {
-        Ok(self.state()?.database(self.database))
+        let state = self.state()?;
+        self.context.touched.database(state.placement(), self.database)?;
+        Ok(state.database(self.database))
+    }
+
+    /// Fails if this group does not have the key, or the command has used keys of another slot.
+    #[inline(always)]
+    pub(crate) fn touch(&self, key: &[u8]) -> Result<(), CommandError> {
+        self.context.touched.key(self.state()?.placement(), self.database, key)
     }
 
     /// The same for another database.
@@ -343,6 +354,7 @@ impl<'a> View<'a> {
     fn get_hashed(&self, Hashed { bytes, hash }: Hashed<'_>) -> Result<Option<Record<'a>>, CommandError> {
         let state = self.state()?;
         paid(pay_for(KEY_NS, bytes.len()))?;
+        self.touch(bytes)?;
         let found = state.database(self.database).find(hash, bytes);
         Ok(found.filter(|value| !is_expired(value.meta, state.now_ms())))
     }

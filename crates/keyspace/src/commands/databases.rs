@@ -42,6 +42,10 @@ fn flush(edit: &mut Edit<'_>, args: &Args<'_>, databases: std::ops::RangeInclusi
         _ => return syntax(),
     }
     databases.clone().try_for_each(|database| edit.check_imported(database))?;
+    if databases.start() == databases.end() {
+        // Otherwise, another group's database would seem to be empty now.
+        edit.view().data()?;
+    }
     for database in databases {
         edit.empty(database)?;
     }

@@ -93,6 +93,8 @@ const NOT_FOR_SCRIPTS: &[&str] = &[
 ];
 /// The same, but at lower levels, they are called unknown.
 const ALSO_NOT_FOR_SCRIPTS: &[&str] = &["import", "latency", "lolwut", "module", "monitor"];
+/// The same from [`LEVEL_OF_REAL_WORK`] on.
+const NEWEST_NOT_FOR_SCRIPTS: &[&str] = &["group"];
 /// At lower levels, scripts can run only the newer ones of the commands that wait.
 const NOT_FOR_OLD_SCRIPTS: &[&str] = &["blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax"];
 /// Chooses the database for the rest of the script.
@@ -154,7 +156,10 @@ impl Inside<'_, '_> {
         self.pay_for_words(words)?;
         let Some(spec) = find(words).filter(|spec| self.context.knows(spec)) else {
             let also = if self.context.is_corrected() { ALSO_NOT_FOR_SCRIPTS } else { &[] };
-            let is_known = NOT_FOR_SCRIPTS.iter().chain(also).any(|name| is_word(words[0], name));
+            let newest =
+                if self.context.has_level(LEVEL_OF_REAL_WORK) { NEWEST_NOT_FOR_SCRIPTS } else { &[] };
+            let is_known =
+                NOT_FOR_SCRIPTS.iter().chain(also).chain(newest).any(|name| is_word(words[0], name));
             return error(if is_known {
                 NOT_ALLOWED
             } else {

@@ -128,6 +128,7 @@ pub(crate) fn run(
         (outcome, machine.left())
     });
     let counted = inside.count(left);
+    context.touched.check()?;
     match outcome {
         // Not an error of the script, so nothing of it stays.
         Outcome::Stopped(Stopped::Bytes) => Err(ErrorText::ScriptBytes.into()),

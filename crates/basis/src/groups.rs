@@ -1,0 +1,51 @@
+//! Several groups share one set of settings. Each has its own ports, and its own folder inside every place that the settings name.
+
+use std::path::{Path, PathBuf};
+
+use crate::address::Address;
+
+/// The ports of a group are higher than those in the settings by this times its number.
+pub const GROUP_PORT_STEP: u16 = 10;
+
+impl Address {
+    /// The same address of one of several groups.
+    ///
+    /// # Errors
+    /// If there is no such port.
+    pub fn of_group(&self, group: u8) -> Result<Self, String> {
+        let more = GROUP_PORT_STEP * u16::from(group);
+        let port = self.port.checked_add(more);
+        let port = port
+            .ok_or_else(|| format!("group {group} adds {more} to the port of {self}: choose a lower one"))?;
+        Ok(Self { host: self.host.clone(), port })
+    }
+}
+
+/// The name of the folder of this group.
+pub fn folder_of(group: u8) -> String {
+    format!("group-{group}")
+}
+
+/// The file of this group that stands for this one: `backups/monday.snap` is `backups/group-2/monday.snap`.
+pub fn file_of(group: u8, file: &Path) -> PathBuf {
+    file.with_file_name(folder_of(group)).join(file.file_name().unwrap_or_default())
+}
+
+/// How the verdict about a group begins if it answers no command.
+pub const NOT_SERVING: &str = "Not serving";
+/// The words with which it can begin, the worst first.
+const TROUBLES: [&str; 4] = [NOT_SERVING, "Unknown", "Not accepting data", "Degraded"];
+
+/// One verdict for those of all groups: `Degraded: group 2 of 3.`
+pub fn verdict<'a>(verdicts: impl Iterator<Item = &'a str>) -> String {
+    let verdicts: Vec<&str> = verdicts.collect();
+    for word in TROUBLES {
+        let found = (1..).zip(&verdicts).filter(|(_, verdict)| verdict.starts_with(word));
+        let numbers: Vec<String> = found.map(|(group, _): (u8, _)| group.to_string()).collect();
+        if !numbers.is_empty() {
+            let plural = if numbers.len() == 1 { "" } else { "s" };
+            return format!("{word}: group{plural} {} of {}.", numbers.join(", "), verdicts.len());
+        }
+    }
+    format!("Healthy: all {} groups.", verdicts.len())
+}

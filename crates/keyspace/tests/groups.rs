@@ -1,0 +1,101 @@
+//! One of several groups touches only its own keys, and only one slot or database at a time.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction};
+
+const LIMITS: Limits =
+    Limits { key_bytes_max: 100, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
+
+/// The second of two groups. It has databases 1 and 3, and the keys `a` and `d` of database 0; `b` and database 2 are in the other one.
+fn second() -> Keyspace {
+    let mut keyspace = Keyspace::new(1);
+    keyspace.set_placement(Placement::new(2, 2).unwrap());
+    for line in ["0 set a 1", "0 set d 1", "0 rpush {a}list 1", "1 set b 1"] {
+        assert_eq!(run(&mut keyspace, &[line]), "ok");
+    }
+    keyspace
+}
+
+/// Each line begins with its database; several lines are a transaction. Returns the class of the error.
+fn run(keyspace: &mut Keyspace, lines: &[&str]) -> String {
+    let call = |line: &&str| {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let mut call: Call = Command::of(&words[1..]).unwrap().calls()[0].clone();
+        call.database = words[0][0] - b'0';
+        call
+    };
+    let commands: Vec<Call> = lines.iter().map(call).collect();
+    let command = match &commands[..] {
+        [call] => Command::Single(call.clone()),
+        _ => Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands })),
+    };
+    let context = Context::new(LIMITS, 0, 0);
+    let reply = match command.is_write() {
+        true => keyspace.write(&command, &context.at_level(11)),
+        false => keyspace.read(&command, &context),
+    };
+    let Reply::Error(error) = reply else { return "ok".to_owned() };
+    error.to_string().split(' ').next().unwrap().to_owned()
+}
+
+#[test]
+fn what_is_refused_changes_nothing() {
+    let script = "0 eval redis.call('incr','a')redis.pcall('set',ARGV[1],2) 1 a";
+    let refused: [(&[&str], &str); 18] = [
+        (&["0 set b 1"], "WRONGGROUP"),
+        (&["0 get b"], "WRONGGROUP"),
+        (&["2 get a"], "WRONGGROUP"),
+        (&["2 dbsize"], "WRONGGROUP"),
+        (&["2 flushdb"], "WRONGGROUP"),
+        (&["0 xread streams __changes@2__:* 0"], "WRONGGROUP"),
+        (&["0 eval redis.call('set','b',1) 0"], "WRONGGROUP"),
+        (&["0 mset a 2 d 2"], "CROSSSLOT"),
+        (&["0 del a b"], "CROSSSLOT"),
+        (&["0 sort {a}list store d"], "CROSSSLOT"),
+        (&["0 sort {a}list get d*"], "CROSSSLOT"),
+        (&["1 move b 3"], "CROSSSLOT"),
+        (&["0 copy a a db 1"], "CROSSSLOT"),
+        (&["1 swapdb 1 3"], "CROSSSLOT"),
+        (&["0 incr a", "0 incr d"], "CROSSSLOT"),
+        (&["1 get b", "3 get b"], "CROSSSLOT"),
+        (&[&format!("{script} d")], "CROSSSLOT"),
+        (&[&format!("{script} b")], "CROSSSLOT"),
+    ];
+    for (lines, class) in refused {
+        let mut keyspace = second();
+        let content = |keyspace: &Keyspace| {
+            let all =
+                (0..4).flat_map(|database| keyspace.iter(database).map(move |(key, it)| (database, key, it)));
+            let mut all: Vec<_> =
+                all.map(|(database, key, it)| (database, key.to_vec(), it.to_bytes().to_vec())).collect();
+            all.sort();
+            all
+        };
+        let before = content(&keyspace);
+        assert_eq!(run(&mut keyspace, lines), class, "{lines:?}");
+        assert_eq!(content(&keyspace), before, "{lines:?}");
+    }
+}
+
+#[test]
+fn one_slot_or_one_database_needs_no_other_group() {
+    let allowed: [&[&str]; 7] = [
+        &["0 mset a 2 {a}x 2"],
+        &["0 sort {a}list get {a}* store {a}sorted"],
+        &["1 mset a 1 b 2", "1 rename b c", "1 dbsize"],
+        &["1 eval redis.call('set','x',1)redis.call('set','y',1) 0"],
+        &["0 dbsize"],
+        &["2 publish b text"],
+        &["2 flushall"],
+    ];
+    for lines in allowed {
+        assert_eq!(run(&mut second(), lines), "ok", "{lines:?}");
+    }
+}
+
+/// Long reads run on such a copy.
+#[test]
+fn a_frozen_state_has_the_same_keys() {
+    assert_eq!(run(&mut second().frozen(), &["0 get b"]), "WRONGGROUP");
+}
