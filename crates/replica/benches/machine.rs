@@ -46,7 +46,7 @@ impl State {
     fn with_keys(keys: u64) -> Self {
         let machine = Machine::new(ClusterId::new(1).unwrap());
         let mut state = Self { machine, session: SessionKey { index: 2, ordinal: 0 }, seq: 1 };
-        state.apply(entry::founding(&FoundingEntry { seed: 1, limits: StateLimits::default() }));
+        state.apply(entry::founding(&FoundingEntry::new(1, StateLimits::default())));
         state.apply(entry::batch(1, 0, &[entry::open_gateway(NodeId::new(1).unwrap(), 1, 1)]));
         for first in (0..keys).step_by(1_000) {
             let puts: Vec<LoggedWrite> = (first..keys.min(first + 1_000)).map(put).collect();

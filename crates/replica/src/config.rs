@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_keyspace::Placement;
 use quorate_keyspace::history::HISTORY_BYTES_MAX;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{ENTRY_OVERHEAD_BYTES, NodeId};
@@ -44,6 +45,8 @@ pub struct Config {
     pub apply_bytes_max: u64,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,
+    /// Which group this server belongs to. It stops if its state says otherwise.
+    pub placement: Placement,
     /// The newest level that this program supports ([`crate::cluster::versions`]). Only tests change it.
     pub level_max: u16,
     /// Limits the state's memory ([`crate::Memory`]) while this server leads; 0 for no limit.
@@ -116,6 +119,25 @@ const _: () = assert!(WRITE_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + ENTRY_OVERHEAD_BYTES < quorate_storage::ENTRY_BYTES_MAX);
 const _: () = assert!(2 * ENTRY_BYTES_MAX < crate::wire::PEER_FRAME_BYTES_MAX);
 
+/// Fails if a server with the first placement in its settings finds the second one in its state. A restored backup would answer for keys that it
+/// does not have.
+///
+/// # Errors
+/// The reason, and the remedy.
+pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String> {
+    sabotage!(check_placement());
+    if found == wanted {
+        return Ok(());
+    }
+    let flags = match found.is_alone() {
+        true => "without --group and --groups".to_owned(),
+        false => format!("with --group {} --groups {}", found.group(), found.groups()),
+    };
+    Err(format!(
+        "its data is that of {found}, and its settings say {wanted}: start it {flags}, or with the right data folder"
+    ))
+}
+
 impl Config {
     /// The default settings.
     pub fn new(id: NodeId, members: BTreeSet<NodeId>, start: u64, seed: u64) -> Self {
@@ -133,6 +155,7 @@ impl Config {
             raft: Self::default_limits(),
             apply_bytes_max: APPLY_BYTES_MAX,
             founding_limits: StateLimits::default(),
+            placement: Placement::ALONE,
             level_max: LEVEL_MAX,
             memory_bytes_max: 0,
             eviction: EvictionPolicy::NoEviction,

@@ -368,6 +368,7 @@ impl Group {
     /// Applies committed entries, and reacts if the leader has changed, or if the state differs from that of the others.
     pub(crate) fn catch_up(&mut self, out: &mut Outbox) {
         self.apply_more(out);
+        self.check_placement(out);
         self.note_replay();
         self.note_leader();
         self.compare(out);

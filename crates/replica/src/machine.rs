@@ -208,7 +208,11 @@ impl Machine {
         let data = self.keyspace.digest().wrapping_add(mix(self.sessions.digest()));
         let level = u64::from(self.level - LEVEL_FIRST);
         let import = self.import.as_ref().map_or(0, Import::digest);
-        let moves = import ^ self.moves.digest();
+        let placement = self.keyspace.placement();
+        let moves = import
+            ^ self.moves.digest()
+            ^ u64::from(placement.group() - 1) << 8
+            ^ u64::from(placement.groups() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
         match &self.membership {
             None => state,
@@ -232,6 +236,7 @@ impl Machine {
             membership: self.membership.clone(),
             users: Arc::clone(&self.users),
             level: self.level,
+            placement: self.keyspace.placement(),
             import: self.import.clone(),
             moves: self.moves.clone(),
             gateways,
@@ -324,7 +329,8 @@ impl Machine {
                 match payload {
                     // Two leaders may both have proposed it. The first one that is committed counts.
                     EntryPayload::Founding(_) if self.limits.is_some() => {}
-                    EntryPayload::Founding(FoundingEntry { seed, limits }) => {
+                    EntryPayload::Founding(FoundingEntry { seed, limits, placement }) => {
+                        self.keyspace.set_placement(placement);
                         self.limits = Some(limits);
                         self.set_seed(seed);
                     }

@@ -53,6 +53,11 @@ thread_local! {
     static CLOCK_MS: Cell<u64> = const { Cell::new(0) };
 }
 
+/// A server believes its settings, whatever group its data belongs to.
+pub(crate) fn check_placement() -> Option<Result<(), String>> {
+    is_on("group-of-settings").then_some(Ok(()))
+}
+
 /// Changes nothing: it only notes the settings for [`apply_batch`].
 pub(crate) fn note_flags(founding: &FoundingEntry, memory_bytes_max: u64) -> Option<()> {
     SERVER.set(founding.seed);

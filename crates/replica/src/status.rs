@@ -82,6 +82,8 @@ pub struct Status {
     pub imported: Vec<u8>,
     /// Moves of data from other servers, and back.
     pub moves: Vec<Move>,
+    /// Another cluster has taken the place of this one.
+    pub is_replaced: bool,
     /// Open client sessions.
     pub sessions: u64,
     /// Writes of its clients that are not answered yet.
@@ -151,6 +153,7 @@ impl Status {
             imported: machine
                 .map_or_else(Vec::new, |machine| machine.keyspace().imported().numbers().collect()),
             moves: machine.map_or_else(Vec::new, |machine| machine.moves().cloned().collect()),
+            is_replaced: machine.is_some_and(crate::machine::Machine::is_replaced),
             sessions: machine.map_or(0, |machine| machine.sessions().clients()),
             gateway_waiting: group.map_or(0, |group| group.gateway.waiting() as u64),
             time_ms: machine.map_or(0, crate::machine::Machine::now_ms),

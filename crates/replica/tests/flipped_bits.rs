@@ -48,7 +48,7 @@ fn cluster() -> ClusterId {
 fn entry_at(index: Index) -> Entry {
     let session = SessionKey { index: 2, ordinal: 0 };
     let payload = match index.0 {
-        1 => entry::founding(&FoundingEntry { seed: 9, limits: StateLimits::default() }),
+        1 => entry::founding(&FoundingEntry::new(9, StateLimits::default())),
         2 => entry::batch(1_000, 0, &[entry::open_gateway(node(), 5, 5)]),
         number => {
             let key = Bytes::from(format!("key{}", number * 7 % 90));

@@ -333,7 +333,7 @@ fn a_batch_in_the_log() {
 
 #[test]
 fn a_founding_entry_in_the_log() {
-    let founding = FoundingEntry { seed: 0x5eed, limits: StateLimits::default() };
+    let founding = FoundingEntry::new(0x5eed, StateLimits::default());
     let payload = entry::founding(&founding);
     expect![[r#"
         0000  02 01 00 ed 5e 00 00 00 00 00 00 00 00 01 00 00  ....^...........
@@ -435,7 +435,7 @@ fn a_state_in_a_snapshot() {
     let session = SessionKey { index: 2, ordinal: 0 };
     let head = entry::BundleHead { session, attempt: 1, acknowledged: Seq(0), first: Seq(1) };
     let payloads = [
-        entry::founding(&FoundingEntry { seed: 0x5eed, limits }),
+        entry::founding(&FoundingEntry::new(0x5eed, limits)),
         entry::batch(1_700_000_000_000, 0x2000, &[entry::open_gateway(id(1), 0xabcd, 1)]),
         entry::batch(1_700_000_000_005, 0, &[entry::bundle(head, writes.iter())]),
     ];

@@ -4,7 +4,7 @@ use quorate_raft::{Input, Term};
 
 use super::Group;
 use crate::cluster::versions::LEVEL_FIRST;
-use crate::config::Config;
+use crate::config::{Config, check_placement};
 use crate::event::Outbox;
 use crate::machine::entry::{self, FoundingEntry};
 
@@ -23,12 +23,23 @@ pub(super) struct FoundingProposal {
 impl FoundingProposal {
     /// The cluster begins at this level; `None` if a program is not known.
     pub(super) fn new(config: &Config, level: Option<u16>) -> Self {
-        let entry = FoundingEntry { seed: config.seed, limits: config.founding_limits };
+        let entry =
+            FoundingEntry { seed: config.seed, limits: config.founding_limits, placement: config.placement };
         Self { entry, level: level.unwrap_or(LEVEL_FIRST), proposed: None }
     }
 }
 
 impl Group {
+    /// Stops a server whose settings name another group than its state.
+    pub(super) fn check_placement(&self, out: &mut Outbox) {
+        if self.machine.limits().is_some()
+            && let Err(why) =
+                check_placement(self.founding.entry.placement, self.machine.keyspace().placement())
+        {
+            out.actions.halt.get_or_insert(why);
+        }
+    }
+
     /// Makes sure that the founding entry comes before the first batch. If it is not applied yet, this leader
     /// proposes one: a second founding entry has no effect.
     pub(super) fn propose_founding(&mut self, out: &mut Outbox) -> bool {

@@ -5,7 +5,7 @@
 //! | first byte | then |
 //! |---|---|
 //! | 1, batch | replicated time in ms (8), the leader's memory limit in bytes (8), items to the end |
-//! | 2, founding | version (2), the seed of the key hashes (8), the limits of the state, 8 bytes each, in the order of [`StateLimits`] |
+//! | 2, founding | version (2), the seed of the key hashes (8), the limits of the state, 8 bytes each, in the order of [`StateLimits`]; in version 2, the number of this group (1) and of all groups (1) |
 //! | 3, level | the level at which the cluster works from here on (2), see [`crate::cluster::versions`] |
 //!
 //! and an item of a batch is one of
@@ -41,6 +41,7 @@
 //! A write without a user is one of [`Caller::default`].
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_keyspace::Placement;
 use quorate_keyspace::{Call, Command, DATABASES};
 use quorate_raft::NodeId;
 
@@ -64,6 +65,8 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 const FOUNDING_VERSION: u16 = 1;
+/// Only for one of several groups, so that older programs refuse no other cluster.
+const FOUNDING_VERSION_OF_GROUPS: u16 = 2;
 
 const ITEM_RUN: u8 = 1;
 const ITEM_OPEN_GATEWAY: u8 = 2;
@@ -102,6 +105,15 @@ pub struct FoundingEntry {
     pub seed: u64,
     /// The limits of the state.
     pub limits: StateLimits,
+    /// Which keys the cluster has.
+    pub placement: Placement,
+}
+
+impl FoundingEntry {
+    /// For a cluster that has all keys.
+    pub fn new(seed: u64, limits: StateLimits) -> Self {
+        Self { seed, limits, placement: Placement::ALONE }
+    }
 }
 
 /// One item of a batch.
@@ -350,13 +362,16 @@ pub fn batch(stamp_ms: u64, memory_bytes_max: u64, items: &[Bytes]) -> Bytes {
 }
 
 /// Lays out the payload of a founding entry.
-pub fn founding(FoundingEntry { seed, limits }: &FoundingEntry) -> Bytes {
-    let mut out = BytesMut::with_capacity(75);
+pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> Bytes {
+    let mut out = BytesMut::with_capacity(77);
     out.put_u8(PAYLOAD_FOUNDING);
-    out.put_u16_le(FOUNDING_VERSION);
+    out.put_u16_le(if placement.is_alone() { FOUNDING_VERSION } else { FOUNDING_VERSION_OF_GROUPS });
     out.put_u64_le(*seed);
     for limit in limits.fields() {
         out.put_u64_le(limit);
+    }
+    if !placement.is_alone() {
+        out.put_slice(&[placement.group(), placement.groups()]);
     }
     out.freeze()
 }
@@ -443,13 +458,19 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
             Ok(EntryPayload::Batch { stamp_ms, memory_bytes_max, items: parse_items_from(reader)? })
         }
         PAYLOAD_FOUNDING => {
-            if reader.u16()? != FOUNDING_VERSION {
+            let version = reader.u16()?;
+            if ![FOUNDING_VERSION, FOUNDING_VERSION_OF_GROUPS].contains(&version) {
                 return Err(Malformed("a founding entry of another version"));
             }
             let seed = reader.u64()?;
             let limits = StateLimits::parse(&mut reader)?;
+            let mut placement = Placement::ALONE;
+            if version == FOUNDING_VERSION_OF_GROUPS {
+                let several = Placement::new(reader.u8()?, reader.u8()?).filter(|it| !it.is_alone());
+                placement = several.ok_or(Malformed("there is no such group"))?;
+            }
             reader.end()?;
-            Ok(EntryPayload::Founding(FoundingEntry { seed, limits }))
+            Ok(EntryPayload::Founding(FoundingEntry { seed, limits, placement }))
         }
         PAYLOAD_LEVEL => {
             let level = reader.u16()?;

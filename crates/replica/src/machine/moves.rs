@@ -3,6 +3,8 @@
 //!
 //! A run of a program writes in sessions that the state knows. The next run closes them, so nothing that is still on its way can run.
 
+mod exit;
+
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,18 +17,19 @@ use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError, SessionKey};
 use crate::machine::entry::StateLimits;
 use crate::machine::users::Caller;
+use exit::Exit;
 
 /// A run that writes nothing for so long has ended, in milliseconds.
 pub const RUN_IDLE_MS_MAX: u64 = 15_000;
 /// The key with the position of an import. It changes in the same transactions as the data, and disappears when the import ends.
-pub const RECORD: &str = "quorate:import";
+pub const RECORD: &str = quorate_keyspace::slots::IMPORT_RECORD;
 /// Bytes of each text of a move.
 pub const TEXT_BYTES_MAX: usize = 8 << 10;
 /// Sessions that can write at the same time. If there are more, the oldest one is closed.
 const WRITERS_MAX: usize = 64;
 /// The largest encoding: each database can belong to one move.
 pub(crate) const MOVES_BYTES_MAX: u64 =
-    (DATABASES * (64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12) + 16) as u64;
+    (DATABASES * (64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12) + 32) as u64;
 
 /// A step of a run, as it stands in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,15 @@ pub enum MoveStep {
         /// Replaces [`Move::note`].
         note: Option<Bytes>,
     },
+    /// Another cluster takes the place of this one, or does not after all.
+    Exit {
+        /// The run that has had the last word. If it was another one, nothing changes.
+        after: u64,
+        /// The run that asks for it.
+        run: u64,
+        /// Whether all databases refuse writes from now on. `None` leaves that as it is.
+        closes: Option<bool>,
+    },
 }
 
 /// A run, and what it knows.
@@ -88,7 +100,7 @@ impl MoveStep {
     pub(crate) fn session(&self) -> Option<SessionKey> {
         match self {
             Self::Begin { session, .. } | Self::Join { session, .. } => Some(*session),
-            Self::Look | Self::Change { .. } => None,
+            Self::Look | Self::Change { .. } | Self::Exit { .. } => None,
         }
     }
 }
@@ -99,6 +111,7 @@ pub(crate) struct Moves {
     all: Vec<Known>,
     /// Databases with keys that applications may use, although no move has them.
     used: Imported,
+    exit: Exit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +124,7 @@ impl Moves {
     /// The databases that only runs can change.
     pub(crate) fn closed(&self) -> Imported {
         let closed = self.all.iter().filter(|known| known.it.phase.is_closed());
-        Imported(closed.fold(0, |all, known| all | known.it.databases))
+        Imported(closed.fold(self.exit.closed_databases(), |all, known| all | known.it.databases))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -153,7 +166,8 @@ impl Moves {
     }
 
     /// All numbers are little-endian: used databases (2), number of moves (1); for each: number, since, run, heard (8 each), databases (2), phase, home,
-    /// whether it was complete (1 each), the texts by, source and note (4 for the length), number of sessions (4), their keys (8 and 4 each).
+    /// whether it was complete (1 each), the texts by, source and note (4 for the length), number of sessions (4), their keys (8 and 4 each). If another
+    /// cluster has begun to take the place of this one, its run (8), and whether this one is closed (1).
     pub(crate) fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u16_le(self.used.0);
@@ -174,6 +188,7 @@ impl Moves {
                 out.put_u32_le(writer.ordinal);
             }
         }
+        self.exit.put(&mut out);
         out.freeze()
     }
 
@@ -207,8 +222,9 @@ impl Moves {
             };
             all.push(Known { it, writers });
         }
+        let exit = Exit::parse(&mut reader)?;
         reader.end()?;
-        Ok(Self { all, used })
+        Ok(Self { all, used, exit })
     }
 
     pub(crate) fn digest(&self) -> u64 {
@@ -250,7 +266,7 @@ impl Machine {
         let import = self.import.take();
         let databases = import.as_ref().map_or(0, |import| import.databases().0);
         self.close_writers(import);
-        let mut moves = Moves { all: Vec::new(), used: Imported(self.databases_with_keys() & !databases) };
+        let mut moves = Moves { used: Imported(self.databases_with_keys() & !databases), ..Moves::default() };
         if databases != 0 {
             let it = Move {
                 number: 0,
@@ -273,7 +289,7 @@ impl Machine {
     /// The state belongs to another cluster from now on. It has no runs, and all keys may be in use.
     pub(super) fn forget_moves(&mut self) {
         if self.knows_moves() {
-            self.set_moves(Moves { all: Vec::new(), used: Imported(self.databases_with_keys()) });
+            self.set_moves(Moves { used: Imported(self.databases_with_keys()), ..Moves::default() });
         }
     }
 
@@ -308,6 +324,7 @@ impl Machine {
         }
         let result = match step {
             MoveStep::Look => Ok(()),
+            MoveStep::Exit { after, run, closes } => return self.exit((*after, *run), *closes),
             // It has begun already.
             MoveStep::Begin { run, .. } if self.moves.all().any(|it| it.run == run.number) => Ok(()),
             MoveStep::Begin { session, run, databases, replaces } => {
@@ -375,6 +392,9 @@ impl Machine {
 
     /// An open move needs its databases, even if they are empty.
     fn check_others(&self, databases: u16) -> Result<(), String> {
+        if self.is_replaced() {
+            return Err("another cluster has taken the place of this one".to_owned());
+        }
         let other = self.moves.all().find(|it| it.phase.is_closed() && it.databases & databases != 0);
         match other {
             None => Ok(()),

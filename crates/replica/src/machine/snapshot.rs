@@ -19,13 +19,14 @@
 //! | n | replicated time, in ms since 1970 |
 //! | 8 | seed of the key hashes |
 //! | n | number of write commands so far |
-//! | 1 | sum of: 1 = the limits follow, 2 = the membership follows, 4 = the users follow, 8 = the level follows, 16 = the scripts follow, 32 = the last changes follow, 64 = an import follows |
+//! | 1 | sum of: 1 = the limits follow, 2 = the membership follows, 4 = the users follow, 8 = the level follows, 16 = the scripts follow, 32 = the last changes follow, 64 = an import follows, 128 = the group follows |
 //! | 8 times n | the limits, in the order of [`StateLimits`]; missing before the founding entry |
 //! | n length, bytes | the membership ([`Membership::to_bytes`]); missing while the members are the founding ones |
 //! | n length, bytes | the users (`users/snapshot.rs`); missing until the first change |
 //! | n | the level ([`crate::cluster::versions`]); missing while it is 1 |
 //! | n length, bytes | the scripts ([`quorate_keyspace::scripts::Scripts::to_bytes`]); missing if there are none |
 //! | n length, bytes | the import that is open (`import.rs`), from level 11 on all moves (`moves.rs`); missing if there is none |
+//! | 1, 1 | the number of this group, and of all groups; missing if there is only one |
 //! | n | number of parts of the last changes; missing below level 7 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
@@ -54,6 +55,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_keyspace::Placement;
 use quorate_keyspace::load::KeyspaceImage;
 use quorate_raft::{MEMBER_INFO_BYTES_MAX, MEMBERS_MAX, Membership, Position};
 use quorate_storage::ClusterId;
@@ -81,6 +83,7 @@ const HAS_LEVEL: u8 = 8;
 const HAS_SCRIPTS: u8 = 16;
 const HAS_CHANGES: u8 = 32;
 const HAS_IMPORT: u8 = 64;
+const HAS_GROUP: u8 = 128;
 /// A longer membership is invalid.
 const MEMBERSHIP_BYTES_MAX: u64 = 2 * (MEMBERS_MAX * (MEMBER_INFO_BYTES_MAX + 64)) as u64;
 
@@ -104,6 +107,7 @@ pub struct Image {
     pub(crate) membership: Option<Arc<Membership>>,
     pub(crate) users: Arc<Users>,
     pub(crate) level: u16,
+    pub(crate) placement: Placement,
     pub(crate) import: Option<Import>,
     pub(crate) moves: Moves,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,

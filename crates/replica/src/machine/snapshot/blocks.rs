@@ -10,8 +10,8 @@ use quorate_keyspace::load::{DatabaseHead, ShardImage};
 use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
 use super::{
-    HAS_CHANGES, HAS_DEADLINE, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
-    IMAGE_FORMAT, Image, KIND_SHIFT, have_refusals,
+    HAS_CHANGES, HAS_DEADLINE, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS,
+    HAS_USERS, IMAGE_FORMAT, Image, KIND_SHIFT, have_refusals,
 };
 use crate::cluster::versions::LEVEL_FIRST;
 use crate::command::SessionKey;
@@ -194,7 +194,17 @@ fn put_head(out: &mut BytesMut, image: &Image) {
     let import = image.import.as_ref().map(Import::to_bytes);
     let import = import.or_else(|| (!image.moves.is_empty()).then(|| image.moves.to_bytes()));
     let has_import = if import.is_some() { HAS_IMPORT } else { 0 };
-    out.put_u8(has_limits | has_membership | has_users | has_level | has_scripts | has_changes | has_import);
+    let has_group = if image.placement.is_alone() { 0 } else { HAS_GROUP };
+    out.put_u8(
+        has_group
+            | has_limits
+            | has_membership
+            | has_users
+            | has_level
+            | has_scripts
+            | has_changes
+            | has_import,
+    );
     for limit in image.limits.iter().flat_map(StateLimits::fields) {
         put_number(out, limit);
     }
@@ -219,6 +229,9 @@ fn put_head(out: &mut BytesMut, image: &Image) {
     if let Some(bytes) = import {
         put_number(out, bytes.len() as u64);
         out.put_slice(&bytes);
+    }
+    if has_group != 0 {
+        out.put_slice(&[image.placement.group(), image.placement.groups()]);
     }
     let Image { gateways, clients, keyspace, .. } = image;
     if has_changes != 0 {

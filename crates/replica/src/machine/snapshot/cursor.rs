@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_keyspace::Placement;
 use quorate_keyspace::collection::LOADED_BYTES_MAX;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::view::STRING_VALUES;
@@ -188,6 +189,11 @@ impl<'a> Cursor<'a> {
             return Err(Stop::Wrong("the last sequence of a gateway is impossibly high"));
         }
         Ok((key, gateway))
+    }
+
+    pub(super) fn placement(&mut self) -> Result<Placement, Stop> {
+        let several = Placement::new(self.byte()?, self.byte()?).filter(|it| !it.is_alone());
+        several.ok_or(Stop::Wrong("there is no such group"))
     }
 
     pub(super) fn import(&mut self) -> Result<Import, Stop> {

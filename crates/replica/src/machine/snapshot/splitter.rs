@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::DATABASES;
+use quorate_keyspace::Placement;
 use quorate_keyspace::history::Chunk;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::scripts::{SCRIPTS_BYTES_MAX, Scripts};
@@ -16,8 +17,8 @@ use super::cursor::{Cursor, Open, Stop};
 use super::load_worker::{self, LoadWorker};
 use super::loader::LoadError;
 use super::{
-    HAS_CHANGES, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS, IMAGE_FORMAT,
-    MEMBERSHIP_BYTES_MAX,
+    HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
+    IMAGE_FORMAT, MEMBERSHIP_BYTES_MAX,
 };
 use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MOVES};
 use crate::command::{Seq, SessionKey};
@@ -77,6 +78,7 @@ struct Head {
     scripts: Arc<Scripts>,
     import: Option<Import>,
     moves: Moves,
+    placement: Placement,
 }
 
 impl Splitter {
@@ -249,6 +251,7 @@ impl Splitter {
             keyspace.with_scripts(head.scripts),
         );
         machine.level = head.level;
+        machine.keyspace.set_placement(head.placement);
         machine.set_import(head.import);
         machine.set_moves(head.moves);
         machine.remember(self.history);
@@ -309,7 +312,8 @@ impl Splitter {
         }
     }
 
-    fn read_head(&mut self, cursor: &mut Cursor<'_>) -> Result<(), Stop> {
+    /// Reads the format, and the cluster and position of the state.
+    fn check_origin(&self, cursor: &mut Cursor<'_>) -> Result<(), Stop> {
         match cursor.number()? {
             IMAGE_FORMAT => {}
             0 => return Err(Stop::Wrong("there is no format 0")),
@@ -325,13 +329,15 @@ impl Splitter {
                 expected: text(self.cluster, self.position),
             }));
         }
+        Ok(())
+    }
+
+    fn read_head(&mut self, cursor: &mut Cursor<'_>) -> Result<(), Stop> {
+        self.check_origin(cursor)?;
         let digest = u64::from_le_bytes(cursor.array()?);
         let now_ms = cursor.number()?;
         let (seed, version) = (u64::from_le_bytes(cursor.array()?), cursor.number()?);
         let contents = cursor.byte()?;
-        if contents >= 2 * HAS_IMPORT {
-            return Err(Stop::Wrong("the head has unknown fields"));
-        }
         let mut limits = None;
         if contents & HAS_LIMITS != 0 {
             let mut fields = [0; 8];
@@ -366,6 +372,7 @@ impl Splitter {
             true if level >= LEVEL_OF_MOVES => (None, cursor.moves()?),
             true => (Some(cursor.import()?), Moves::default()),
         };
+        let placement = if contents & HAS_GROUP == 0 { Placement::ALONE } else { cursor.placement()? };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
         let (databases, keys) = (cursor.number()?, cursor.number()?);
@@ -376,8 +383,20 @@ impl Splitter {
             return Err(Stop::Wrong("there are too many databases"));
         }
         (self.gateways, self.clients, self.databases, self.keys) = (gateways, clients, databases, keys);
-        let head =
-            Head { digest, now_ms, seed, version, limits, membership, users, level, scripts, import, moves };
+        let head = Head {
+            digest,
+            now_ms,
+            seed,
+            version,
+            limits,
+            membership,
+            users,
+            level,
+            scripts,
+            import,
+            moves,
+            placement,
+        };
         self.head = Some(head);
         Ok(())
     }

@@ -93,7 +93,7 @@ struct History {
 impl History {
     fn new(limits: &StateLimits) -> Self {
         let mut history = Self { machine: Machine::new(cluster()), now_ms: NOW_MS, opened: Vec::new() };
-        history.apply(Payload::Data(entry::founding(&FoundingEntry { seed: 0x5eed, limits: *limits })));
+        history.apply(Payload::Data(entry::founding(&FoundingEntry::new(0x5eed, *limits))));
         history
     }
 

@@ -6,6 +6,7 @@
 //! | 2, begin | session, run, databases (2), whether it replaces keys (1) |
 //! | 3, join | session, number of the move (8), the run before (8), run |
 //! | 4, change | number of the move, run (8 each), phase, next phase or 0 (1 each), databases (2), whether a note follows (1), the note |
+//! | 5, exit | the run before, run (8 each), 0 = as it is, 1 = open, 2 = closed (1) |
 //!
 //! and a run is its number (8), who runs it, and what identifies the old server.
 
@@ -20,6 +21,7 @@ const LOOK: u8 = 1;
 const BEGIN: u8 = 2;
 const JOIN: u8 = 3;
 const CHANGE: u8 = 4;
+const EXIT: u8 = 5;
 
 pub(super) fn put(out: &mut BytesMut, step: &MoveStep) {
     match step {
@@ -46,6 +48,12 @@ pub(super) fn put(out: &mut BytesMut, step: &MoveStep) {
             out.put_u16_le(*databases);
             out.put_u8(u8::from(note.is_some()));
             note.iter().for_each(|note| put_text(out, note));
+        }
+        MoveStep::Exit { after, run, closes } => {
+            out.put_u8(EXIT);
+            out.put_u64_le(*after);
+            out.put_u64_le(*run);
+            out.put_u8(closes.map_or(0, |closes| 1 + u8::from(closes)));
         }
     }
 }
@@ -82,6 +90,10 @@ pub(super) fn parse(reader: &mut Reader) -> Result<MoveStep, Malformed> {
             let databases = reader.u16()?;
             let note = if reader.u8()? == 0 { None } else { Some(parse_text(reader)?) };
             MoveStep::Change { number, run, from, next, databases, note }
+        }
+        EXIT => {
+            let (after, run, closes) = (reader.u64()?, reader.u64()?, reader.u8()?);
+            MoveStep::Exit { after, run, closes: (closes > 0).then_some(closes > 1) }
         }
         _ => return Err(Malformed("an unknown step of a move")),
     })
