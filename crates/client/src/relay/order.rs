@@ -45,6 +45,8 @@ const CLIENT_SETTINGS: [&[u8]; 5] = [b"setname", b"setinfo", b"tracking", b"no-e
 /// Otherwise, a server that stops would send the client away from the relay.
 const NO_NOTIFICATIONS: &str =
     "ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS";
+/// Otherwise, the server would count in another way than the relay.
+const OWN_NUMBERS: &str = "ERR SESSION AT must follow SESSION USE";
 /// The changes of keys are a stream. Its positions are not those of entries.
 const FEED: &[u8] = b"__changes@";
 
@@ -86,6 +88,7 @@ impl Order {
             b"subscribe" | b"psubscribe" | b"ssubscribe" | b"unsubscribe" | b"punsubscribe"
             | b"sunsubscribe" | b"monitor" => Role::Listen,
             b"session" if first == b"use" => Role::Listen,
+            b"session" if first == b"at" => Role::Refused(OWN_NUMBERS),
             b"reset" => Role::Reset,
             b"quit" => Role::Quit,
             b"xread" if order.has_word(b"block") => Role::ReadNew,

@@ -1,0 +1,151 @@
+//! What clients of Redis Cluster are told about its nodes.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use quorate_keyspace::Placement;
+use quorate_keyspace::slots::SLOTS;
+use quorate_resp::Encoder;
+
+/// An address at which such clients are served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterNode {
+    /// 40 hexadecimal digits.
+    pub id: String,
+    /// A name or an IP address.
+    pub host: String,
+    /// For encrypted and plain connections.
+    pub port: u16,
+}
+
+impl ClusterNode {
+    /// Its name, if it is not found by its number.
+    fn host_name(&self) -> Option<&str> {
+        Some(&*self.host).filter(|host| host.parse::<IpAddr>().is_err())
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct ClusterMap {
+    /// For each group its master, and then the replicas.
+    pub shards: Vec<Vec<ClusterNode>>,
+    /// The id of the node that answers.
+    pub myself: String,
+    /// Grows when a master changes.
+    pub epoch: u64,
+    /// How far the nodes have come.
+    pub offset: u64,
+}
+
+impl ClusterMap {
+    fn ranges(&self) -> impl Iterator<Item = (RangeInclusive<u16>, &[ClusterNode])> {
+        let groups = self.shards.len() as u8;
+        (1..)
+            .zip(&self.shards)
+            .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
+    }
+
+    /// `CLUSTER SLOTS`.
+    pub fn slots(&self, reply: &mut Encoder<'_>) {
+        reply.array(self.shards.len());
+        for (slots, nodes) in self.ranges() {
+            reply.array(2 + nodes.len());
+            reply.integer((*slots.start()).into());
+            reply.integer((*slots.end()).into());
+            for node in nodes {
+                reply.array(4);
+                reply.bulk(node.host.as_bytes());
+                reply.integer(node.port.into());
+                reply.bulk(node.id.as_bytes());
+                let name = node.host_name();
+                reply.array(2 * usize::from(name.is_some()));
+                if let Some(name) = name {
+                    reply.bulk(b"hostname");
+                    reply.bulk(name.as_bytes());
+                }
+            }
+        }
+    }
+
+    /// `CLUSTER SHARDS`.
+    pub fn shards(&self, reply: &mut Encoder<'_>) {
+        reply.array(self.shards.len());
+        for (slots, nodes) in self.ranges() {
+            reply.map(2);
+            reply.bulk(b"slots");
+            reply.array(2);
+            reply.integer((*slots.start()).into());
+            reply.integer((*slots.end()).into());
+            reply.bulk(b"nodes");
+            reply.array(nodes.len());
+            for (at, ClusterNode { id, host, port }) in nodes.iter().enumerate() {
+                let (role, port) = (if at == 0 { "master" } else { "replica" }, i64::from(*port));
+                let texts =
+                    [("id", &**id), ("ip", host), ("endpoint", host), ("role", role), ("health", "online")];
+                let numbers =
+                    [("port", port), ("tls-port", port), ("replication-offset", self.offset.cast_signed())];
+                reply.map(texts.len() + numbers.len());
+                for (name, text) in texts {
+                    reply.bulk(name.as_bytes());
+                    reply.bulk(text.as_bytes());
+                }
+                for (name, number) in numbers {
+                    reply.bulk(name.as_bytes());
+                    reply.integer(number);
+                }
+            }
+        }
+    }
+
+    /// The line of `CLUSTER NODES` about one node.
+    fn describe(&self, node: &ClusterNode, master: &ClusterNode, slots: &RangeInclusive<u16>) -> String {
+        let (ClusterNode { id, host, port }, epoch) = (node, self.epoch);
+        let myself = if *id == self.myself { "myself," } else { "" };
+        let name = node.host_name().map_or_else(String::new, |name| format!(",{name}"));
+        let (role, above, slots) = match node == master {
+            true => ("master", "-", format!(" {}-{}", slots.start(), slots.end())),
+            false => ("slave", &*master.id, String::new()),
+        };
+        format!("{id} {host}:{port}@{port}{name} {myself}{role} {above} 0 0 {epoch} connected{slots}")
+    }
+
+    /// `CLUSTER NODES`.
+    pub fn nodes(&self, reply: &mut Encoder<'_>) {
+        let mut text = String::new();
+        for (slots, nodes) in self.ranges() {
+            text.extend(nodes.iter().map(|node| self.describe(node, &nodes[0], &slots) + "\n"));
+        }
+        reply.verbatim(*b"txt", text.as_bytes());
+    }
+
+    /// `CLUSTER REPLICAS id`.
+    ///
+    /// # Errors
+    /// If that is no master.
+    pub fn replicas(&self, of: &[u8], reply: &mut Encoder<'_>) -> Result<(), String> {
+        let is_it = |node: &ClusterNode| node.id.as_bytes() == of;
+        let found = self.ranges().find(|(_, nodes)| nodes.iter().any(is_it));
+        let (slots, nodes) = found.ok_or_else(|| format!("Unknown node {}", of.escape_ascii()))?;
+        if !is_it(&nodes[0]) {
+            return Err("The specified node is not a master".to_owned());
+        }
+        reply.array(nodes.len() - 1);
+        nodes[1..].iter().for_each(|other| reply.bulk(self.describe(other, &nodes[0], &slots).as_bytes()));
+        Ok(())
+    }
+
+    /// `CLUSTER INFO`, with the number of slots that are served. Some clients use no node of a cluster that has failed, so one slot is enough.
+    pub fn info(&self, served: u16, reply: &mut Encoder<'_>) {
+        let state = if served > 0 { "ok" } else { "fail" };
+        let (nodes, size) =
+            (self.shards.iter().map(Vec::len).sum::<usize>().max(1), self.shards.len().max(1));
+        let (failed, epoch) = (SLOTS - served, self.epoch);
+        let text = format!(
+            "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\ncluster_slots_pfail:0\r\n\
+             cluster_slots_fail:{failed}\r\ncluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{epoch}\r\n\
+             cluster_my_epoch:{epoch}\r\n"
+        );
+        reply.verbatim(*b"txt", text.as_bytes());
+    }
+}

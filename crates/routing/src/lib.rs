@@ -1,0 +1,58 @@
+//! Makes several groups of servers look like one Redis server to one client. A [`Router`] takes the commands of that client, and passes each on
+//! to the group that has its keys.
+//!
+//! It has a *line* to each group: a connection that never fails over by itself, because a relay at its other end does that. So nothing here
+//! sends a command again, and nothing has a socket or a clock. `quorate proxy` connects it with real relays, and the simulator with models.
+//!
+//! | module | content |
+//! |---|---|
+//! | `router` | the order of commands and answers |
+//! | `target` | where one command must go |
+//! | `settings` | login, database and protocol, which each line needs |
+//! | `transaction` | its first key decides the group |
+//! | `round` | commands for all groups, and how their answers become one |
+//! | `subscriptions` | subscribers listen in all groups |
+//! | `session` | a client that numbers its commands itself, as the packages do |
+//! | `node`, `cluster_map` | what clients of Redis Cluster see |
+//! | `claim` | which cluster is a group |
+
+#![forbid(unsafe_code)]
+
+#[cfg(feature = "sabotage")]
+macro_rules! sabotage {
+    ($wrong:ident($($argument:expr),*)) => {
+        if let Some(wrong) = crate::sabotage::$wrong($($argument),*) {
+            return wrong;
+        }
+    };
+}
+
+#[cfg(not(feature = "sabotage"))]
+macro_rules! sabotage {
+    ($wrong:ident($($argument:expr),*)) => {};
+}
+
+mod claim;
+mod cluster_map;
+mod group_set;
+mod node;
+mod replies;
+mod round;
+mod router;
+#[cfg(feature = "sabotage")]
+mod sabotage;
+mod session;
+mod settings;
+mod subscriptions;
+mod target;
+mod transaction;
+
+pub use claim::Claim;
+pub use cluster_map::{ClusterMap, ClusterNode};
+pub use group_set::GroupSet;
+pub use node::Node;
+pub use router::{Output, Router, ToLines};
+pub use session::EXTEND_EVERY_MS;
+
+/// The name and the arguments of a command.
+pub type Words = Vec<bytes::Bytes>;

@@ -1,0 +1,221 @@
+//! A command for several groups. They get it one after the other, and their answers become one.
+
+use bytes::{Bytes, BytesMut};
+use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_resp::Frame;
+
+use crate::replies::{OK, command, decoded, encoded, error, first_text, head, is_error, text_of};
+use crate::session::{SEPARATOR, part_of};
+use crate::{GroupSet, Words};
+
+/// How the answers become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Merge {
+    /// A change that all groups must have.
+    Changed,
+    /// The same for a change of data or functions.
+    Written,
+    /// `DBSIZE`.
+    Sum,
+    /// `KEYS`.
+    List,
+    /// `RANDOMKEY`.
+    Random,
+    /// `SCRIPT LOAD`. A group that misses it says `NOSCRIPT` later, and then libraries send the text.
+    Loaded,
+    /// `SCRIPT EXISTS`.
+    Known,
+    /// `SESSION OPEN`. Its commands for a group that misses it are refused.
+    Opened,
+    /// `SESSION CLOSE`.
+    Closed,
+    /// `ONCE … DISCARD`: the command with this number has run in one group, or never will.
+    Settled,
+    /// Each group confirms this many subscriptions, or their ends.
+    Confirmed(usize),
+}
+
+impl Merge {
+    /// Whether the answer would be wrong without one group.
+    pub(crate) fn needs_all(self) -> bool {
+        sabotage!(needs_all());
+        matches!(self, Self::Changed | Self::Written | Self::Sum | Self::List | Self::Settled)
+    }
+
+    /// Whether it is about the keys or the functions that a group has.
+    pub(crate) fn concerns_data(self) -> bool {
+        matches!(self, Self::Written | Self::Sum | Self::List | Self::Random)
+    }
+
+    /// Whether the answer is good without a group that fails meanwhile.
+    pub(crate) fn may_skip(self) -> bool {
+        matches!(self, Self::Random | Self::Loaded | Self::Opened | Self::Closed)
+    }
+
+    /// The place of the session's id among the words.
+    pub(crate) fn session_at(self) -> Option<usize> {
+        match self {
+            Self::Closed => Some(2),
+            Self::Settled => Some(1),
+            Self::Changed
+            | Self::Written
+            | Self::Sum
+            | Self::List
+            | Self::Random
+            | Self::Loaded
+            | Self::Known
+            | Self::Opened
+            | Self::Confirmed(_) => None,
+        }
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Round {
+    pub(crate) merge: Merge,
+    pub(crate) words: Words,
+    pub(crate) is_silent: bool,
+    /// Its number in the session of the client.
+    pub(crate) number: u64,
+    /// The groups that have not answered.
+    left: GroupSet,
+    replies: Vec<(u8, Bytes)>,
+    /// The confirmations of the current group so far.
+    confirmed: (usize, BytesMut),
+}
+
+/// The answer of a group to `SCAN`, with a cursor that also names the group.
+pub(crate) fn scanned(reply: Bytes, group: u8, groups: u8) -> Bytes {
+    let number = |text| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
+    let Some((cursor, keys)) = first_text(&reply).and_then(|(cursor, keys)| Some((number(cursor)?, keys)))
+    else {
+        return reply;
+    };
+    let cursor = match cursor {
+        0 => u64::from(group % groups),
+        _ => cursor.saturating_mul(GROUPS_MAX.into()) | u64::from(group - 1),
+    };
+    [&b"*2\r\n"[..], &encoded(|encoder| encoder.bulk(cursor.to_string().as_bytes())), keys].concat().into()
+}
+
+impl Round {
+    /// `groups` must not be empty.
+    pub(crate) fn new(
+        merge: Merge,
+        words: Words,
+        (is_silent, number): (bool, u64),
+        groups: GroupSet,
+    ) -> Self {
+        Self {
+            merge,
+            words,
+            is_silent,
+            number,
+            left: groups,
+            replies: Vec::new(),
+            confirmed: Default::default(),
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.replies.iter().map(|(_, reply)| reply.len()).sum::<usize>() + self.confirmed.1.len()
+    }
+
+    pub(crate) fn next_group(&self) -> Option<u8> {
+        sabotage!(next_group(self.merge, self.replies.len()));
+        self.left.iter().next()
+    }
+
+    pub(crate) fn command_for(&self, group: u8) -> Bytes {
+        let mut words = self.words.clone();
+        if let Some(at) = self.merge.session_at() {
+            words[at] = part_of(&words[at], group).unwrap_or_default();
+        }
+        command(&words)
+    }
+
+    /// Returns whether this group has sent all of its answer.
+    pub(crate) fn answered(&mut self, group: u8, mut reply: Bytes) -> bool {
+        if let (Merge::Confirmed(count), false) = (self.merge, is_error(&reply)) {
+            self.confirmed.0 += 1;
+            self.confirmed.1.extend_from_slice(&reply);
+            if self.confirmed.0 < count {
+                return false;
+            }
+            reply = std::mem::take(&mut self.confirmed).1.freeze();
+        }
+        self.left.set(group, false);
+        self.replies.push((group, reply));
+        true
+    }
+
+    /// The groups that have not answered with an error, and those that have.
+    pub(crate) fn outcome(&self) -> [GroupSet; 2] {
+        let with = |fails| {
+            self.replies.iter().filter(|(_, it)| is_error(it) == fails).map(|(group, _)| *group).collect()
+        };
+        [false, true].map(with)
+    }
+
+    /// The answer for the client. `turn` differs from call to call.
+    pub(crate) fn finish(self, groups: u8, turn: usize) -> Bytes {
+        let [done, failed] = self.outcome();
+        let (errors, good): (Vec<_>, Vec<_>) =
+            self.replies.into_iter().partition(|(_, reply)| is_error(reply));
+        let replies = || good.iter().map(|(_, reply)| reply);
+        match (self.merge, errors.first()) {
+            (_, Some((_, first))) if done.is_empty() => first.clone(),
+            (Merge::Settled, _) => replies()
+                .find(|reply| **reply != OK)
+                .or(errors.first().map(|(_, first)| first))
+                .cloned()
+                .unwrap_or(OK),
+            (Merge::Changed | Merge::Written, Some((_, first))) => error(&format!(
+                "ERR this has run in {done}, and perhaps not in {failed}. Send it again when this is repaired: {}",
+                text_of(first)
+            )),
+            (Merge::Sum | Merge::List | Merge::Known, Some((_, first))) => first.clone(),
+            (Merge::Sum, None) => {
+                let sum =
+                    replies().filter_map(|reply| head(reply, b':')).map(|(count, _)| count).sum::<usize>();
+                encoded(|encoder| encoder.integer(i64::try_from(sum).unwrap_or(i64::MAX)))
+            }
+            (Merge::List, None) => {
+                let (counts, items): (Vec<usize>, Vec<&[u8]>) =
+                    replies().filter_map(|reply| head(reply, b'*')).unzip();
+                [&encoded(|encoder| encoder.array(counts.iter().sum()))[..], &items.concat()].concat().into()
+            }
+            (Merge::Known, None) => known_to_all(replies()),
+            (Merge::Random, _) => {
+                let keys: Vec<&Bytes> = replies().filter(|reply| head(reply, b'$').is_some()).collect();
+                keys.get(turn % keys.len().max(1)).map_or(&good[0].1, |key| key).clone()
+            }
+            (Merge::Opened, _) => {
+                let id =
+                    |group| good.iter().find(|(other, _)| *other == group).map(|(_, reply)| decoded(reply));
+                let ids: Vec<Vec<u8>> = (1..=groups)
+                    .map(|group| id(group).and_then(|id| Some(id.as_text()?.to_vec())).unwrap_or_default())
+                    .collect();
+                encoded(|encoder| encoder.bulk(&ids.join(&SEPARATOR)))
+            }
+            (Merge::Changed | Merge::Written | Merge::Loaded | Merge::Closed | Merge::Confirmed(_), _) => {
+                good[0].1.clone()
+            }
+        }
+    }
+}
+
+/// Each reply is a list of 0 and 1.
+fn known_to_all<'a>(replies: impl Iterator<Item = &'a Bytes>) -> Bytes {
+    let mut known: Vec<bool> = Vec::new();
+    for reply in replies {
+        let Frame::Array(answers) = decoded(reply) else { return reply.clone() };
+        known.resize(answers.len(), true);
+        known.iter_mut().zip(answers).for_each(|(known, answer)| *known &= answer == Frame::Integer(1));
+    }
+    encoded(|encoder| {
+        encoder.array(known.len());
+        known.iter().for_each(|known| encoder.integer(i64::from(*known)));
+    })
+}

@@ -1,0 +1,478 @@
+//! The order of commands and answers.
+//!
+//! Invariants:
+//! - All commands without an answer are on one line. Otherwise a worker could find a job before its data.
+//! - Nothing follows a command whose answer decides where the next one goes, or what it does there.
+//! - Each command gets one answer, in the order in which the client has sent them.
+
+mod in_rounds;
+mod in_session;
+mod in_transaction;
+mod lines;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use quorate_keyspace::commands::is_word;
+use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_keyspace::{ErrorText, Home};
+use quorate_resp::Protocol;
+
+use crate::node::{Node, of_node};
+use crate::replies::{OK, command, encoded, error, is_error};
+use crate::round::{Round, scanned};
+use crate::session::Session;
+use crate::settings::{Change, Setting, Settings};
+use crate::subscriptions::Subscriptions;
+use crate::target::Target;
+use crate::transaction::Transaction;
+use crate::{ClusterMap, GroupSet, Words};
+
+/// Memory of a word of a command besides its bytes.
+const WORD_BYTES: usize = 64;
+
+/// What a router wants to send.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// To the groups, in this order.
+    pub lines: Vec<ToLines>,
+    /// To the client.
+    pub client: BytesMut,
+}
+
+/// What happens with the lines.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ToLines {
+    /// A command for this group. The caller opens the line if there is none.
+    Send(u8, Bytes),
+    /// The line to this group ends, and nothing that it still sends may reach the router.
+    Close(u8),
+}
+
+/// A command of the client that was not sent yet.
+#[derive(Debug)]
+struct Waiting {
+    /// Or the error that it gets.
+    words: Result<Words, Bytes>,
+    bytes: usize,
+}
+
+impl Waiting {
+    fn new(words: Result<Words, Bytes>) -> Self {
+        let bytes = WORD_BYTES + words.iter().flatten().map(|word| WORD_BYTES + word.len()).sum::<usize>();
+        Self { words, bytes }
+    }
+}
+
+/// What an answer is for.
+#[derive(Debug)]
+enum Expected {
+    /// The client gets it, …
+    Answer {
+        blocks: bool,
+    },
+    /// … and this changes if it says that a transaction has run.
+    Exec(Vec<Change>),
+    /// Each group could answer this command. The changes take effect if the answer is no error.
+    Any(Waiting, Vec<Change>),
+    Scan,
+    /// The client gets this instead.
+    Replaced(Bytes),
+    /// The router has sent these itself.
+    Setting(Setting),
+    Use,
+    Number,
+    /// It shows when a group serves that has no part in the session.
+    Probe,
+    Multi,
+    Ignored,
+    Round,
+}
+
+impl Expected {
+    fn holds_next(&self) -> bool {
+        match self {
+            Self::Answer { .. } | Self::Scan | Self::Replaced(_) | Self::Number | Self::Ignored => false,
+            Self::Exec(changes) | Self::Any(_, changes) => !changes.is_empty(),
+            Self::Setting(_) | Self::Use | Self::Probe | Self::Multi | Self::Round => true,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<(Self, bool)>() + if let Self::Any(command, _) = self { command.bytes } else { 0 }
+    }
+}
+
+/// See the [crate].
+#[derive(Debug)]
+pub struct Router {
+    groups: u8,
+    serving: GroupSet,
+    /// The answer to `GROUP`.
+    description: Bytes,
+    /// For a client of Redis Cluster.
+    node: Option<Node>,
+    waiting: VecDeque<Waiting>,
+    waiting_bytes: usize,
+    /// The group that got the last command, and what its answers are for; with whether the client wants none.
+    current: u8,
+    sent: VecDeque<(Expected, bool)>,
+    sent_bytes: usize,
+    /// For each line, how many of its next answers are for no one.
+    unwanted: [usize; GROUPS_MAX as usize],
+    round: Option<Round>,
+    rounds: usize,
+    settings: Settings,
+    subscriptions: Subscriptions,
+    session: Option<Session>,
+    /// Whether the client has used its session since that was extended, and the last one that was opened or extended here.
+    upkeep: (bool, Bytes),
+    transaction: Option<Transaction>,
+    /// The group of the watched keys.
+    watched: Option<u8>,
+    /// `CLIENT CACHING`, which goes before the next command.
+    caching: Option<Bytes>,
+    /// `CLIENT REPLY`: whether the client wants no answers, and not the next one.
+    silence: (bool, bool),
+    /// No other command begins.
+    is_ending: bool,
+}
+
+impl Router {
+    /// For a new client of this many groups, of which these serve. `proxy` is what this proxy tells others about itself.
+    pub fn new(groups: u8, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
+        // A proxy is no group, so its number is 0.
+        let description = encoded(|encoder| {
+            encoder.array(3);
+            encoder.integer(0);
+            encoder.integer(groups.into());
+            encoder.bulk(proxy.as_bytes());
+        });
+        Self::described(groups, serving, description, node)
+    }
+
+    fn described(groups: u8, serving: GroupSet, description: Bytes, node: Option<Node>) -> Self {
+        Self {
+            groups,
+            serving,
+            description,
+            current: node.as_ref().and_then(|node| node.group).unwrap_or(1),
+            node,
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            sent: VecDeque::new(),
+            sent_bytes: 0,
+            unwanted: Default::default(),
+            round: None,
+            rounds: 0,
+            settings: Settings::default(),
+            subscriptions: Subscriptions::default(),
+            session: None,
+            upkeep: Default::default(),
+            transaction: None,
+            watched: None,
+            caching: None,
+            silence: (false, false),
+            is_ending: false,
+        }
+    }
+
+    /// Whether the client has all answers.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.sent.is_empty() && self.round.is_none()
+    }
+
+    /// Whether the client must be disconnected, after it has got what [`Output::client`] has.
+    pub fn is_over(&self) -> bool {
+        self.is_ending && self.sent.is_empty()
+    }
+
+    /// Whether a command waits for an element. If its client has gone, the server must hear that, or the element would be lost.
+    pub fn is_blocked(&self) -> bool {
+        self.sent.iter().any(|(expected, _)| matches!(expected, Expected::Answer { blocks: true }))
+    }
+
+    /// Memory of the commands that were not sent yet.
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    /// All of its memory.
+    pub fn memory_bytes(&self) -> usize {
+        let parts = self.round.as_ref().map_or(0, Round::bytes)
+            + self.transaction.as_ref().map_or(0, Transaction::bytes);
+        self.waiting_bytes + parts + self.sent_bytes + self.settings.bytes() + self.subscriptions.bytes()
+    }
+
+    /// The client has sent this; or something that gets this error.
+    pub fn command(&mut self, words: Result<Words, String>, out: &mut Output) {
+        let command = Waiting::new(words.map_err(|text| error(&text)));
+        self.waiting_bytes += command.bytes;
+        self.waiting.push_back(command);
+        // Otherwise, the first one has to wait for an answer, and so has this one.
+        if self.waiting.len() == 1 {
+            self.advance(out);
+        }
+    }
+
+    /// These groups serve now.
+    pub fn serving(&mut self, serving: GroupSet, out: &mut Output) {
+        self.serving = serving;
+        if self.subscriptions.has_gap(serving) {
+            self.end();
+        }
+        self.leave_failed_group(out);
+    }
+
+    /// The nodes for clients of Redis Cluster have changed.
+    pub fn map(&mut self, map: Arc<ClusterMap>) {
+        if let Some(node) = &mut self.node {
+            node.map = map;
+        }
+    }
+
+    /// The line to this group has ended: the client has missed messages, or a server has closed its connection for a reason.
+    pub fn lost(&mut self, group: u8) {
+        if group == self.current {
+            self.sent.clear();
+        }
+        self.end();
+    }
+
+    /// Commands that are under way still get their answers. Otherwise the client would not know whether they have run.
+    fn end(&mut self) {
+        self.is_ending = true;
+        if self.is_blocked() {
+            // An element that comes for it at this very moment is lost, as if it had left by itself.
+            self.sent.clear();
+        }
+    }
+
+    /// A group has sent this reply or message.
+    pub fn received(&mut self, group: u8, reply: Bytes, out: &mut Output) {
+        if self.subscriptions.is_message(&reply, group, || self.settings.is_resp3()) {
+            return self.subscriptions.pass_on(&reply, &mut out.client);
+        }
+        let Some((expected, is_silent)) = self.take_expected(group) else { return };
+        if let Some(answer) = self.answer_for(expected, group, reply, out) {
+            self.tell(answer, is_silent, out);
+        }
+        self.advance(out);
+    }
+
+    /// What the client gets because of this reply.
+    fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
+        match expected {
+            Expected::Answer { .. } => return Some(reply),
+            Expected::Exec(changes) => {
+                // A transaction that has not run answers with nil.
+                if !is_error(&reply) && !matches!(&reply[..], b"*-1\r\n" | b"_\r\n") {
+                    changes.into_iter().for_each(|change| self.settings.change(change, group));
+                }
+                return Some(reply);
+            }
+            Expected::Any(..) if is_error(&reply) => return Some(reply),
+            Expected::Any(command, changes) => {
+                changes.into_iter().for_each(|change| self.settings.change(change, group));
+                return Some(self.as_node(&command.words.unwrap_or_default(), reply));
+            }
+            Expected::Scan => return Some(scanned(reply, group, self.groups)),
+            Expected::Replaced(other) => return Some(other),
+            Expected::Setting(setting) if is_error(&reply) && setting.is_needed() => {
+                self.cannot_use(group, reply, out);
+            }
+            Expected::Setting(setting) => self.settings.got(setting, group),
+            Expected::Use => self.used(group, reply, out),
+            Expected::Probe => self.probed(group, reply, out),
+            Expected::Multi => self.begun(group, &reply, out),
+            Expected::Round => self.answered_in_round(group, reply),
+            Expected::Number => self.is_ending |= is_error(&reply),
+            Expected::Ignored => {}
+        }
+        None
+    }
+
+    /// The answer of a node of Redis Cluster to a command that a server has accepted with this reply.
+    fn as_node(&self, words: &[Bytes], reply: Bytes) -> Bytes {
+        let (Some(node), Some(name)) = (&self.node, words.first()) else { return reply };
+        if is_word(name, "cluster") {
+            node.answer(
+                words,
+                self.serving,
+                if self.settings.is_resp3() { Protocol::Resp3 } else { Protocol::Resp2 },
+            )
+        } else if is_word(name, "info") || is_word(name, "hello") {
+            of_node(reply)
+        } else {
+            reply
+        }
+    }
+
+    fn tell(&mut self, answer: Bytes, is_silent: bool, out: &mut Output) {
+        if let Some(session) = &mut self.session {
+            session.note(&answer);
+        }
+        out.client.extend((!is_silent).then_some(answer));
+    }
+
+    /// This group has refused a setting, so what was about to go there gets that error.
+    fn cannot_use(&mut self, group: u8, refusal: Bytes, out: &mut Output) {
+        let refusal = self.for_repeat(group, refusal);
+        if let Some(round) = &mut self.round {
+            round.answered(group, refusal);
+        } else if self.transaction.is_some() {
+            self.fail_transaction(&refusal);
+        } else {
+            self.answer(refusal, out);
+        }
+    }
+
+    fn advance(&mut self, out: &mut Output) {
+        while !self.is_ending && !self.sent.back().is_some_and(|(last, _)| last.holds_next()) {
+            let goes_on = match self.waiting.front() {
+                _ if self.round.is_some() => self.continue_round(out),
+                None => false,
+                Some(Waiting { words: Err(refusal), .. }) => self.refuse(refusal.clone(), out),
+                Some(Waiting { words: Ok(words), .. }) => {
+                    let database =
+                        self.transaction.as_ref().map_or(self.settings.database(), |it| it.database);
+                    let target = Target::of(words, database, self.groups);
+                    if self.transaction.is_some() {
+                        self.collect(target, out)
+                    } else {
+                        self.begin(target, out)
+                    }
+                }
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    /// Begins the next command. Like the functions that it calls, it returns false if that must wait for an answer.
+    fn begin(&mut self, target: Target, out: &mut Output) -> bool {
+        let plain = Expected::Answer { blocks: false };
+        let own_group = self.node.as_ref().and_then(|node| node.group);
+        match target {
+            Target::Keys { group, blocks } => self.pass_numbered(group, Expected::Answer { blocks }, out),
+            Target::Channel(group) => self.pass_numbered(group, plain, out),
+            Target::Cluster if self.node.is_some() && self.next_words().len() == 1 => self.answer(OK, out),
+            Target::Any | Target::Invalid | Target::Exec | Target::Discard | Target::Cluster => {
+                self.pass_to_any(self.any(), Vec::new(), out)
+            }
+            Target::Change(changes) => {
+                let database = changes
+                    .iter()
+                    .find_map(|it| if let Change::Database(it) = it { Some(*it) } else { None });
+                self.pass_to_any(self.any_for(database.unwrap_or(self.settings.database())), changes, out)
+            }
+            Target::Scan { .. } if let Some(group) = own_group => self.pass(group, plain, out),
+            Target::All(merge) if let Some(group) = own_group.filter(|_| merge.concerns_data()) => {
+                self.pass_numbered(group, plain, out)
+            }
+            Target::Scan { group, cursor } => {
+                self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
+            }
+            Target::Once { group } => self.pass_once(group, out),
+            Target::Watch(group) if *self.watched.get_or_insert(group) == group => {
+                self.pass_watch(group, out)
+            }
+            Target::Watch(_) => self.answer(error(ErrorText::CrossSlot.text()), out),
+            Target::Unwatch => {
+                let is_sent = self.pass(self.watched.unwrap_or(self.any()), plain, out);
+                if is_sent {
+                    self.end_watch();
+                }
+                is_sent
+            }
+            Target::Refused(text) => self.answer(error(text), out),
+            // The router answers the rest itself, or needs all lines.
+            _ if !self.sent.is_empty() => false,
+            Target::All(merge) => self.begin_round(merge, out),
+            Target::Subscription { kind, begins } => self.begin_subscription(kind, begins),
+            Target::Use => self.begin_session(out),
+            Target::Multi => {
+                self.transaction = Some(Transaction::new(self.settings.database(), self.watched));
+                self.answer(OK, out)
+            }
+            Target::Caching => {
+                let caching = command(self.next_words());
+                self.answer(OK, out);
+                self.caching = Some(caching);
+                true
+            }
+            Target::Silence { is_on, lasts } => {
+                self.take_next();
+                self.silence = if lasts { (is_on, false) } else { (self.silence.0, is_on) };
+                out.client.extend((!is_on).then_some(OK));
+                true
+            }
+            Target::Group => self.answer(self.description.clone(), out),
+            Target::Reset => self.reset(out),
+            Target::Quit => self.quit(out),
+        }
+    }
+
+    /// Returns the group in which keys were watched.
+    fn end_watch(&mut self) -> Option<u8> {
+        self.session.iter_mut().for_each(|session| session.has_lost_watch = false);
+        self.watched.take()
+    }
+
+    fn reset(&mut self, out: &mut Output) -> bool {
+        if !self.sent.is_empty() {
+            return false;
+        }
+        self.take_next();
+        let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
+        let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
+        *self = Self { waiting, waiting_bytes, ..new };
+        out.lines.extend((1..=self.groups).map(ToLines::Close));
+        out.client.extend_from_slice(b"+RESET\r\n");
+        true
+    }
+
+    fn quit(&mut self, out: &mut Output) -> bool {
+        self.is_ending |= self.answer(OK, out);
+        false
+    }
+
+    /// The group for a command that each of them can answer.
+    fn any(&self) -> u8 {
+        if self.sent.is_empty() { self.any_for(self.settings.database()) } else { self.current }
+    }
+
+    /// Prefers the group that the next commands in this database are likely to need.
+    fn any_for(&self, database: u8) -> u8 {
+        let listening = self.subscriptions.groups();
+        let good = if listening.is_empty() { self.serving } else { listening };
+        let likely = if database == 0 { self.current } else { Home::Database(database).group(self.groups) };
+        if good.contains(likely) { likely } else { good.iter().next().unwrap_or(likely) }
+    }
+
+    fn next_words(&self) -> &[Bytes] {
+        self.waiting.front().and_then(|next| next.words.as_deref().ok()).unwrap_or_default()
+    }
+
+    /// Removes the next command. Returns its words, and whether the client wants no answer.
+    fn take_next(&mut self) -> (Words, bool) {
+        let Waiting { words, bytes } = self.waiting.pop_front().expect("the caller has looked at it");
+        self.waiting_bytes -= bytes;
+        self.session.iter_mut().for_each(|session| session.next += 1);
+        // It holds for one command, or for one transaction.
+        self.caching.take_if(|_| self.transaction.is_none());
+        (words.unwrap_or_default(), std::mem::take(&mut self.silence.1) || self.silence.0)
+    }
+
+    /// Answers the next command itself.
+    fn answer(&mut self, answer: Bytes, out: &mut Output) -> bool {
+        if !self.sent.is_empty() {
+            return false;
+        }
+        let (_, is_silent) = self.take_next();
+        self.tell(answer, is_silent, out);
+        true
+    }
+}

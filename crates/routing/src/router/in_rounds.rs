@@ -1,0 +1,101 @@
+//! What the router does with a command for several groups.
+
+use bytes::{Bytes, BytesMut};
+use quorate_keyspace::commands::is_word;
+
+use super::{Expected, Output, Router};
+use crate::GroupSet;
+use crate::replies::error;
+use crate::round::{Merge, Round};
+use crate::session::{Session, part_of};
+use crate::subscriptions::Kind;
+
+impl Router {
+    /// The groups that serve. If there are none, the command waits for one, and gets its error.
+    fn serving_or_any(&self) -> GroupSet {
+        if self.serving.is_empty() { [self.any()].into_iter().collect() } else { self.serving }
+    }
+
+    pub(super) fn begin_round(&mut self, merge: Merge, out: &mut Output) -> bool {
+        if let Some(halt) = self.session.as_ref().and_then(Session::halt).filter(|_| merge.needs_all()) {
+            return self.answer(halt, out);
+        }
+        let id = merge.session_at().map(|at| &self.next_words()[at]);
+        let concerned: GroupSet =
+            (1..=self.groups).filter(|group| id.is_none_or(|id| part_of(id, *group).is_some())).collect();
+        let down = concerned.without(self.serving);
+        if merge.needs_all() && !down.is_empty() {
+            let text = format!(
+                "CLUSTERDOWN this command needs all groups, and {down} cannot serve; nothing was changed"
+            );
+            return self.answer(error(&text), out);
+        }
+        let groups = Some(concerned.without(down))
+            .filter(|groups| !groups.is_empty())
+            .unwrap_or(self.serving_or_any());
+        let number = self.session.as_ref().map_or(0, |session| session.next);
+        let (words, is_silent) = self.take_next();
+        // `CLIENT TRACKING ON BCAST`
+        self.settings.tracks |= is_word(&words[0], "client");
+        self.round = Some(Round::new(merge, words, (is_silent, number), groups));
+        true
+    }
+
+    pub(super) fn begin_subscription(&mut self, kind: Kind, begins: bool) -> bool {
+        let groups =
+            Some(self.subscriptions.groups()).filter(|it| !it.is_empty()).unwrap_or(self.serving_or_any());
+        let (words, _) = self.take_next();
+        let count = self.subscriptions.begin_change((kind, begins), words.len() - 1, groups);
+        self.round = Some(Round::new(Merge::Confirmed(count), words, (false, 0), groups));
+        true
+    }
+
+    pub(super) fn continue_round(&mut self, out: &mut Output) -> bool {
+        let Some(round) = &self.round else { return true };
+        let Some(group) = round.next_group() else { return self.end_round(out) };
+        // Without a part in the session, the relay of the line gives the number.
+        let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
+        let is_numbered = round.merge == Merge::Written || round.merge == Merge::Loaded && has_part;
+        let (command, number) = (round.command_for(group), is_numbered.then_some(round.number));
+        let is_ready = match number {
+            Some(number) => self.prepare_numbered(group, number, out),
+            None => self.prepare(group, out),
+        };
+        if is_ready {
+            self.send(group, command, (Expected::Round, true), out);
+        }
+        false
+    }
+
+    pub(super) fn answered_in_round(&mut self, group: u8, reply: Bytes) {
+        if self.round.as_mut().is_some_and(|round| !round.answered(group, reply)) {
+            self.sent_bytes += Expected::Round.bytes();
+            self.sent.push_front((Expected::Round, true));
+        }
+    }
+
+    fn end_round(&mut self, out: &mut Output) -> bool {
+        let Some(round) = self.round.take() else { return true };
+        let mut messages = BytesMut::new();
+        if matches!(round.merge, Merge::Confirmed(_)) {
+            let [done, failed] = round.outcome();
+            if !done.is_empty() && !failed.is_empty() {
+                // It would get only some of the messages.
+                self.end();
+                return false;
+            }
+            messages = self.subscriptions.end_change(&round.words[1..], failed.is_empty());
+            // After the last subscription, the relay of a line counts by itself again.
+            self.session.iter_mut().for_each(Session::forget_lines);
+        }
+        self.rounds += 1;
+        let (is_silent, is_opening) = (round.is_silent, round.merge == Merge::Opened);
+        let answer = round.finish(self.groups, self.rounds);
+        if is_opening {
+            self.opened(&answer);
+        }
+        self.tell(answer, is_silent, out);
+        out.client.extend_from_slice(&messages);
+        true
+    }
+}

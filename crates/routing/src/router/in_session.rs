@@ -1,0 +1,167 @@
+//! What the router does for a client that has a session of its own.
+
+use bytes::Bytes;
+
+use super::{Expected, Output, Router};
+use crate::replies::{OK, command, decoded, error, is_error};
+use crate::session::{Session, is_sent_again, part_of};
+use crate::settings::Setting;
+
+const NO_PART: &str =
+    "SESSIONEXPIRED the group of this key was down when the session was opened: open another one";
+const WRONG_USE: &str =
+    "ERR syntax error: SESSION USE session first latest [WATCHED], and first is 1 or more";
+/// How a relay begins its answer if it has given up a command before it was sent.
+const UNSENT: &[u8] = b"-ERR the command was not sent";
+
+impl Router {
+    /// Whether [`Self::extend_session`] must be called.
+    pub fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
+    /// Lets the session live on in all groups if the client has used it since the last call. Otherwise, a write for a group that it rarely uses
+    /// would find no session when it is sent again.
+    pub fn extend_session(&mut self, out: &mut Output) {
+        sabotage!(extend_session());
+        let is_used = std::mem::take(&mut self.upkeep.0) || self.is_blocked();
+        let Some(session) =
+            self.session.as_ref().filter(|_| is_used && self.subscriptions.groups().is_empty())
+        else {
+            return;
+        };
+        let id = session.id.clone();
+        // The current group sees for itself that the session is used.
+        let is_busy = !self.sent.is_empty() || self.transaction.is_some();
+        for group in self.serving.iter() {
+            let is_free = !(is_busy && group == self.current) && self.unwanted[usize::from(group - 1)] == 0;
+            let Some(part) = part_of(&id, group).filter(|_| is_free) else { continue };
+            if let Some((Setting::Login, login)) = self.settings.missing(group) {
+                self.send_aside(group, login.clone(), out);
+            }
+            self.send_aside(group, command(&[&b"SESSION"[..], b"EXTEND", &part]), out);
+        }
+        self.upkeep.1 = id;
+    }
+
+    /// The client gets this answer to `SESSION OPEN`.
+    pub(super) fn opened(&mut self, answer: &[u8]) {
+        self.upkeep.1 = decoded(answer).as_text().cloned().unwrap_or_default();
+    }
+
+    /// `SESSION USE`. Each group hears of it before its next command.
+    pub(super) fn begin_session(&mut self, out: &mut Output) -> bool {
+        let Some(mut session) = Session::of(self.next_words()) else {
+            return self.answer(error(WRONG_USE), out);
+        };
+        self.answer(OK, out);
+        session.has_lost_watch |= self.session.as_ref().is_some_and(|before| before.has_lost_watch);
+        // The relay of a line without the session could have hidden the end of its connection.
+        let had_part =
+            |group| self.session.as_ref().is_some_and(|before| part_of(&before.id, group).is_some());
+        session.has_lost_watch |= self.watched.is_some_and(|group| !had_part(group));
+        // A client that often connects again would otherwise never stay long enough.
+        let is_unknown = session.id != self.upkeep.1;
+        self.session = Some(session);
+        if is_unknown {
+            self.upkeep.0 = true;
+            self.extend_session(out);
+        }
+        true
+    }
+
+    /// Whether this group can get the command with this number now. If it lacks anything, it gets that first.
+    pub(super) fn prepare_numbered(&mut self, group: u8, number: u64, out: &mut Output) -> bool {
+        if !self.prepare(group, out) || !self.continue_session(group, false, out) {
+            return false;
+        }
+        self.send_number(group, number, out);
+        true
+    }
+
+    /// Whether this group continues the session, if there is one. `begins_transaction`: it gets `MULTI` next.
+    pub(super) fn continue_session(&mut self, group: u8, begins_transaction: bool, out: &mut Output) -> bool {
+        let Some(session) = &self.session else { return true };
+        self.upkeep.0 = true;
+        if part_of(&session.id, group).is_none() {
+            // While the group is down, another session would be no better.
+            self.send_first(group, command(&["DBSIZE"]), Expected::Probe, out);
+        } else if let Some(command) =
+            session.missing_use(group, begins_transaction && has_lost_watch(session))
+        {
+            self.send_first(group, command, Expected::Use, out);
+        } else {
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn send_number(&mut self, group: u8, number: u64, out: &mut Output) {
+        // `CLIENT CACHING` must come directly before the command, and has had the number before it.
+        let before = u64::from(self.caching.is_some());
+        let missing =
+            self.session.as_mut().and_then(|session| session.missing_number(group, number - before));
+        if let Some(command) = missing {
+            self.send(group, command, (Expected::Number, true), out);
+        }
+    }
+
+    /// Sends the next command, which may be a write, to this group.
+    pub(super) fn pass_numbered(&mut self, group: u8, expected: Expected, out: &mut Output) -> bool {
+        let Some(session) = &self.session else { return self.pass(group, expected, out) };
+        match session.halt() {
+            Some(halt) => self.answer(halt, out),
+            None => self.prepare_numbered(group, session.next, out) && self.pass_now(group, expected, out),
+        }
+    }
+
+    /// The same for `WATCH`. A line with a session ends with its connection, so the client notices that the keys are not watched any more.
+    /// It never gets `SESSIONEXPIRED`: a transaction behind it could then run in the next session.
+    pub(super) fn pass_watch(&mut self, group: u8, out: &mut Output) -> bool {
+        let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
+        self.prepare(group, out)
+            && (!has_part || self.continue_session(group, false, out))
+            && self.pass_now(group, Expected::Answer { blocks: false }, out)
+    }
+
+    /// The same for `ONCE`, which names its session.
+    pub(super) fn pass_once(&mut self, group: u8, out: &mut Output) -> bool {
+        match part_of(&self.next_words()[1], group) {
+            Some(part) => self.pass_with(group, (1, part), Expected::Answer { blocks: false }, out),
+            None => self.answer(error(NO_PART), out),
+        }
+    }
+
+    /// This group has answered `SESSION USE`.
+    pub(super) fn used(&mut self, group: u8, reply: Bytes, out: &mut Output) {
+        if is_error(&reply) {
+            self.cannot_use(group, reply, out);
+        } else if let Some(session) = &mut self.session {
+            session.continues_in(group);
+            session.has_lost_watch &= self.transaction.is_none();
+        }
+    }
+
+    /// A group without a part in the session serves, or was down for too long.
+    pub(super) fn probed(&mut self, group: u8, reply: Bytes, out: &mut Output) {
+        self.cannot_use(
+            group,
+            if reply.starts_with(UNSENT) || is_sent_again(&reply) { reply } else { error(NO_PART) },
+            out,
+        );
+    }
+
+    /// The error for the next command if it cannot go to this group. One that was sent through another connection may have run.
+    pub(super) fn for_repeat(&self, group: u8, refusal: Bytes) -> Bytes {
+        let may_have_run = |session: &Session| session.repeats() && part_of(&session.id, group).is_some();
+        match refusal.starts_with(UNSENT) && self.session.as_ref().is_some_and(may_have_run) {
+            true => error(&format!("CLUSTERDOWN group {group} cannot serve")),
+            false => refusal,
+        }
+    }
+}
+
+fn has_lost_watch(session: &Session) -> bool {
+    sabotage!(has_lost_watch());
+    session.has_lost_watch
+}

@@ -1,0 +1,71 @@
+//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work.
+
+use bytes::Bytes;
+use quorate_raft::sabotage::is_on;
+
+use crate::round::Merge;
+use crate::settings::Setting;
+
+/// A command goes to another group before the last one has answered.
+pub(crate) fn must_wait() -> Option<bool> {
+    is_on("next-group-at-once").then_some(false)
+}
+
+/// The other groups do not get a setting.
+pub(crate) fn has(setting: Setting) -> Option<bool> {
+    let is_left_out = is_on("login-in-one-group") && setting == Setting::Login
+        || is_on("database-in-one-group") && setting == Setting::Database;
+    is_left_out.then_some(true)
+}
+
+/// The answer of the first group counts for all.
+pub(crate) fn next_group(merge: Merge, answers: usize) -> Option<Option<u8>> {
+    let is_enough = is_on("first-subscription-counts") && matches!(merge, Merge::Confirmed(_))
+        || is_on("first-change-counts") && merge == Merge::Changed;
+    (is_enough && answers > 0).then_some(None)
+}
+
+/// Users are changed in the groups that serve.
+pub(crate) fn needs_all() -> Option<bool> {
+    is_on("change-without-a-group").then_some(false)
+}
+
+/// A subscriber stays although a group has returned in which it does not listen.
+pub(crate) fn has_gap() -> Option<bool> {
+    is_on("returned-group-unheard").then_some(false)
+}
+
+/// The commands of a transaction are sent although its `MULTI` was refused.
+pub(crate) fn has_begun() -> Option<bool> {
+    is_on("transaction-without-multi").then_some(true)
+}
+
+/// A group counts only the commands that it sees.
+pub(crate) fn missing_number() -> Option<Option<Bytes>> {
+    is_on("numbers-of-one-group").then_some(None)
+}
+
+/// Later commands run although the client will send them again in another session.
+pub(crate) fn note() -> Option<()> {
+    is_on("on-after-expiry").then_some(())
+}
+
+/// A session lives on only in the groups that it uses.
+pub(crate) fn extend_session() -> Option<()> {
+    is_on("used-session-extended").then_some(())
+}
+
+/// The group of a transaction does not hear that keys were watched on another connection.
+pub(crate) fn has_lost_watch() -> Option<bool> {
+    is_on("lost-watch-untold").then_some(false)
+}
+
+/// A proxy takes any server that answers for a group.
+pub(crate) fn accepts() -> Option<bool> {
+    is_on("any-cluster-accepted").then_some(true)
+}
+
+/// The same at its start, if two claim the group.
+pub(crate) fn are_rivals() -> Option<bool> {
+    is_on("first-claim-counts").then_some(false)
+}

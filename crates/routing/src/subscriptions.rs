@@ -1,0 +1,110 @@
+//! A subscriber listens in all groups that serve, because transactions, scripts and keys send their messages in their own group.
+
+use std::collections::BTreeSet;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::GroupSet;
+use crate::replies::first_text;
+
+/// Memory of a subscription besides its name.
+const NAME_BYTES: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Channel,
+    Pattern,
+    Shard,
+}
+
+impl Kind {
+    /// For this name in lower case: the kind, and whether it begins subscriptions or ends them.
+    pub(crate) fn of_command(name: &[u8]) -> Option<(Self, bool)> {
+        Some(match name {
+            b"subscribe" => (Self::Channel, true),
+            b"psubscribe" => (Self::Pattern, true),
+            b"ssubscribe" => (Self::Shard, true),
+            b"unsubscribe" => (Self::Channel, false),
+            b"punsubscribe" => (Self::Pattern, false),
+            b"sunsubscribe" => (Self::Shard, false),
+            _ => return None,
+        })
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    names: [BTreeSet<Bytes>; 3],
+    name_bytes: usize,
+    /// The groups in which the client listens, or is about to.
+    groups: GroupSet,
+    /// The command that is under way, and whether it begins subscriptions.
+    changing: Option<(Kind, bool)>,
+    /// Messages that must not come before the confirmation of their subscription.
+    held: BytesMut,
+}
+
+impl Subscriptions {
+    pub(crate) fn groups(&self) -> GroupSet {
+        self.groups
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.name_bytes + self.held.len()
+    }
+
+    /// A command with this many names goes to these groups. Returns how many confirmations each of them sends.
+    pub(crate) fn begin_change(
+        &mut self,
+        (kind, begins): (Kind, bool),
+        names: usize,
+        groups: GroupSet,
+    ) -> usize {
+        (self.changing, self.groups) = (Some((kind, begins)), groups);
+        if names > 0 || begins { names } else { self.names[kind as usize].len() }.max(1)
+    }
+
+    /// All groups have answered that command. Returns the messages that have waited.
+    pub(crate) fn end_change(&mut self, names: &[Bytes], is_accepted: bool) -> BytesMut {
+        if let Some((kind, begins)) = self.changing.take().filter(|_| is_accepted) {
+            let own = &mut self.names[kind as usize];
+            let all: Vec<Bytes> = if names.is_empty() { own.iter().cloned().collect() } else { Vec::new() };
+            for name in names.iter().chain(&all) {
+                // A copy, because the name shares a buffer with other commands.
+                if begins && own.insert(Bytes::copy_from_slice(name)) {
+                    self.name_bytes += NAME_BYTES + name.len();
+                } else if !begins && own.remove(name) {
+                    self.name_bytes -= NAME_BYTES + name.len();
+                }
+            }
+        }
+        if self.name_bytes == 0 {
+            self.groups = GroupSet::default();
+        }
+        std::mem::take(&mut self.held)
+    }
+
+    /// Whether this answers no command. In RESP2, a subscriber can send no command whose answer looks like a message.
+    pub(crate) fn is_message(&self, reply: &[u8], group: u8, is_resp3: impl FnOnce() -> bool) -> bool {
+        let kind = || first_text(reply).map_or(&[][..], |(kind, _)| kind);
+        match reply.first() {
+            Some(b'>') => Kind::of_command(kind()).is_none(),
+            Some(b'*') if self.groups.contains(group) => {
+                !is_resp3() && matches!(kind(), b"message" | b"pmessage" | b"smessage")
+            }
+            Some(_) | None => false,
+        }
+    }
+
+    pub(crate) fn pass_on(&mut self, message: &[u8], client: &mut BytesMut) {
+        let must_wait = self.changing.is_some_and(|(_, begins)| begins);
+        if must_wait { &mut self.held } else { client }.extend_from_slice(message);
+    }
+
+    /// Whether the client can miss messages, because a group serves in which it does not listen.
+    pub(crate) fn has_gap(&self, serving: GroupSet) -> bool {
+        sabotage!(has_gap());
+        !self.groups.is_empty() && !serving.without(self.groups).is_empty()
+    }
+}

@@ -1,0 +1,197 @@
+//! The groups that get a command. This depends only on the command and its database, so a command that is sent again reaches the same group.
+
+use bytes::Bytes;
+use quorate_keyspace::commands::{self, is_word};
+use quorate_keyspace::slots::{GROUPS_MAX, slot_of};
+use quorate_keyspace::{DATABASES, ErrorText, Home, Spec};
+use quorate_resp::parse_integer;
+
+use crate::round::Merge;
+use crate::settings::{Change, Setting};
+use crate::subscriptions::Kind;
+
+/// The place of the wrapped command in `ONCE <session> <sequence> <acknowledged> <command> …`.
+const WRAPPED_AT: usize = 4;
+
+const OF_ONE_GROUP: &str = "ERR this command concerns one group: connect to the port of that group, or give `quorate` the flag --group or --groups";
+const OWN_CHANGES: &str =
+    "ERR each group has its own changes of database 0: read them at the ports of the groups";
+const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single commands that have a key";
+const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS";
+const OWN_NUMBERS: &str = "ERR SESSION AT is for proxies";
+const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with several groups: use RESP3";
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) enum Target {
+    /// The group that has its keys. `blocks`: it may wait for an element.
+    Keys {
+        group: u8,
+        blocks: bool,
+    },
+    /// The group of its channel, unless it is part of a transaction.
+    Channel(u8),
+    /// Each group has the same answer, or one that is as good.
+    Any,
+    /// Each group refuses it.
+    Invalid,
+    /// Any group, and the others before their next command.
+    Change(Vec<Change>),
+    All(Merge),
+    Subscription {
+        kind: Kind,
+        begins: bool,
+    },
+    /// `SCAN` in database 0, with the cursor for this group.
+    Scan {
+        group: u8,
+        cursor: u64,
+    },
+    /// `ONCE`, whose session has a part for this group.
+    Once {
+        group: u8,
+    },
+    /// `SESSION USE`.
+    Use,
+    /// `CLUSTER …`, and the commands that only clients of Redis Cluster send.
+    Cluster,
+    Watch(u8),
+    Unwatch,
+    Multi,
+    Exec,
+    Discard,
+    /// `CLIENT CACHING`, which belongs to the next command.
+    Caching,
+    /// `CLIENT REPLY`: whether the client wants no answers, or only not the next one.
+    Silence {
+        is_on: bool,
+        lasts: bool,
+    },
+    Group,
+    Reset,
+    Quit,
+    Refused(&'static str),
+}
+
+impl Target {
+    pub(crate) fn of(words: &[Bytes], database: u8, groups: u8) -> Self {
+        let Some(spec) = commands::find(words) else { return Self::of_server(words, database, groups) };
+        if !spec.takes_words(words.len()) {
+            return Self::Invalid;
+        }
+        let arguments = &words[spec.names()..];
+        let Some(key) = spec.keys_in(arguments).next() else {
+            return Self::without_keys(spec, arguments, database, groups);
+        };
+        match Home::of_argument(spec, database, key).map(|home| home.group(groups)) {
+            Some(group) if spec.name == "watch" => Self::Watch(group),
+            Some(group) => Self::Keys { group, blocks: spec.is_blocking() },
+            None => Self::Refused(OWN_CHANGES),
+        }
+    }
+
+    fn without_keys(spec: &Spec, arguments: &[Bytes], database: u8, groups: u8) -> Self {
+        let home = if database == 0 { Home::Slot(0) } else { Home::Database(database) };
+        let own = Self::Keys { group: home.group(groups), blocks: false };
+        match (spec.name, arguments) {
+            _ if spec.runs_script() => own,
+            (_, [channel, ..]) if spec.sends.is_some() => {
+                Self::Channel(Home::Slot(slot_of(channel)).group(groups))
+            }
+            ("dbsize" | "keys" | "randomkey" | "flushdb" | "scan", _) if database != 0 => own,
+            ("dbsize", _) => Self::All(Merge::Sum),
+            ("keys", _) => Self::All(Merge::List),
+            ("randomkey", _) => Self::All(Merge::Random),
+            ("scan", [cursor, ..]) => {
+                match std::str::from_utf8(cursor).ok().and_then(|it| it.parse::<u64>().ok()) {
+                    Some(cursor) => {
+                        let (cursor, group) =
+                            (cursor / u64::from(GROUPS_MAX), cursor % u64::from(GROUPS_MAX));
+                        Self::Scan { group: (group as u8 + 1).min(groups), cursor }
+                    }
+                    None => Self::Invalid,
+                }
+            }
+            ("script|load", _) => Self::All(Merge::Loaded),
+            ("script|exists", _) => Self::All(Merge::Known),
+            ("swapdb", _) => Self::Refused(ErrorText::CrossSlot.text()),
+            ("flushdb" | "flushall", _) => Self::All(Merge::Written),
+            _ if spec.is_write() && spec.group == "scripting" => Self::All(Merge::Written),
+            // A write needs its number in a session, and the same group each time.
+            _ if spec.is_write() => own,
+            _ => Self::Any,
+        }
+    }
+
+    /// A command that is not about the data.
+    fn of_server(words: &[Bytes], database: u8, groups: u8) -> Self {
+        let word = |at: usize| words.get(at).map(|word| word[..word.len().min(16)].to_ascii_lowercase());
+        let (name, first) = (word(0).unwrap_or_default(), word(1).unwrap_or_default());
+        match (&name[..], &first[..], words.len()) {
+            (b"multi", _, 1) => Self::Multi,
+            (b"exec", ..) => Self::Exec,
+            (b"discard", _, 1) => Self::Discard,
+            (b"unwatch", _, 1) => Self::Unwatch,
+            (b"group", _, 1) => Self::Group,
+            (b"reset", _, 1) => Self::Reset,
+            (b"quit", ..) => Self::Quit,
+            (b"select", _, 2) => {
+                match parse_integer(&words[1]).and_then(|number| u8::try_from(number).ok()) {
+                    Some(number) if usize::from(number) < DATABASES => {
+                        Self::Change(vec![Change::Database(number)])
+                    }
+                    Some(_) | None => Self::Any,
+                }
+            }
+            (b"auth", ..) => Self::Change(vec![Change::of(Setting::Login, words)]),
+            (b"hello", _, 2..) => Self::Change(Change::of_hello(words)),
+            (b"client", _, 3..) => Self::of_client(words, &first, &word(2).unwrap_or_default()),
+            (b"acl", b"setuser" | b"deluser", _) => Self::All(Merge::Changed),
+            (b"session", b"open", _) => Self::All(Merge::Opened),
+            (b"session", b"close", 3) => Self::All(Merge::Closed),
+            (b"session", b"use", _) => Self::Use,
+            (b"session", b"at" | b"extend", _) => Self::Refused(OWN_NUMBERS),
+            (b"cluster", _, 2..) | (b"asking" | b"readonly" | b"readwrite", _, 1) => Self::Cluster,
+            (b"once", _, 5) if is_word(&words[WRAPPED_AT], "discard") => Self::All(Merge::Settled),
+            // Relays ask with it whether a number is free, and one group cannot know that.
+            (b"once", _, 5..) if is_word(&words[WRAPPED_AT], "exists") => Self::Refused(ONCE_NO_EXISTS),
+            (b"once", _, 5..) if commands::find(&words[WRAPPED_AT..]).is_none() => {
+                Self::Refused(ONCE_WITH_KEY)
+            }
+            (b"once", _, 5..) => {
+                let wrapped = Self::of(&words[WRAPPED_AT..], database, groups);
+                if let Self::Keys { group, .. } | Self::Channel(group) = wrapped {
+                    return Self::Once { group };
+                }
+                if matches!(wrapped, Self::Invalid) { wrapped } else { Self::Refused(ONCE_WITH_KEY) }
+            }
+            (b"members" | b"backup" | b"import" | b"monitor" | b"bgsave", ..) | (b"config", b"set", _) => {
+                Self::Refused(OF_ONE_GROUP)
+            }
+            _ => Kind::of_command(&name)
+                .map_or(Self::Any, |(kind, begins)| Self::Subscription { kind, begins }),
+        }
+    }
+
+    fn of_client(words: &[Bytes], first: &[u8], second: &[u8]) -> Self {
+        let has = |option| words[3..].iter().any(|word| is_word(word, option));
+        let setting = match (first, second) {
+            (b"reply", b"on") => return Self::Silence { is_on: false, lasts: true },
+            (b"reply", b"off") => return Self::Silence { is_on: true, lasts: true },
+            (b"reply", b"skip") => return Self::Silence { is_on: true, lasts: false },
+            (b"caching", b"yes" | b"no") => return Self::Caching,
+            (b"tracking", b"on") if has("redirect") => return Self::Refused(NO_REDIRECT),
+            // It must hear of keys in groups that it never uses.
+            (b"tracking", b"on") if has("bcast") => return Self::All(Merge::Changed),
+            (b"tracking", b"on") => Setting::TrackingOn,
+            (b"tracking", _) => Setting::TrackingOff,
+            (b"setname", _) => Setting::Name,
+            (b"setinfo", b"lib-name") => Setting::Library,
+            (b"setinfo", _) => Setting::LibraryVersion,
+            (b"no-evict", _) => Setting::NoEvict,
+            (b"no-touch", _) => Setting::NoTouch,
+            _ => return Self::Any,
+        };
+        Self::Change(vec![Change::of(setting, words)])
+    }
+}
