@@ -19,11 +19,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
       - alert: QuorateNoLeader
-        expr: (sum(quorate_leader{job="quorate"}) or vector(0)) == 0
+        # Only the metrics of several groups have this label. A group whose servers are all down has had it during the last day.
+        expr: >-
+          (max by (group) (quorate_leader{job="quorate"}) or 0 * max by (group) (max_over_time(quorate_leader{job="quorate"}[1d]))
+          or on () vector(0)) == 0
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "No server leads, so the cluster does not serve, or Prometheus reaches no server"
+          summary: "No server leads{{ if $labels.group }} group {{ $labels.group }}{{ end }}, so the cluster does not serve, or Prometheus reaches no server"
       - alert: QuorateProblem
         expr: quorate_problem{job="quorate"} == 1
         for: 1m
@@ -38,7 +41,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within four days, and then writes are refused"
       - alert: QuorateServerFallsBehind
-        expr: scalar(max(quorate_commit_index{job="quorate"})) - quorate_applied_index{job="quorate"} > 10000
+        expr: max by (group) (quorate_commit_index{job="quorate"}) - on (group) group_right quorate_applied_index{job="quorate"} > 10000
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace as keyspace;
-use quorate_replica::command::SessionId;
+use quorate_replica::command::{Seq, SessionId};
 use quorate_resp::{Encoder, Protocol};
 
 use crate::arrived::Arrived;
@@ -157,6 +157,11 @@ impl Client {
             self.watched.lose();
         }
         Bytes::from_static(OK)
+    }
+
+    /// `SESSION AT`. `None` if it continues no session, or the number is too low.
+    pub fn numbering_at(&self, next: Seq) -> Option<Numbering> {
+        self.numbering?.at(next)
     }
 
     /// The session that it continues.

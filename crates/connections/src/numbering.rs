@@ -23,6 +23,11 @@ impl Numbering {
         Self { session, next: Seq(first.0 - 1), first, repeated }
     }
 
+    /// The same if the command after this one has this number. `None` if the client has acknowledged that.
+    pub(crate) fn at(self, next: Seq) -> Option<Self> {
+        (next >= self.first).then(|| Self { next: Seq(next.0 - 1), ..self })
+    }
+
     pub(crate) fn session(&self) -> SessionId {
         self.session
     }

@@ -414,9 +414,10 @@ impl Waiting {
             // A consumer exists as soon as it asks, and only the leader knows which entry is the last.
             || waiter.block.entries.is_some()
             || found.any(|value| value.kind() != Some(kind))
+            || !keyspace.placement().allows(waiter.block.keys.iter().map(|(database, key)| (*database, &key[..])))
         {
-            // The command may have run already. Or a key has another type, as far as this server knows: probably
-            // the command gets an error.
+            // The command may have run already. Or a key has another type, as far as this server knows, or belongs to
+            // another group: probably the command gets an error.
             waiter.block.entries.iter_mut().for_each(|entries| entries.asks(keyspace));
             waiter.take(Stage::TakesLast, out);
         } else {

@@ -253,7 +253,7 @@ function verdict() {
   // Commands are in the list below.
   const sentence = cluster.is_serving ? cluster.sentence : cluster.sentence.replaceAll("`", "");
   return [
-    h("h1", { class: `verdict ${kind}` }, sign(kind), h("span", {}, sentence)),
+    h("h1", { class: `verdict ${kind}` }, sign(kind), h("span", {}, sentence, cluster.group && ` (This is ${cluster.group}.)`)),
     problems.length > 0 && card("Problems", "what is wrong, and what to do",
       h("ul", { class: "problems" }, problems.map(({ id, name, text }) =>
         h("li", { class: id === cluster.id && !cluster.is_serving ? "stops" : null },

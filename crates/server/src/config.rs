@@ -15,12 +15,14 @@ use quorate_basis::certificates::PEER_NAME;
 use quorate_basis::log_output::LogFormat;
 use quorate_basis::text_file;
 use quorate_basis::units::{parse_bytes, parse_delay, parse_duration};
+use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::NodeId;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+mod groups;
 pub(crate) mod memory;
 mod threads;
 
@@ -83,6 +85,12 @@ pub struct ServeConfig {
     /// until `quorate members add` lets it in. Ignored once the server has joined a cluster
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_JOIN", value_delimiter = ',')]
     pub(crate) join: Vec<Address>,
+    /// Number of groups that share the keys. It cannot change later
+    #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
+    groups: u8,
+    /// With --groups, the group of this server. It adds 10 times N to each port of these settings, and has the folder group-N in --data
+    #[arg(long, value_name = "N", env = "QUORATE_GROUP", value_parser = clap::value_parser!(u8).range(1..))]
+    group: Option<u8>,
     /// Address that the other servers use for this one, if it differs from --peer-listen and --peers
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PEER_ADVERTISE")]
     peer_advertise: Option<Address>,
@@ -196,7 +204,7 @@ pub struct ServeConfig {
     #[arg(long, value_name = "N", env = "QUORATE_SOCKET_THREADS", value_parser = threads::parse, default_value = "0")]
     pub(crate) socket_threads: usize,
     /// Maximum memory for keys, values and sessions, such as 8GiB. Beyond it, --memory-policy decides. 0: no limit
-    /// [default: half of this machine's memory]
+    /// [default: half of this machine's memory, divided by --groups]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
     /// What happens beyond --memory-max: commands that may add data fail with OOM (noeviction), or keys are
@@ -258,6 +266,7 @@ impl ServeConfig {
 
     /// `serve` and `given` are the command and what it was called with.
     fn check(&mut self, serve: &Command, given: &ArgMatches) -> Result<(), String> {
+        self.enter_group()?;
         let own = self.peers.get(&self.id);
         if own.is_none() && self.join.is_empty() {
             return Err("--peers must name all founding servers, this one among them. A new server for a running cluster is \
@@ -379,21 +388,26 @@ impl ServeConfig {
         self.require_tls || self.client_ca.is_some()
     }
 
+    /// All groups may run on this machine.
+    fn defaults(&self) -> memory::Defaults {
+        memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(self.groups))
+    }
+
     /// Bytes of memory for keys, values and sessions; 0 = no limit.
     pub(crate) fn memory_max(&self) -> u64 {
-        self.memory_max.unwrap_or(memory::DEFAULTS.data)
+        self.memory_max.unwrap_or(self.defaults().data)
     }
 
     /// Bytes of memory for all client connections; 0 = no limit.
     pub(crate) fn client_memory_max(&self) -> u64 {
-        self.client_memory_max.unwrap_or(memory::DEFAULTS.clients)
+        self.client_memory_max.unwrap_or(self.defaults().clients)
     }
 
     /// Bytes of the log at which a snapshot replaces it.
     pub(crate) fn log_max(&self) -> u64 {
         // Otherwise, the same `--log-tail` would be valid on one machine and not on another.
-        let is_below_tail = self.log_tail.is_some_and(|tail| tail >= memory::DEFAULTS.log);
-        self.log_max.unwrap_or(if is_below_tail { LOG_BYTES_MAX } else { memory::DEFAULTS.log })
+        let is_below_tail = self.log_tail.is_some_and(|tail| tail >= self.defaults().log);
+        self.log_max.unwrap_or(if is_below_tail { LOG_BYTES_MAX } else { self.defaults().log })
     }
 
     /// The most that [`Self::memory_max`] can be on this machine, and how much memory it has; 0 if that is unknown. Beside the data, a

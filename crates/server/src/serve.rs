@@ -303,6 +303,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.log_tail_bytes = config.log_tail();
     replica.history_bytes_max = (config.log_max() / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
     replica.memory_bytes_max = config.memory_max();
+    replica.placement = config.placement();
     replica.eviction = config.memory_policy;
     replica.disk_reserve_bytes = config.disk_reserve;
     replica.joins = !config.join.is_empty();

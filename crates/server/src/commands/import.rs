@@ -70,6 +70,14 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             let note = rest.first().map(text).transpose()?;
             (None, MoveStep::Change { number: it, run, from, next, databases, note })
         }
+        [word, after, run, rest @ ..] if is_word(word, "exit") => {
+            let closes = match rest {
+                [] => None,
+                [word] if is_word(word, "open") || is_word(word, "closed") => Some(is_word(word, "closed")),
+                _ => return Err(CommandError::Syntax),
+            };
+            (None, MoveStep::Exit { after: number(after)?, run: number(run)?, closes })
+        }
         _ => return Err(CommandError::Syntax),
     };
     let step = LoggedWrite::Move(Box::new(step));

@@ -98,6 +98,8 @@ pub(super) fn describe_server(
     line(text, "redis_version", REDIS_VERSION);
     line(text, "redis_mode", mode);
     line(text, "quorate_version", env!("CARGO_PKG_VERSION"));
+    line(text, "quorate_group", server.config.placement().group());
+    line(text, "quorate_groups", server.config.placement().groups());
     line(text, "os", format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH));
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", std::process::id());

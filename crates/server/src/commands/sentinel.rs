@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use quorate_basis::address::Address;
+use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_connections::Message;
 use quorate_keyspace::{Spec, matches};
 use quorate_raft::NodeId;
@@ -116,14 +117,17 @@ fn is_name(call: &Call<'_>) -> bool {
     is_known
 }
 
+/// Where clients find this server as the master. With several groups, that is the proxy on its machine.
+fn master_address(server: &Server, id: NodeId) -> Option<Address> {
+    let Address { host, port } = server.topology.address(id, PortKind::Plain)?;
+    let step = if server.config.placement().is_alone() { 0 } else { GROUP_PORT_STEP };
+    Some(Address { host, port: port.checked_sub(step)? })
+}
+
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`.
 fn get_master_addr_by_name(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
-    let master = server
-        .topology
-        .master()
-        .filter(|_| is_name(call))
-        .and_then(|id| server.topology.address(id, PortKind::Plain));
+    let master = server.topology.master().filter(|_| is_name(call)).and_then(|id| master_address(server, id));
     let mut reply = call.reply();
     match master {
         None => reply.null_array(),
@@ -167,8 +171,7 @@ fn put(call: &mut Call<'_>, fields: &Fields) {
 
 /// The master under each of its names. Empty if this server knows none.
 fn master_entries(server: &Server) -> Vec<Fields> {
-    let master =
-        server.topology.master().and_then(|id| Some((id, server.topology.address(id, PortKind::Plain)?)));
+    let master = server.topology.master().and_then(|id| Some((id, master_address(server, id)?)));
     let Some((id, address)) = master else { return Vec::new() };
     let replicas = server.topology.replicas().len();
     let of_name = |name: &String| {
@@ -218,15 +221,16 @@ fn no_majority() -> CommandError {
 /// The port on which a server answers as a replica. Earlier versions have none, and some clients accept the one for a master.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
     let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
-    server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain })
+    let address = server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain });
+    // A server of one group has only some of the keys.
+    address.filter(|_| server.config.placement().is_alone())
 }
 
 /// `SENTINEL REPLICAS name` and `SENTINEL SLAVES name`.
 fn replicas(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     check_name(call)?;
     let server = call.server;
-    let Some(master) = server.topology.master().and_then(|id| server.topology.address(id, PortKind::Plain))
-    else {
+    let Some(master) = server.topology.master().and_then(|id| master_address(server, id)) else {
         return put_all(call, &[]);
     };
     let replicas =
@@ -398,9 +402,7 @@ fn confirm(call: &mut Call<'_>, word: &str, name: Option<&Bytes>) {
 
 /// The messages that tell the clients of this port to go to another server.
 pub(crate) fn switch_messages(server: &Server, Switch { from, to }: Switch) -> Vec<(ConnectionId, Message)> {
-    let (Some(from), Some(to)) =
-        (server.topology.address(from, PortKind::Plain), server.topology.address(to, PortKind::Plain))
-    else {
+    let (Some(from), Some(to)) = (master_address(server, from), master_address(server, to)) else {
         return Vec::new();
     };
     let messages = |name| {

@@ -1,13 +1,14 @@
-//! `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. They also work without a leader.
+//! `GROUP`, `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. They also work without a leader.
 
 use std::collections::BTreeSet;
 
 use quorate_basis::clock::now_ms;
 use quorate_basis::log_output;
 use quorate_raft::NodeId;
+use quorate_replica::Replica;
 use serde::Serialize;
 
-use super::{Call, CommandError, Outcome};
+use super::{Call, CommandError, Outcome, is_word};
 use crate::peers::reports::Report;
 use crate::watch::diagnosis::{diagnose, verdict};
 use crate::watch::own_report;
@@ -20,6 +21,9 @@ struct View {
     /// Its clock, in milliseconds since 1970.
     time_ms: u64,
     cluster: Option<String>,
+    /// Such as `group 2 of 3`, if there are several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
     sentence: String,
     is_serving: bool,
     servers: Vec<ServerView>,
@@ -38,6 +42,43 @@ struct ServerView {
     /// The age of the report in milliseconds.
     heard_ms: Option<u64>,
     report: Option<Report>,
+}
+
+/// `GROUP [VERDICT]`.
+pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    match &call.arguments[1..] {
+        [] => claim(call),
+        [word] if is_word(word, "verdict") => Ok(short_verdict(call)),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// The beginning of the verdict, and the address of the console. The rest needs a login.
+fn short_verdict(call: &mut Call<'_>) -> Outcome {
+    let (server, status) = (call.server, call.server.replica.status());
+    let (sentence, _) = verdict(server, &status, &diagnose(server, &status));
+    let console = server.config.http_address().map(|address| address.to_string());
+    let mut reply = call.reply();
+    reply.array(2);
+    reply.bulk(sentence.split(':').next().unwrap_or_default().as_bytes());
+    reply.bulk(console.unwrap_or_default().as_bytes());
+    Outcome::Answered
+}
+
+/// Proxies trust this answer, so it comes from the state and not from the settings.
+fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let server = call.server;
+    let replica = server.replica.get();
+    let Some(machine) = replica.as_ref().and_then(Replica::machine).filter(|it| it.limits().is_some()) else {
+        return Err(CommandError::Text("TRYAGAIN this server does not know its group yet".to_owned()));
+    };
+    let (placement, status) = (machine.keyspace().placement(), server.replica.status());
+    let mut reply = call.reply();
+    reply.array(3);
+    reply.integer(placement.group().into());
+    reply.integer(placement.groups().into());
+    reply.bulk(status.cluster.unwrap_or_default().as_bytes());
+    Ok(Outcome::Answered)
 }
 
 /// `SERVERS`.
@@ -80,6 +121,7 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         id: status.id.get(),
         time_ms: now_ms(),
         cluster: status.cluster.clone(),
+        group: Some(server.config.placement()).filter(|it| !it.is_alone()).map(|it| it.to_string()),
         sentence,
         is_serving,
         servers: all.into_iter().map(describe).collect(),

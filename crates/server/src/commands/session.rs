@@ -59,6 +59,26 @@ pub(super) fn close(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
+/// `SESSION EXTEND <session>`.
+pub(super) fn extend(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let session = session(call.argument(2)).ok_or(CommandError::Reply(ReplyError::SessionExpired))?;
+    Ok(Outcome::ask(Operation::InSession(
+        session.cluster,
+        LoggedWrite::ExtendSession { session: session.key },
+    )))
+}
+
+/// `SESSION AT <sequence>`: a proxy has sent the commands in between to other groups.
+pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let next = Seq(number(call.argument(2))?);
+    let numbering =
+        call.server.clients.states().get(call.client.id).and_then(|client| client.numbering_at(next));
+    let numbering = numbering.ok_or_else(|| {
+        CommandError::err("SESSION AT must follow SESSION USE, with its first sequence or a later one")
+    })?;
+    Ok(Outcome::Ask(Order::Continue(Box::new(numbering), false)))
+}
+
 /// A new cluster has reached its level when its log has this many entries.
 const NEW_CLUSTER_ENTRIES: u64 = 16;
 

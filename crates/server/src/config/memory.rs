@@ -19,8 +19,8 @@ const CLIENT_BYTES_MAX: u64 = 1 << 30;
 /// This part (1/n) stays free: for the kernel's buffers, and for what a server takes until all have heard that it is full.
 const RESERVE_PART: u64 = 8;
 
-/// The default limits on this machine.
-pub(super) static DEFAULTS: LazyLock<Defaults> = LazyLock::new(|| Defaults::of(available_bytes()));
+/// See [`available_bytes`]; the default limits do not change while a server runs.
+pub(super) static AVAILABLE_BYTES: LazyLock<u64> = LazyLock::new(available_bytes);
 
 /// In bytes.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) struct Defaults {
 }
 
 impl Defaults {
-    fn of(available: u64) -> Self {
+    pub(super) fn of(available: u64) -> Self {
         let known = if available == 0 { u64::MAX } else { available };
         // Whole MiB, so that they are easy to read.
         let part = |part: u64, most: u64| ((known / part) >> 20 << 20).clamp(1 << 20, most);

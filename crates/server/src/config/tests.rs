@@ -54,7 +54,7 @@ fn flags_alone_are_enough() {
     assert_eq!(config.peer_listen().to_string(), "127.0.0.1:7002");
     assert_eq!(config.peers.len(), 3);
     assert_eq!(config.election_hold, Duration::from_secs(3));
-    assert_eq!((config.log_max(), config.log_tail()), (memory::DEFAULTS.log, memory::DEFAULTS.log / 32));
+    assert_eq!((config.log_max(), config.log_tail()), (config.defaults().log, config.defaults().log / 32));
 }
 
 #[test]

@@ -341,6 +341,13 @@ fn sessions_full(server: &Server, status: &Status) -> Option<Problem> {
 fn import_open(status: &Status) -> Option<Problem> {
     let closed = status.moves.iter().filter(|it| it.phase.is_closed());
     let mut texts: Vec<String> = closed.map(|it| closed_by(it, status.time_ms)).collect();
+    if status.is_replaced {
+        texts.push(
+            "another cluster has taken the place of this one, which refuses all writes. To undo that, run `quorate import SOURCE --abort --discard-writes` \
+             for the other cluster"
+                .to_owned(),
+        );
+    }
     if texts.is_empty() && !status.imported.is_empty() {
         texts.push(
             "an import copies data, and applications cannot change its databases. End it with `quorate import SOURCE --switch` or `--abort`"

@@ -72,7 +72,9 @@ fn to_classic(text: &str) -> String {
 }
 
 fn encode(server: &Server) -> String {
-    let mut registry = Registry::with_prefix("quorate");
+    let placement = Some(server.config.placement()).filter(|placement| !placement.is_alone());
+    let group = placement.map(|placement| ("group".into(), placement.group().to_string().into()));
+    let mut registry = Registry::with_prefix_and_labels("quorate", group.into_iter());
     registry.register_collector(Box::new(Page { metrics: metrics(server), histograms: histograms(server) }));
     let mut out = String::new();
     text::encode(&mut out, &registry).expect("writing to a string does not fail");

@@ -196,6 +196,8 @@ pub(super) static ROWS: &[Row] = &[
     row("server", SLOW, "servers", 1, OURS, servers::servers)
         .also(Categories::DANGEROUS)
         .about("", "Returns what this server knows about all servers, as JSON."),
+    row("server", NO_LOGIN, "group", -1, OURS, servers::group)
+        .about("[VERDICT]", "Returns the number of this server's group, that of all groups, and its cluster; or how the group is."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
         .about("[count]", "Returns the latest lines of this server's log."),
     row("server", SLOW, "info", -1, "1.0.0", info::info)
@@ -254,9 +256,15 @@ pub(super) static ROWS: &[Row] = &[
             "session sequence acknowledged command [arg [arg ...]]",
             "Runs a command exactly once, even if it is sent several times.",
         ),
+    // It needs no permission: if it failed, the next write would get the number of another one.
+    row("session", Flags::FAST.and(Flags::NO_LOGIN).and(AT_ONCE), "session|at", 3, OURS, session::at)
+        .about("sequence", "Says which number the next command of this connection has."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|close", 3, OURS, session::close)
         .also(Categories::WRITE)
         .about("session", "Closes a session."),
+    row("session", Flags::FAST.and(NOT_IN_MULTI), "session|extend", 3, OURS, session::extend)
+        .also(Categories::WRITE)
+        .about("session", "Lets the lifetime of a session begin again."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|open", -2, OURS, session::open)
         .also(Categories::WRITE)
         .about("[TTL milliseconds]", "Opens a session."),
@@ -280,7 +288,7 @@ pub(super) static ROWS: &[Row] = &[
     row("server", CHANGES, "import|join", 4, OURS, import::join)
         .about("number databases", "Lets this session write into databases that nothing else can change."),
     row("server", CHANGES, "import|move", -3, OURS, import::take_step).about(
-        "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note]",
+        "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note] | EXIT after run [OPEN | CLOSED]",
         "Takes a step of a move from another server or back, and returns how far all moves have come.",
     ),
     row("server", MEMBERS, "members|add", -4, OURS, members::add)

@@ -1,0 +1,69 @@
+//! What `--group` does with the other settings. So all groups and the proxy of a machine share one set of them.
+
+use std::path::Path;
+
+use quorate_basis::groups::folder_of;
+use quorate_keyspace::Placement;
+use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_storage::identity::IDENTITY_FILE;
+
+use super::ServeConfig;
+
+fn has_data(folder: &Path) -> bool {
+    folder.join(IDENTITY_FILE).exists()
+}
+
+impl ServeConfig {
+    /// Which keys this server has.
+    pub(crate) fn placement(&self) -> Placement {
+        Placement::new(self.group.unwrap_or(1), self.groups).expect("checked at the start")
+    }
+
+    /// Gives one of several groups its own ports and its own folder.
+    pub(super) fn enter_group(&mut self) -> Result<(), String> {
+        let (groups, data) = (self.groups, self.data.display());
+        let group = match self.group {
+            Some(group) if group > groups => {
+                return Err(format!(
+                    "--group {group} needs the number of all groups, which is {groups}: set --groups"
+                ));
+            }
+            None if groups > 1 => return Err(format!("--groups {groups} needs --group, from 1 to {groups}")),
+            group => group.unwrap_or(1),
+        };
+        // In both cases, the server would begin without the data that is there.
+        if groups == 1 {
+            let found = (1..=GROUPS_MAX).find(|group| has_data(&self.data.join(folder_of(*group))));
+            return found.filter(|_| !has_data(&self.data)).map_or(Ok(()), |group| {
+                Err(format!(
+                    "--data {data} has the data of group {group}: set --group and --groups as before"
+                ))
+            });
+        }
+        if has_data(&self.data) {
+            return Err(format!(
+                "--data {data} is the folder of one server. With --groups, it contains a folder for each group, such as {}: \
+                 name another one",
+                folder_of(group)
+            ));
+        }
+        if self.cluster_listen.is_some() {
+            return Err("with --groups, --cluster-listen is a setting of `quorate proxy`".to_owned());
+        }
+        // Its port stays as it is, so that clients change only the host.
+        self.sentinel_listen.take_if(|_| group > 1);
+        self.data.push(folder_of(group));
+        let optional = [
+            &mut self.peer_listen,
+            &mut self.peer_advertise,
+            &mut self.advertise,
+            &mut self.http_listen,
+            &mut self.metrics_listen,
+        ];
+        let all = optional.into_iter().flatten().chain(self.peers.values_mut()).chain(&mut self.join);
+        for address in all.chain([&mut self.listen]) {
+            *address = address.of_group(group)?;
+        }
+        Ok(())
+    }
+}
