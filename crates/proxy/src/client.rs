@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Leave, NotRedis, Output, RawReplies, RawReply, Relay};
 use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -22,11 +22,11 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Commands that may wait for an answer. Above this limit, the client waits.
-const COMMAND_BYTES_MAX: usize = 64 << 20;
+pub(crate) const COMMAND_BYTES_MAX: usize = 64 << 20;
 /// Memory for a command, besides its bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// How long the last answers may take.
-const LAST_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const LAST_WAIT: Duration = Duration::from_secs(3);
 /// A command that makes servers close the connection, or crash, does so soon.
 const CLOSED_SOON: Duration = Duration::from_secs(1);
 /// A server answers within 4 seconds, if only with an error. So a connection that has lasted longer was good.
@@ -39,13 +39,13 @@ type Writer = WriteHalf<Box<dyn Socket>>;
 
 /// Bytes that were read, and how many to read at once.
 #[derive(Default)]
-struct Input {
-    bytes: BytesMut,
+pub(crate) struct Input {
+    pub(crate) bytes: BytesMut,
     room: usize,
 }
 
 impl Input {
-    async fn read(&mut self, reader: &mut Reader) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         self.room = self.room.clamp(READ_BYTES.0, READ_BYTES.1);
         self.bytes.reserve(self.room);
         let count = reader.read_buf(&mut self.bytes).await?;
@@ -88,7 +88,7 @@ enum End {
 }
 
 /// The client must be disconnected.
-struct Over;
+pub(crate) struct Over;
 
 struct Client {
     shared: Arc<Shared>,
@@ -294,6 +294,11 @@ impl Client {
 
     /// Connects to the server that answers, or gives up.
     async fn connect(&mut self) {
+        // The commands for other groups wait behind this one, so each of many must not wait for long.
+        if let Some(since) = self.shared.health.group_is_down_since().filter(|_| !self.relay.is_idle()) {
+            self.failing_since = Some(self.failing_since.map_or(since, |own| own.min(since)));
+            self.reason = self.shared.health.trouble();
+        }
         let deadline = self.failing_since.map(|since| since + self.shared.settings.wait);
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             self.relay.give_up(&mut self.out);
@@ -317,11 +322,10 @@ impl Client {
             self.begin(socket, server, &first);
             return;
         }
-        let upstream = self.shared.health.upstream();
         // The semaphore is never closed.
         let shared = self.shared.clone();
         let _place = shared.connecting.acquire().await;
-        match timeout(CONNECT_WAIT, upstream.connect(self.shared.health.server(server))).await {
+        match timeout(CONNECT_WAIT, shared.health.connect(server)).await {
             Ok(Ok(Ok(socket))) => self.begin(socket, server, &[]),
             Ok(Ok(Err(refusal))) => {
                 self.reason = format!("the login of the proxy was refused: {}", refusal.text);

@@ -7,12 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_client::upstream::{SILENCE, Upstream};
+use quorate_basis::groups::NOT_SERVING;
+use quorate_client::Refusal;
+use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use crate::questions::{self, KnownGroup};
 use crate::{Address, Secrets, Shared};
 
 /// Time between two questions.
@@ -37,6 +40,10 @@ pub(crate) struct Choice {
 pub(crate) struct Health {
     servers: Vec<Arc<str>>,
     upstream: Mutex<Arc<Upstream>>,
+    /// If this is one of several groups.
+    claim: Option<Arc<KnownGroup>>,
+    /// Since when no server answers.
+    down_since: Mutex<Option<Instant>>,
     /// Why clients cannot be served; empty if they can.
     trouble: Mutex<String>,
     choice: watch::Sender<Choice>,
@@ -48,12 +55,14 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(upstream: Upstream) -> Self {
+    pub(crate) fn new(upstream: Upstream, claim: Option<KnownGroup>) -> Self {
         // Many proxies share the servers.
         let server = fastrand::usize(..upstream.servers.len().max(1));
         Self {
             servers: upstream.servers.clone(),
             upstream: Mutex::new(Arc::new(upstream)),
+            claim: claim.map(Arc::new),
+            down_since: Mutex::default(),
             trouble: Mutex::new("no server has answered yet".to_owned()),
             choice: watch::Sender::new(Choice { server, is_well: false, is_stopping: false }),
             begun: AtomicU64::new(0),
@@ -80,8 +89,50 @@ impl Health {
         self.upstream.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Connects to a server and logs in. The second result is the refusal of the login.
+    pub(crate) async fn connect(&self, server: usize) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
+        let mut connected = self.upstream().connect(self.server(server)).await?;
+        if let (Some(claim), Ok(socket)) = (&self.claim, &mut connected) {
+            claim.verify(socket).await?;
+        }
+        Ok(connected)
+    }
+
+    /// Since when no server answers, if this is one of several groups.
+    pub(crate) fn group_is_down_since(&self) -> Option<Instant> {
+        self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Asks one server whether it is well. The result is its refusal of the login.
+    fn check(
+        &self,
+        server: usize,
+        patience: Duration,
+    ) -> impl Future<Output = io::Result<Option<String>>> + use<> {
+        let (upstream, name, claim) = (self.upstream(), self.server(server).clone(), self.claim.clone());
+        async move {
+            if let Some(claim) = claim {
+                let ask = async {
+                    let mut socket = questions::connect(&upstream, &name).await?;
+                    claim.verify(&mut socket).await?;
+                    // Without a login, a server may refuse the read below at once, with or without a majority.
+                    while upstream.login.is_none() && questions::verdict(&mut socket).await?.0 == NOT_SERVING
+                    {
+                        sleep(LEAD).await;
+                    }
+                    io::Result::Ok(())
+                };
+                let late = || {
+                    io::Error::new(io::ErrorKind::TimedOut, format!("it does not serve within {patience:?}"))
+                };
+                timeout(patience, ask).await.map_err(|_| late())??;
+            }
+            upstream.check_login(&name, patience).await
+        }
+    }
+
     /// From now on, connections use these.
-    pub(crate) fn renew(&self, Secrets { tls, login }: Secrets) {
+    pub(crate) fn renew(&self, Secrets { tls, login, .. }: Secrets) {
         let upstream = Upstream { servers: self.servers.clone(), tls, login };
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
         self.hurry.notify_one();
@@ -152,9 +203,17 @@ impl Health {
         let before = *self.choice.borrow();
         let mut reason = String::new();
         let mut choice = Choice { is_well: true, ..before };
-        let refusal = match self.upstream().check_login(self.server(before.server), PATIENCE).await {
-            Ok(refusal) => refusal,
-            Err(error) => {
+        let checked = match &self.claim {
+            Some(claim) if let Err(unknown) = claim.learn(&self.upstream()).await => Err(unknown),
+            Some(_) | None => Ok(self.check(before.server, PATIENCE).await),
+        };
+        let refusal = match checked {
+            Ok(Ok(refusal)) => refusal,
+            Err(unknown) => {
+                (choice.is_well, reason) = (false, unknown);
+                None
+            }
+            Ok(Err(error)) => {
                 reason = self.explain(before.server, &error);
                 let refusal;
                 (choice, refusal) = self.find_another(before.server, &mut reason).await;
@@ -170,6 +229,9 @@ impl Health {
             None => String::new(),
         };
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        let mut down_since = self.down_since.lock().unwrap_or_else(PoisonError::into_inner);
+        *down_since = (!choice.is_well).then(|| down_since.unwrap_or_else(Instant::now));
+        drop(down_since);
         self.choice.send_if_modified(|old| {
             choice.is_stopping = old.is_stopping;
             std::mem::replace(old, choice) != choice
@@ -181,10 +243,10 @@ impl Health {
     /// Asks all servers at once. The second result is the refusal of the login.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
-        for (server, name) in self.servers.iter().cloned().enumerate() {
-            let upstream = self.upstream();
+        for server in 0..self.servers.len() {
+            let check = self.check(server, SILENCE);
             questions.spawn(async move {
-                let answer = upstream.check_login(&name, SILENCE).await;
+                let answer = check.await;
                 if server != silent {
                     sleep(LEAD).await;
                 }

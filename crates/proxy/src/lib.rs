@@ -5,12 +5,15 @@
 //! | module | task |
 //! |---|---|
 //! | `client` | one client: moves bytes between it, its [`Relay`], and a server |
+//! | `groups`, `routed` | several groups, and one client of them |
+//! | `questions` | what servers and other proxies say about themselves |
+//! | `nodes` | the proxies that clients of Redis Cluster are told about |
 //! | `health` | finds out which server to use |
 //! | `memory` | what all clients need together |
 //! | `secrets` | reads the certificates and the password again when they change |
 //! | `spare` | connections and sessions of clients that have left, for the next ones |
 //! | `listener` | accepts clients |
-//! | `http`, `metrics` | health checks and figures |
+//! | `http`, `metrics`, `overview` | health checks, figures, and the page for several groups |
 //!
 //! The [`Relay`] decides which commands are sent again, and when. The Rust client uses it, too.
 //!
@@ -19,11 +22,16 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod groups;
 mod health;
 mod http;
 mod listener;
 mod memory;
 mod metrics;
+mod nodes;
+mod overview;
+mod questions;
+mod routed;
 mod secrets;
 mod spare;
 
@@ -33,17 +41,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorate_basis::address::Address as HostAndPort;
 use quorate_client::upstream::Upstream;
+use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::warn;
 
+use groups::Groups;
 use health::Health;
 use listener::Listener;
 use memory::Memory;
 use metrics::Metrics;
+use routed::NodePort;
 pub use secrets::{Renew, Secrets};
 use spare::Spare;
 
@@ -70,8 +82,14 @@ impl fmt::Display for Address {
 pub struct Settings {
     /// The cluster.
     pub upstream: Upstream,
+    /// The servers of each group, in place of those of `upstream`. Empty if there is only one group.
+    pub groups: Vec<Vec<Arc<str>>>,
     /// Where clients connect.
     pub listen: Vec<Address>,
+    /// With several groups, where clients of Redis Cluster connect. Each group adds its step to this port.
+    pub cluster_listen: Option<HostAndPort>,
+    /// With several groups, how the connections of clients are encrypted.
+    pub for_clients: Option<Arc<ServerConfig>>,
     /// How long a command is sent again if no server answers.
     pub wait: Duration,
     /// Clients at the same time. Others wait until one leaves.
@@ -82,7 +100,7 @@ pub struct Settings {
     pub http_listen: Option<String>,
 }
 
-/// What all clients share.
+/// What all clients of one group share.
 struct Shared {
     settings: Settings,
     health: Health,
@@ -90,7 +108,7 @@ struct Shared {
     metrics: Metrics,
     /// Places for clients that connect to a server now: more at once than it accepts would wait for a second and longer.
     connecting: Semaphore,
-    memory: Memory,
+    memory: Arc<Memory>,
 }
 
 /// Clients that connect to a server at the same time.
@@ -106,7 +124,19 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
     let mut listeners = Vec::new();
     for address in &settings.listen {
-        listeners.push(Listener::bind(address).await.with_context(|| format!("--listen {address}"))?);
+        listeners.push((Listener::bind(address).await.with_context(|| format!("--listen {address}"))?, None));
+    }
+    if let Some(first) = &settings.cluster_listen {
+        for (group, _) in (0..).zip(0..=settings.groups.len()) {
+            let address = Address::Tcp(first.of_group(group).map_err(anyhow::Error::msg)?.to_string());
+            let listener = Listener::bind(&address)
+                .await
+                .with_context(|| format!("--cluster-listen {first}: {address}"))?;
+            listeners.push((
+                listener,
+                Some(NodePort { group: Some(group).filter(|group| *group > 0), address: first.clone() }),
+            ));
+        }
     }
     let http = match &settings.http_listen {
         Some(address) => {
@@ -115,37 +145,28 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
         None => None,
     };
     let places = Arc::new(Semaphore::new(settings.clients_max));
-    let shared = Arc::new(Shared {
-        health: Health::new(settings.upstream.clone()),
-        spare: Spare::default(),
-        metrics: Metrics::default(),
-        connecting: Semaphore::new(CONNECTING_MAX),
-        memory: Memory::new(settings.client_memory_max),
-        settings,
-    });
-    shared.health.begin(&shared.settings.listen).await?;
+    let groups = Arc::new(Groups::new(&settings));
+    groups.begin().await?;
     if let Some(http) = http {
-        tokio::spawn(http::serve(shared.clone(), http));
+        tokio::spawn(http::serve(groups.clone(), http));
     }
-    tokio::spawn(secrets::watch(shared.clone(), renew));
+    tokio::spawn(secrets::watch(groups.clone(), renew));
+    // Also after `stop`: if a server dies then, the clients need another one.
+    tokio::spawn(groups.clone().watch());
     let mut accepting = JoinSet::new();
-    for listener in listeners {
-        accepting.spawn(listener.accept(shared.clone(), places.clone()));
+    for (listener, node) in listeners {
+        accepting.spawn(listener.accept(groups.clone(), places.clone(), node));
     }
-    tokio::select! {
-        () = shared.health.watch(&shared) => {}
-        () = stop => {}
+    if settings.cluster_listen.is_some() {
+        tokio::spawn(nodes::watch(groups.clone()));
     }
+    stop.await;
     accepting.abort_all();
-    shared.health.stop();
+    groups.stop();
     // All places are free when the last client has left.
-    let all = u32::try_from(shared.settings.clients_max).unwrap_or(u32::MAX);
-    tokio::select! {
-        // If a server dies now, the clients need another one.
-        () = shared.health.watch(&shared) => {}
-        left = timeout(STOP_WAIT, places.acquire_many(all)) => if left.is_err() {
-            warn!("stopped while commands had no answer after {STOP_WAIT:?}");
-        }
+    let all = u32::try_from(settings.clients_max).unwrap_or(u32::MAX);
+    if timeout(STOP_WAIT, places.acquire_many(all)).await.is_err() {
+        warn!("stopped while commands had no answer after {STOP_WAIT:?}");
     }
     Ok(())
 }

@@ -10,17 +10,28 @@ use std::time::Duration;
 use quorate_client::upstream::Socket;
 use rustix::fs::Mode;
 use rustix::process::umask;
-use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixStream, lookup_host};
+use rustls::ServerConfig;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
-use crate::{Address, Shared, client};
+use crate::Address;
+use crate::groups::Groups;
+use crate::routed::NodePort;
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Clients that wait to be accepted. Others would try again after a second.
 const BACKLOG: u32 = 4_096;
+/// How long a client may take to begin encryption, and to finish that.
+const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
+/// The first byte of an encrypted connection. No command begins with it.
+const HANDSHAKE: u8 = 0x16;
+const NOT_ENCRYPTED: &[u8] =
+    b"-ERR this proxy has a certificate, so clients on other machines must use TLS\r\n";
 
 pub(crate) enum Listener {
     Tcp(TcpListener),
@@ -42,14 +53,16 @@ impl Listener {
         }
     }
 
-    pub(crate) async fn accept(self, shared: Arc<Shared>, places: Arc<Semaphore>) {
+    /// `node`: this is a port for clients of Redis Cluster, perhaps that of one group.
+    pub(crate) async fn accept(self, groups: Arc<Groups>, places: Arc<Semaphore>, node: Option<NodePort>) {
         // The semaphore is never closed.
         while let Ok(place) = places.clone().acquire_owned().await {
             match self.next().await {
-                Ok(socket) => {
-                    let shared = shared.clone();
+                Ok(arrival) => {
+                    let (groups, node) = (groups.clone(), node.clone());
                     tokio::spawn(async move {
-                        client::serve(shared, socket).await;
+                        // An error only concerns this client.
+                        let _ = arrival.serve(groups, node).await;
                         drop(place);
                     });
                 }
@@ -61,18 +74,58 @@ impl Listener {
         }
     }
 
-    async fn next(&self) -> io::Result<Box<dyn Socket>> {
+    async fn next(&self) -> io::Result<Arrival> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
                 // Otherwise an answer may wait for the next command.
                 stream.set_nodelay(true)?;
                 rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
-                Ok(Box::new(stream))
+                Ok(Arrival::Tcp(stream))
             }
-            Self::Unix(listener) => Ok(Box::new(listener.accept().await?.0)),
+            Self::Unix(listener) => Ok(Arrival::Unix(listener.accept().await?.0)),
         }
     }
+}
+
+/// A client that has just connected.
+enum Arrival {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+impl Arrival {
+    async fn serve(self, groups: Arc<Groups>, mut node: Option<NodePort>) -> io::Result<()> {
+        let socket: Box<dyn Socket> = match self {
+            Self::Unix(stream) => Box::new(stream),
+            Self::Tcp(stream) => {
+                if let Some(node) = node.as_mut().filter(|node| node.address.is_unspecified()) {
+                    node.address.host = stream.local_addr()?.ip().to_canonical().to_string();
+                }
+                match groups.tls() {
+                    Some(tls) => Box::pin(secure(stream, tls)).await?,
+                    None => Box::new(stream),
+                }
+            }
+        };
+        groups.serve(socket, node).await;
+        Ok(())
+    }
+}
+
+/// Like a server, a proxy with a certificate accepts plain connections only from its own machine.
+async fn secure(mut stream: TcpStream, tls: Arc<ServerConfig>) -> io::Result<Box<dyn Socket>> {
+    let (mut first, is_local) = ([0], stream.peer_addr()?.ip().to_canonical().is_loopback());
+    // Libraries open connections long before they use them.
+    timeout(if is_local { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
+    if first == [HANDSHAKE] {
+        return Ok(Box::new(timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls).accept(stream)).await??));
+    }
+    if is_local {
+        return Ok(Box::new(stream));
+    }
+    stream.write_all(NOT_ENCRYPTED).await?;
+    Err(io::ErrorKind::PermissionDenied.into())
 }
 
 async fn listen(address: &str) -> io::Result<TcpListener> {

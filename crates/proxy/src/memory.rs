@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -32,13 +33,21 @@ pub(crate) struct Memory {
     shares: Mutex<Vec<Weak<Share>>>,
     /// When the log has last said that a client was disconnected.
     logged_at: Mutex<Option<Instant>>,
+    /// Signals that some clients must leave.
+    pub(crate) has_evicted: Notify,
 }
 
 impl Memory {
     /// 0 is no limit.
     pub(crate) fn new(bytes_max: u64) -> Self {
         let bytes_max = usize::try_from(bytes_max).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        Self { bytes_max, bytes: AtomicUsize::new(0), shares: Mutex::default(), logged_at: Mutex::default() }
+        Self {
+            bytes_max,
+            bytes: AtomicUsize::new(0),
+            shares: Mutex::default(),
+            logged_at: Mutex::default(),
+            has_evicted: Notify::new(),
+        }
     }
 
     /// A client has come.
@@ -65,7 +74,11 @@ impl Memory {
             return false;
         }
         let total = self.bytes.fetch_add(bytes - before, Ordering::Relaxed) + bytes - before;
-        total > self.bytes_max && self.evict()
+        let must_leave = total > self.bytes_max && self.evict();
+        if must_leave {
+            self.has_evicted.notify_one();
+        }
+        must_leave
     }
 
     /// Whether clients should send no more commands until others have their answers.

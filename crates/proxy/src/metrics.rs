@@ -2,10 +2,12 @@
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-#[derive(Debug, Default)]
+/// A clone counts in the same figures.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
     pub(crate) clients: Gauge,
     pub(crate) commands: Counter,
@@ -16,8 +18,13 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// The figures as Prometheus reads them.
-    pub(crate) fn text(&self) -> String {
+    /// For the lines to one of several groups. Their clients and commands are counted before they are routed.
+    pub(crate) fn for_lines(&self) -> Self {
+        Self { clients: Gauge::default(), commands: Counter::default(), ..self.clone() }
+    }
+
+    /// The figures as Prometheus reads them. `serving` says for each group whether it serves.
+    pub(crate) fn text(&self, serving: &[bool]) -> String {
         let mut registry = Registry::with_prefix("quorate_proxy");
         registry.register("clients", "Clients that are connected", self.clients.clone());
         registry.register("commands", "Commands of clients", self.commands.clone());
@@ -37,6 +44,13 @@ impl Metrics {
             "Clients that were disconnected because of --client-memory-max",
             self.evicted_clients.clone(),
         );
+        if serving.len() > 1 {
+            let serves = Family::<[(&str, u8); 1], Gauge>::default();
+            for (group, is_serving) in (1..).zip(serving) {
+                serves.get_or_create(&[("group", group)]).set(i64::from(*is_serving));
+            }
+            registry.register("group_serves", "Whether a server of this group answers", serves);
+        }
         let mut text = String::new();
         // Writing to a string cannot fail.
         let _ = encode(&mut text, &registry);

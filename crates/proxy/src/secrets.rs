@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Login, Tls};
+use rustls::ServerConfig;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::Shared;
+use crate::groups::Groups;
 
 /// Time between two looks at the files.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -20,13 +21,15 @@ pub struct Secrets {
     pub tls: Option<Tls>,
     /// `None` if each client logs in itself.
     pub login: Option<Login>,
+    /// How it encrypts the connections of its clients, if it can.
+    pub for_clients: Option<Arc<ServerConfig>>,
 }
 
 /// Reads the files again. Returns `None` if they have not changed.
 pub type Renew = Box<dyn FnMut() -> anyhow::Result<Option<Secrets>> + Send>;
 
 /// Looks for changed files as long as the proxy runs. After an error, the old secrets stay.
-pub(crate) async fn watch(shared: Arc<Shared>, mut renew: Renew) {
+pub(crate) async fn watch(groups: Arc<Groups>, mut renew: Renew) {
     let mut last_error = String::new();
     loop {
         sleep(READ_EVERY).await;
@@ -36,7 +39,7 @@ pub(crate) async fn watch(shared: Arc<Shared>, mut renew: Renew) {
         let error = match found {
             Ok(Some(secrets)) => {
                 info!("read the certificates and the password again");
-                shared.health.renew(secrets);
+                groups.renew(&secrets);
                 String::new()
             }
             Ok(None) => String::new(),

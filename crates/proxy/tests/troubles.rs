@@ -72,6 +72,9 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
     let address = format!("127.0.0.1:{port}");
     let settings = Settings {
+        groups: Vec::new(),
+        cluster_listen: None,
+        for_clients: None,
         upstream: Upstream { servers, tls: None, login: None },
         listen: vec![Address::Tcp(address.clone())],
         wait: Duration::from_secs(10),

@@ -1,0 +1,181 @@
+//! The groups behind this proxy. Each is served as if it were the only one; `routed` makes one server of them.
+
+use std::future::pending;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_client::upstream::{Socket, Upstream};
+use quorate_routing::GroupSet;
+use rustls::ServerConfig;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use crate::health::Health;
+use crate::memory::Memory;
+use crate::metrics::Metrics;
+use crate::nodes::{self, Proxy};
+use crate::overview::Overview;
+use crate::questions::KnownGroup;
+use crate::routed::NodePort;
+use crate::spare::Spare;
+use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed};
+
+/// What all clients of several groups must know.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct News {
+    pub(crate) serving: GroupSet,
+    /// For each machine its proxy, if that answers, and has a port for clients of Redis Cluster.
+    pub(crate) proxies: Arc<[Option<Proxy>]>,
+    /// The proxy is about to end. Clients leave when they have their answers.
+    pub(crate) is_stopping: bool,
+}
+
+/// See the module.
+pub(crate) struct Groups {
+    /// In the order of their numbers. Never empty.
+    pub(crate) all: Vec<Arc<Shared>>,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) metrics: Metrics,
+    pub(crate) overview: Overview,
+    /// See [`Proxy::id`].
+    pub(crate) id: String,
+    /// What other proxies hear about this one.
+    pub(crate) description: String,
+    tls: Mutex<Option<Arc<ServerConfig>>>,
+    news: watch::Sender<News>,
+}
+
+impl Groups {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let (memory, metrics) = (Arc::new(Memory::new(settings.client_memory_max)), Metrics::default());
+        let shared = |health, metrics| {
+            let (spare, connecting) = (Spare::default(), Semaphore::new(CONNECTING_MAX));
+            Arc::new(Shared {
+                settings: settings.clone(),
+                health,
+                spare,
+                metrics,
+                connecting,
+                memory: memory.clone(),
+            })
+        };
+        let count = u8::try_from(settings.groups.len()).expect("there are few groups");
+        let one_of_several = |(group, servers): (u8, &Vec<Arc<str>>)| {
+            let upstream = Upstream { servers: servers.clone(), ..settings.upstream.clone() };
+            shared(Health::new(upstream, Some(KnownGroup::new(group, count))), metrics.for_lines())
+        };
+        let all = match count {
+            0 => vec![shared(Health::new(settings.upstream.clone(), None), metrics.clone())],
+            _ => (1..).zip(&settings.groups).map(one_of_several).collect(),
+        };
+        let (id, tls) = (format!("{:032x}", fastrand::u128(..)), Mutex::new(settings.for_clients.clone()));
+        let description = nodes::describe(&id, settings.cluster_listen.as_ref().map(|address| address.port));
+        Self {
+            all,
+            memory,
+            metrics,
+            overview: Overview::default(),
+            id,
+            description,
+            tls,
+            news: watch::Sender::default(),
+        }
+    }
+
+    /// How to encrypt the connections of clients, if the proxy has a certificate.
+    pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// From now on, connections use these.
+    pub(crate) fn renew(&self, secrets: &Secrets) {
+        self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&secrets.for_clients);
+        self.all.iter().for_each(|shared| shared.health.renew(secrets.clone()));
+    }
+
+    pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
+        self.news.send_if_modified(|news| std::mem::replace(&mut news.proxies, proxies.clone()) != *proxies);
+    }
+
+    /// For each group, whether a server answers.
+    pub(crate) fn serving(&self) -> Vec<bool> {
+        self.all.iter().map(|shared| shared.health.choice().borrow().is_well).collect()
+    }
+
+    pub(crate) fn count(&self) -> u8 {
+        self.all.len() as u8
+    }
+
+    pub(crate) fn news(&self) -> watch::Receiver<News> {
+        self.news.subscribe()
+    }
+
+    /// See [`Health::begin`].
+    pub(crate) async fn begin(&self) -> anyhow::Result<()> {
+        let mut begun = JoinSet::new();
+        for shared in self.all.iter().cloned() {
+            begun.spawn(async move { shared.health.begin(&shared.settings.listen).await });
+        }
+        begun.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
+        self.tell_serving();
+        Ok(())
+    }
+
+    fn tell_serving(&self) {
+        let serving =
+            (1..).zip(self.serving()).filter_map(|(group, serves)| serves.then_some(group)).collect();
+        self.news.send_if_modified(|news| std::mem::replace(&mut news.serving, serving) != serving);
+    }
+
+    /// Looks after all groups, and never ends.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        for shared in self.all.iter().cloned() {
+            let (groups, mut choice) = (self.clone(), shared.health.choice());
+            tokio::spawn(async move { shared.health.watch(&shared).await });
+            tokio::spawn(async move {
+                while choice.changed().await.is_ok() {
+                    groups.tell_serving();
+                }
+            });
+        }
+        if self.count() == 1 {
+            return pending().await;
+        }
+        loop {
+            self.memory.has_evicted.notified().await;
+            // Each client looks whether it must leave.
+            self.all.iter().for_each(|shared| shared.health.wake_all());
+            self.news.send_modify(|_| {});
+        }
+    }
+
+    /// Serves a client until it leaves.
+    pub(crate) async fn serve(self: Arc<Self>, socket: Box<dyn Socket>, port: Option<NodePort>) {
+        match &self.all[..] {
+            [only] => client::serve(only.clone(), socket).await,
+            _ => Box::pin(routed::serve(self, socket, port)).await,
+        }
+    }
+
+    /// Tells all clients that the proxy ends.
+    pub(crate) fn stop(&self) {
+        match &self.all[..] {
+            [only] => only.health.stop(),
+            // An idle line must stay while its client waits for another group.
+            _ => self.news.send_modify(|news| news.is_stopping = true),
+        }
+    }
+
+    /// Whether clients can be served, and a line for each group. One group is enough: otherwise a load balancer would give up all
+    /// proxies at once.
+    pub(crate) fn readiness(&self) -> (bool, String) {
+        let (mut is_ready, mut text) = (false, String::new());
+        for (group, Shared { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {
+            let trouble = health.trouble();
+            is_ready |= trouble.is_empty();
+            let name = if self.count() == 1 { String::new() } else { format!("group {group}: ") };
+            let answers = format!("{} answers", health.server(health.choice().borrow().server));
+            text += &format!("{name}{}\n", if trouble.is_empty() { answers } else { trouble });
+        }
+        (is_ready, text)
+    }
+}

@@ -1,0 +1,90 @@
+//! The nodes that clients of Redis Cluster are told about: a port for each group on each machine whose proxy answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_basis::address::Address;
+use quorate_client::upstream::Upstream;
+use quorate_routing::{ClusterMap, ClusterNode};
+use tokio::time::sleep;
+
+use crate::groups::Groups;
+use crate::questions;
+
+/// Time between two looks at the other proxies.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// A proxy, and where such clients reach it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Proxy {
+    /// 32 hexadecimal digits, which are others after a restart.
+    pub(crate) id: String,
+    pub(crate) address: Address,
+}
+
+/// What a proxy with this id and this port for such clients says in its answer to `GROUP`.
+pub(crate) fn describe(id: &str, port: Option<u16>) -> String {
+    port.map_or_else(String::new, |port| format!("{id} {port}"))
+}
+
+fn parse(machine: &str, description: &[u8]) -> Option<Proxy> {
+    let (id, port) = std::str::from_utf8(description).ok()?.split_once(' ')?;
+    let address = Address { port: port.parse().ok()?, ..machine.parse().ok()? };
+    (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then(|| Proxy { id: id.to_owned(), address })
+}
+
+/// Asks the machines for as long as the proxy runs.
+pub(crate) async fn watch(groups: Arc<Groups>) {
+    loop {
+        let first = &groups.all[0];
+        // The others have the same settings, so they encrypt if this one does.
+        let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
+        let machines = Upstream { tls, ..first.settings.upstream.clone() };
+        let answers = questions::ask_all(&machines, [0, groups.count()]).await;
+        let proxies = answers.iter().map(|(machine, answer)| parse(machine, answer.as_ref().ok()?));
+        groups.tell_proxies(&proxies.collect());
+        sleep(ASK_EVERY).await;
+    }
+}
+
+/// What the client of `own` is told on the port for this group. `machines` has the proxy of each machine, if it answers. A proxy that is not among
+/// them runs beside its application, and names only itself.
+pub(crate) fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
+    let alone = [Some(own.clone())];
+    let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };
+    let id = |proxy: &Proxy, group: u8| format!("{}{group:08x}", proxy.id);
+    let shard = |group: u8| {
+        // The groups begin with different machines, and the failure of one changes only its own.
+        let in_turn = machines.iter().cycle().skip(usize::from(group - 1)).take(machines.len()).flatten();
+        let node = |proxy: &Proxy| {
+            let Address { host, port } = proxy.address.of_group(group).ok()?;
+            Some(ClusterNode { id: id(proxy, group), host, port })
+        };
+        in_turn.filter_map(node).collect()
+    };
+    ClusterMap { shards: (1..=groups).map(shard).collect(), myself: id(own, group), epoch: 1, offset: 1 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn masters(machines: &[Option<Proxy>], own: &Proxy) -> Vec<String> {
+        let shards = map(machines, own, (1, 4)).shards;
+        shards.iter().map(|nodes| format!("{}:{}", nodes[0].host, nodes[0].port)).collect()
+    }
+
+    #[test]
+    fn the_groups_are_spread_over_the_proxies_that_answer() {
+        let [a, b, c] = ["a", "b", "c"]
+            .map(|host| parse(&format!("{host}:1"), describe(&host.repeat(32), Some(7000)).as_bytes()));
+        let own = a.clone().unwrap();
+        assert_eq!(
+            masters(&[a.clone(), b.clone(), c.clone()], &own),
+            ["a:7010", "b:7020", "c:7030", "a:7040"]
+        );
+        assert_eq!(masters(&[a, None, c.clone()], &own), ["a:7010", "c:7020", "c:7030", "a:7040"]);
+        assert_eq!(masters(&[b, c], &own), ["a:7010", "a:7020", "a:7030", "a:7040"]);
+    }
+}

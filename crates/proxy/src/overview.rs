@@ -1,0 +1,102 @@
+//! The page with one verdict for all groups, and a link to the console of each. It needs no login, so it says no more than a health check.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_basis::address::Address;
+use quorate_basis::groups::{NOT_SERVING, verdict};
+use quorate_client::upstream::SILENCE;
+use quorate_keyspace::{DATABASES, Home, Placement};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use crate::groups::Groups;
+use crate::{Shared, questions};
+
+/// The servers are not asked more often.
+const FRESH_FOR: Duration = Duration::from_secs(1);
+const PAGE: &str = include_str!("overview.html");
+
+/// The last page, and when it was made.
+#[derive(Default)]
+pub(crate) struct Overview(Mutex<Option<(Instant, String)>>);
+
+impl Overview {
+    pub(crate) async fn page(&self, groups: &Groups) -> String {
+        let mut last = self.0.lock().await;
+        if let Some((_, page)) = last.as_ref().filter(|(at, _)| at.elapsed() < FRESH_FOR) {
+            return page.clone();
+        }
+        let mut asked = JoinSet::new();
+        for (place, shared) in groups.all.iter().cloned().enumerate() {
+            asked.spawn(async move { (place, state(shared).await) });
+        }
+        let mut states = asked.join_all().await;
+        states.sort_by_key(|(place, _)| *place);
+        let states: Vec<_> = states.into_iter().map(|(_, state)| state).collect();
+        last.insert((Instant::now(), render(&states))).1.clone()
+    }
+}
+
+/// How the verdict about a group begins, and the address of its console.
+async fn state(shared: Arc<Shared>) -> (String, Option<Address>) {
+    let (health, choice) = (&shared.health, *shared.health.choice().borrow());
+    if !choice.is_well {
+        return (NOT_SERVING.to_owned(), None);
+    }
+    let ask = async {
+        questions::verdict(&mut questions::connect(&health.upstream(), health.server(choice.server)).await?)
+            .await
+    };
+    timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or_else(|| ("Unknown".to_owned(), None))
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn class(verdict: &str) -> &'static str {
+    match verdict {
+        _ if verdict.starts_with("Healthy") => "good",
+        _ if verdict.starts_with(NOT_SERVING) => "bad",
+        _ => "warn",
+    }
+}
+
+fn render(states: &[(String, Option<Address>)]) -> String {
+    let groups = states.len() as u8;
+    let row = |(group, (word, console)): (u8, &(String, Option<Address>))| {
+        let slots = Placement::new(group, groups).map(Placement::slots)?;
+        let databases = (1..DATABASES as u8).filter(|number| Home::Database(*number).group(groups) == group);
+        let databases = databases.map(|number| number.to_string()).collect::<Vec<_>>().join(", ");
+        let link = console.as_ref().map_or_else(String::new, |console| {
+            let scheme = if console.is_loopback() { "http" } else { "https" };
+            format!("<a href=\"{scheme}://{0}/\">{0}</a>", escaped(&console.to_string()))
+        });
+        let (class, word, first, last) = (class(word), escaped(word), slots.start(), slots.end());
+        Some(format!(
+            "<tr><th scope=\"row\">{group}<td class=\"{class}\">{word}<td>{first}–{last}<td>{databases}<td>{link}\n"
+        ))
+    };
+    let rows: String = (1..).zip(states).filter_map(row).collect();
+    let verdict = verdict(states.iter().map(|(word, _)| &**word));
+    PAGE.replace("{class}", class(&verdict)).replace("{verdict}", &verdict).replace("{rows}", &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_server_says_stays_text() {
+        let page = render(&[
+            ("Degraded<script>".to_owned(), Some(Address { host: "\"><b".to_owned(), port: 1 })),
+            ("Healthy".to_owned(), None),
+        ]);
+        assert!(
+            page.contains("Degraded: group 1 of 2.") && !page.contains("<script") && !page.contains("\"><b"),
+            "{page}"
+        );
+    }
+}

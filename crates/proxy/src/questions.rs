@@ -1,0 +1,127 @@
+//! `GROUP`: what servers and other proxies say about themselves. It needs no login.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use quorate_basis::address::Address;
+use quorate_client::upstream::{SILENCE, Socket, Upstream};
+use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
+use quorate_routing::Claim;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// No answer is longer.
+const ANSWER_BYTES_MAX: usize = 4 << 10;
+
+/// One of several groups, and the cluster that it is.
+#[derive(Debug)]
+pub(crate) struct KnownGroup {
+    /// Its number, and that of all groups.
+    numbers: [u8; 2],
+    claim: Claim,
+}
+
+impl KnownGroup {
+    pub(crate) fn new(group: u8, groups: u8) -> Self {
+        Self { numbers: [group, groups], claim: Claim::default() }
+    }
+
+    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree.
+    pub(crate) async fn learn(&self, upstream: &Upstream) -> Result<(), String> {
+        if self.claim.is_known() {
+            return Ok(());
+        }
+        let (mut clusters, mut reasons) = (Vec::new(), Vec::new());
+        for (server, answer) in ask_all(upstream, self.numbers).await {
+            match answer {
+                Ok(cluster) => clusters.push((server, cluster)),
+                Err(error) => reasons.push(format!("{server}: {error}")),
+            }
+        }
+        self.claim.learn(&clusters).map_err(|[first, second]| {
+            format!("{first} and {second} belong to different clusters, and both claim to be group {}: stop one of them", self.numbers[0])
+        })?;
+        if self.claim.is_known() { Ok(()) } else { Err(reasons.join("; ")) }
+    }
+
+    /// Fails unless the server of this connection belongs to the known cluster.
+    pub(crate) async fn verify(&self, socket: &mut Box<dyn Socket>) -> io::Result<()> {
+        if self.claim.accepts(&name_of(socket, self.numbers).await?) {
+            return Ok(());
+        }
+        Err(io::Error::other(
+            "it belongs to another cluster than before. If this group was restored, restart all proxies",
+        ))
+    }
+}
+
+/// Connects without a login.
+pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Result<Box<dyn Socket>> {
+    let stranger = Upstream { login: None, ..upstream.clone() };
+    stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
+}
+
+/// [`name_of`] for all these servers, in their order.
+pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, io::Result<Bytes>)> {
+    let mut questions = JoinSet::new();
+    for (place, server) in upstream.servers.iter().cloned().enumerate() {
+        let upstream = upstream.clone();
+        questions.spawn(async move {
+            let answer =
+                timeout(SILENCE, async { name_of(&mut connect(&upstream, &server).await?, numbers).await })
+                    .await;
+            (place, (server, answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))))
+        });
+    }
+    let mut answers = questions.join_all().await;
+    answers.sort_by_key(|(place, _)| *place);
+    answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+/// The id of the server's cluster, if its group and the number of groups are these. A proxy is group 0.
+async fn name_of(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::Result<Bytes> {
+    match &ask(socket, &["GROUP"]).await?[..] {
+        [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), ..]
+            if [*own, *all] == [group, groups].map(i64::from) =>
+        {
+            Ok(Bytes::copy_from_slice(name))
+        }
+        [Frame::Integer(own), Frame::Integer(all), ..] => Err(io::Error::other(format!(
+            "it is group {own} of {all}, not {group} of {groups}: check --groups and --servers"
+        ))),
+        _ => Err(io::Error::other("its answer to GROUP is not that of Quorate")),
+    }
+}
+
+/// How the server's verdict about its group begins, and the address of its console.
+pub(crate) async fn verdict(socket: &mut Box<dyn Socket>) -> io::Result<(String, Option<Address>)> {
+    let items = ask(socket, &["GROUP", "VERDICT"]).await?;
+    let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
+    Ok((text(0).ok_or(io::ErrorKind::InvalidData)?, text(1).and_then(|address| address.parse().ok())))
+}
+
+/// The items of the answer.
+async fn ask(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Vec<Frame>> {
+    let (mut bytes, mut decoder) = (BytesMut::new(), ReplyDecoder::new(ReplyLimits::default()));
+    encode_command(&mut bytes, question);
+    socket.write_all_buf(&mut bytes).await?;
+    socket.flush().await?;
+    let mut received = 0;
+    while received < ANSWER_BYTES_MAX {
+        match socket.read_buf(&mut bytes).await? {
+            0 => break,
+            count => received += count,
+        }
+        match decoder.decode(&mut bytes).map_err(io::Error::other)? {
+            Some(Frame::Error(text)) => {
+                return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));
+            }
+            Some(Frame::Array(items)) => return Ok(items),
+            Some(_) => return Ok(Vec::new()),
+            None => {}
+        }
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
+}

@@ -1,0 +1,266 @@
+//! One client of several groups: moves bytes between it, its [`Router`], and its lines. At the other end of each line is what serves a client
+//! of one group.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use quorate_basis::address::Address;
+use quorate_client::relay::{RawReplies, RawReply};
+use quorate_client::upstream::Socket;
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
+use quorate_routing::{ClusterMap, EXTEND_EVERY_MS, Node, Output, Router, ToLines};
+use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+
+use crate::client::{self, COMMAND_BYTES_MAX, Input, LAST_WAIT, Over};
+use crate::groups::{Groups, News};
+use crate::memory::Share;
+use crate::nodes::{self, Proxy};
+
+/// Bytes that are on their way in each direction of a line.
+const LINE_BYTES: usize = 64 << 10;
+
+struct Line {
+    stream: DuplexStream,
+    commands: BytesMut,
+    input: Input,
+    replies: RawReplies,
+}
+
+struct Client {
+    groups: Arc<Groups>,
+    router: Router,
+    out: Output,
+    /// Encrypted bytes may wait after they were written.
+    is_flushed: bool,
+    /// For each group. A line is opened for its first command.
+    lines: Vec<Option<Line>>,
+    commands: CommandDecoder,
+    input: Input,
+    share: Arc<Share>,
+    /// The client sends nothing any more.
+    is_leaving: bool,
+    /// It has broken the protocol, and gets this error after its answers.
+    last_words: Option<String>,
+}
+
+/// A port for clients of Redis Cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct NodePort {
+    /// `None` for the one in the settings.
+    pub(crate) group: Option<u8>,
+    /// That one, at the address which the client has used.
+    pub(crate) address: Address,
+}
+
+impl NodePort {
+    fn map(&self, groups: &Groups, news: &News) -> Arc<ClusterMap> {
+        let own = Proxy { id: groups.id.clone(), address: self.address.clone() };
+        Arc::new(nodes::map(&news.proxies, &own, (self.group.unwrap_or(1), groups.count())))
+    }
+}
+
+/// Serves a client until it leaves.
+pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Option<NodePort>) {
+    groups.metrics.clients.inc();
+    let mut news = groups.news();
+    let first = news.borrow_and_update().clone();
+    let node = port.as_ref().map(|port| Node { group: port.group, map: port.map(&groups, &first) });
+    let mut client = Client {
+        router: Router::new(groups.count(), first.serving, &groups.description, node),
+        is_flushed: true,
+        out: Output::default(),
+        lines: groups.all.iter().map(|_| None).collect(),
+        commands: CommandDecoder::new(CommandLimits::default()),
+        input: Input::default(),
+        share: groups.memory.share(),
+        is_leaving: false,
+        last_words: None,
+        groups: groups.clone(),
+    };
+    let (mut reader, mut writer) = split(socket);
+    let every = Duration::from_millis(EXTEND_EVERY_MS);
+    let mut extension = interval_at(Instant::now() + every, every);
+    extension.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let is_stopping = news.borrow().is_stopping;
+        tokio::select! {
+            biased;
+            // The sender lives as long as the proxy.
+            _ = news.changed() => {
+                let news = news.borrow_and_update().clone();
+                port.iter().for_each(|port| client.router.map(port.map(&groups, &news)));
+                client.router.serving(news.serving, &mut client.out);
+                client.follow();
+            }
+            _ = extension.tick(), if client.router.has_session() => {
+                client.router.extend_session(&mut client.out);
+                client.follow();
+            }
+            step = client.step(is_stopping, &mut reader, &mut writer) => if step.is_err() {
+                break;
+            },
+        }
+    }
+    // First of all, so that no element is taken for this client any more.
+    client.lines.clear();
+    if !client.share.is_evicted() {
+        client
+            .out
+            .client
+            .extend(client.last_words.iter().flat_map(|text| format!("-{text}\r\n").into_bytes()));
+        let last = async { writer.write_all_buf(&mut client.out.client).await.and(writer.shutdown().await) };
+        let _ = timeout(LAST_WAIT, last).await;
+    }
+    // It only becomes less.
+    let _ = groups.memory.count(&client.share, 0);
+    groups.metrics.clients.dec();
+}
+
+impl Client {
+    /// Waits until something happens, and handles it. Nothing is lost if the caller stops waiting.
+    async fn step(
+        &mut self,
+        is_stopping: bool,
+        reader: &mut ReadHalf<Box<dyn Socket>>,
+        writer: &mut WriteHalf<Box<dyn Socket>>,
+    ) -> Result<(), Over> {
+        if self.router.is_over() || self.router.is_idle() && (self.is_leaving || is_stopping) {
+            return Err(Over);
+        }
+        let pending_bytes = self.count_bytes()?;
+        let room = if self.groups.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX };
+        let has_room = !self.is_leaving && pending_bytes < room;
+        // The end of a line tells the server that the client has gone.
+        let ends_lines = self.is_leaving && self.router.is_blocked();
+        tokio::select! {
+            biased;
+            sent = write(writer, &mut self.out.client), if !self.out.client.is_empty() || !self.is_flushed => {
+                self.is_flushed = sent.map_err(|_| Over)?;
+            }
+            (at, read) = poll_fn(|context| poll_lines(&mut self.lines, ends_lines, context)) => self.on_read(at, !matches!(read, Ok(1..))),
+            read = self.input.read(reader), if has_room => match read {
+                Ok(0) | Err(_) => self.is_leaving = true,
+                Ok(_) => self.on_commands(),
+            },
+        }
+        Ok(())
+    }
+
+    /// Counts what the proxy keeps for this client besides its relays. Returns the bytes of the commands that none of them has taken.
+    fn count_bytes(&mut self) -> Result<usize, Over> {
+        let lines = || self.lines.iter().flatten();
+        let unsent: usize = lines().map(|line| line.commands.len()).sum();
+        let unread: usize = lines().map(|line| line.input.bytes.capacity()).sum();
+        let incomplete = self.input.bytes.capacity() + self.commands.memory_bytes();
+        let bytes = self.router.memory_bytes() + unsent + unread + incomplete + self.out.client.len();
+        // The others hear it from the memory.
+        let _ = self.groups.memory.count(&self.share, bytes);
+        if self.share.is_evicted() {
+            self.groups.metrics.evicted_clients.inc();
+            return Err(Over);
+        }
+        Ok(self.router.waiting_bytes() + unsent)
+    }
+
+    fn on_commands(&mut self) {
+        while !self.is_leaving {
+            let words = match self.commands.decode(&mut self.input.bytes) {
+                Ok(Some(Incoming::Command(command))) => Ok(command.into_arguments()),
+                Ok(Some(Incoming::TooLarge(refusal))) => Err(refusal.to_string()),
+                Ok(None) => break,
+                Err(error) => {
+                    (self.is_leaving, self.last_words) = (true, Some(error.to_string()));
+                    break;
+                }
+            };
+            self.groups.metrics.commands.inc();
+            self.router.command(words, &mut self.out);
+        }
+        self.follow();
+    }
+
+    fn on_read(&mut self, at: usize, mut has_ended: bool) {
+        let group = at as u8 + 1;
+        while let Some(Line { replies, input, .. }) = &mut self.lines[at] {
+            let reply = replies.decode(&mut input.bytes);
+            has_ended |= reply.is_err();
+            let Ok(Some(RawReply(reply))) = reply else { break };
+            self.router.received(group, reply, &mut self.out);
+            self.follow();
+        }
+        // Otherwise, the router has closed it.
+        if has_ended && self.lines[at].take().is_some() {
+            self.router.lost(group);
+        }
+    }
+
+    /// Does with the lines what the router wants.
+    fn follow(&mut self) {
+        for order in self.out.lines.drain(..) {
+            let (group, command) = match order {
+                ToLines::Send(group, command) => (group, command),
+                ToLines::Close(group) => {
+                    self.lines[usize::from(group - 1)] = None;
+                    continue;
+                }
+            };
+            let at = usize::from(group - 1);
+            let line = self.lines[at].get_or_insert_with(|| {
+                let (stream, theirs) = duplex(LINE_BYTES);
+                tokio::spawn(client::serve(self.groups.all[at].clone(), Box::new(theirs)));
+                Line {
+                    stream,
+                    commands: BytesMut::new(),
+                    input: Input::default(),
+                    replies: RawReplies::default(),
+                }
+            });
+            line.commands.extend_from_slice(&command);
+        }
+    }
+}
+
+/// Writes some of the answers, or flushes if there are none. Returns whether it has flushed.
+async fn write(writer: &mut WriteHalf<Box<dyn Socket>>, answers: &mut BytesMut) -> io::Result<bool> {
+    if answers.is_empty() {
+        *answers = BytesMut::new();
+        return writer.flush().await.map(|()| true);
+    }
+    match writer.write_buf(answers).await? {
+        0 => Err(io::ErrorKind::WriteZero.into()),
+        _ => Ok(false),
+    }
+}
+
+/// Writes the commands of all lines. `Ready` with the place of a line that has sent something, or has ended.
+fn poll_lines(
+    lines: &mut [Option<Line>],
+    are_last: bool,
+    context: &mut Context<'_>,
+) -> Poll<(usize, io::Result<usize>)> {
+    for (at, line) in lines.iter_mut().enumerate() {
+        let Some(Line { stream, commands, input, .. }) = line else { continue };
+        // If the other side has gone, reading shows that.
+        while !commands.is_empty()
+            && let Poll::Ready(Ok(bytes)) = Pin::new(&mut *stream).poll_write(context, commands)
+        {
+            commands.advance(bytes);
+        }
+        if commands.is_empty() {
+            *commands = BytesMut::new();
+            if are_last {
+                let _ = Pin::new(&mut *stream).poll_shutdown(context);
+            }
+        }
+        if let Poll::Ready(read) = pin!(input.read(stream)).poll(context) {
+            return Poll::Ready((at, read));
+        }
+    }
+    Poll::Pending
+}
