@@ -74,6 +74,7 @@ pub struct Pipeline {
 enum Order {
     Send { commands: Bytes, answer: Answer },
     RetryFor(Duration),
+    InOneSession,
 }
 
 type Answers = Result<Vec<Frame>, Unanswered>;
@@ -99,6 +100,15 @@ impl Pipeline {
     pub fn retry_for(self, time: Duration) -> Self {
         // If this fails, the next command does, too.
         drop(self.orders.try_send(Order::RetryFor(time)));
+        self
+    }
+
+    /// If its session has expired or was closed, all requests fail, and no other session is opened. So a client that closes it knows that nothing of
+    /// this connection runs any more.
+    #[must_use]
+    pub fn in_one_session(self) -> Self {
+        // If this fails, the next command does, too.
+        drop(self.orders.try_send(Order::InOneSession));
         self
     }
 
@@ -147,6 +157,10 @@ struct Driver {
     servers: Servers,
     pauses: Pauses,
     retry_for: Duration,
+    /// See [`Pipeline::in_one_session`], …
+    has_one_session: bool,
+    /// … and the error with which that one has ended.
+    expiry: Option<Bytes>,
     failures: u32,
     failing_since: Option<Instant>,
 }
@@ -161,6 +175,8 @@ impl Driver {
             answers: BTreeMap::new(),
             pauses: Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()),
             retry_for: RETRY_FOR,
+            has_one_session: false,
+            expiry: None,
             failures: 0,
             failing_since: None,
         }
@@ -230,6 +246,10 @@ impl Driver {
     fn take(&mut self, order: Order) {
         match order {
             Order::RetryFor(time) => self.retry_for = time,
+            Order::InOneSession => self.has_one_session = true,
+            Order::Send { answer, .. } if let Some(error) = &self.expiry => {
+                drop(answer.send(Err(Unanswered::Refused(error.clone()))));
+            }
             Order::Send { answer, .. } if self.answers.len() >= self.config.calls_max => {
                 drop(answer.send(Err(Unanswered::TooMany(self.config.calls_max))));
             }
@@ -324,6 +344,12 @@ impl Driver {
         while let Some(frame) = decoder.decode(input).map_err(|error| Ended::Failed(error.to_string()))? {
             if matches!(frame, Frame::Push(_)) {
                 continue;
+            }
+            if let Frame::Error(text) = &frame
+                && self.has_one_session
+                && text.starts_with(b"SESSIONEXPIRED")
+            {
+                return Err(Ended::Refused(self.expiry.insert(text.clone()).clone()));
             }
             match self.conversation.received(frame, output) {
                 Received::Nothing => {}

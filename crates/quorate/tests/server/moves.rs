@@ -116,6 +116,32 @@ fn an_abort_wins_against_a_switch_in_its_pause() {
     assert!(status == 1 && said.contains("there is no import to abort"), "{said}");
 }
 
+/// It went on in a new session, and wrote its old values over those of the applications.
+#[test]
+fn a_copy_that_has_slept_through_the_switch_changes_nothing() {
+    const KEYS: i64 = 60_000;
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let fill = format!(
+        "for number = 1, {KEYS} do redis.call('set', 'key:' .. number, string.rep('x', 200) .. number) end"
+    );
+    Client::connect(old.port).call(&["EVAL", &fill, "0"]);
+    let mut command = quorate();
+    let mut sleeper = command
+        .args(["import", &source, "--servers", &cluster.addresses()])
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut ours = cluster.server(0).client();
+    // Without a pause, or the copy could be complete.
+    while ours.call(&["DBSIZE"]) == Frame::Integer(0) {}
+    kill_process(Pid::from_child(&sleeper), Signal::STOP).unwrap();
+    let (status, said) = import(&["--switch", &source], &cluster);
+    assert_eq!(ours.call(&["FLUSHALL"]), ok());
+    kill_process(Pid::from_child(&sleeper), Signal::CONT).unwrap();
+    assert!(status == 0 && !sleeper.wait().unwrap().success(), "{said}");
+    assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
+}
+
 #[test]
 fn a_second_old_server_takes_only_its_own_databases() {
     let (((first, one), (second, two)), cluster) = ((redis(), redis()), Cluster::start(1));
