@@ -6,6 +6,8 @@ mod series;
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -15,11 +17,12 @@ use quorate_basis::units::parse_bytes;
 use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
 use quorate_storage::{ClusterId, SnapshotFile, StreamCheck};
+use quorate_tool::groups::{for_each, of_group};
 
 use super::backup_file::{self, describe_damage};
 use super::server_connection::refusal as refused;
 use super::{
-    Failed, LOOK_EVERY, STATUS_WAIT_MAX, ServerConnection, Target, archive, ask_info, complain, pause,
+    Failed, LOOK_EVERY, STATUS_WAIT_MAX, ServerConnection, Target, archive, ask_info, complain, groups, pause,
 };
 use output::{Output, Received};
 
@@ -29,7 +32,7 @@ const PIECE_BYTES: usize = 1 << 20;
 const SWITCH_AFTER: Duration = Duration::from_secs(2);
 
 /// `backup`.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long the backup may make no progress")))]
 pub struct BackupArgs {
     /// The file to write, or `-` for standard output. An existing file is replaced once the backup is
@@ -127,30 +130,73 @@ impl Watch<'_> {
 /// Runs the command.
 pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
-    let keep = match (args.keep, args.continuous, &args.to) {
-        (Some(Keep::Backups(_)), true, _) => {
+    match (args.keep, args.continuous) {
+        (Some(Keep::Backups(_)), true) => {
             return Err(Failed::not_executed("with --continuous, --keep is a time, such as 30d"));
         }
-        (Some(Keep::Time(_)), false, _) => {
+        (Some(Keep::Time(_)), false) => {
             return Err(Failed::not_executed(
                 "--keep is a number of backups, such as 7; a time needs --continuous",
             ));
         }
-        (keep, true, Some(place)) => {
-            let time = keep.and_then(|keep| if let Keep::Time(time) = keep { Some(time) } else { None });
-            let spool = args.spool.clone().unwrap_or_else(std::env::temp_dir);
-            return archive::keep(&args.target, place, (&spool, args.spool_max), time, args.encrypt.clone());
+        (Some(_) | None, _) => {}
+    }
+    let targets = args.target.each_group()?;
+    let out = args.out.as_deref().unwrap_or("-");
+    match (&targets[..], &args.to) {
+        ([target], Some(place)) if args.continuous => keep_archive(args, target, place),
+        ([target], Some(place)) => finish(target, Output::open_in(place, args.count(), None)?),
+        ([target], None) => finish(target, Output::open(out)?),
+        (_, Some(place)) if args.continuous => keep_archives(args, &targets, place),
+        (_, None) if out == "-" => {
+            Err(Failed::not_executed("each group has a file of its own: give --out a file, or add --group"))
         }
-        (Some(Keep::Backups(count)), false, _) => Some(count),
-        // clap requires the place.
-        (_, _, _) => None,
-    };
-    let output = match (&args.to, &args.out) {
-        (Some(place), _) => Output::open_in(place, keep)?,
-        (None, name) => Output::open(name.as_deref().unwrap_or("-"))?,
-    };
-    let (output, received) = download(&args.target, output)?;
+        (_, place) => {
+            // The same name in all groups, so that one path restores them.
+            let name = series::new_name();
+            for_each(1..=targets.len() as u8, |group| {
+                let output = match place {
+                    Some(place) => {
+                        Output::open_in(&groups::create_place_of(group, place)?, args.count(), Some(&name))?
+                    }
+                    None => Output::open(&groups::create_file_of(group, Path::new(out))?.to_string_lossy())?,
+                };
+                finish(&targets[usize::from(group - 1)], output)
+            })
+        }
+    }
+}
+
+impl BackupArgs {
+    /// The number of backups to keep.
+    fn count(&self) -> Option<NonZeroUsize> {
+        self.keep.and_then(|keep| if let Keep::Backups(count) = keep { Some(count) } else { None })
+    }
+}
+
+fn finish(target: &Target, output: Output) -> Result<(), Failed> {
+    let (output, received) = download(target, output)?;
     output.finish(&received)
+}
+
+fn keep_archive(args: &BackupArgs, target: &Target, place: &str) -> Result<(), Failed> {
+    let time = args.keep.and_then(|keep| if let Keep::Time(time) = keep { Some(time) } else { None });
+    let spool = args.spool.clone().unwrap_or_else(std::env::temp_dir);
+    archive::keep(target, place, (&spool, args.spool_max), time, args.encrypt.clone())
+}
+
+/// Ends as soon as one of them does: otherwise, no supervisor would notice that a group is missing.
+fn keep_archives(args: &BackupArgs, targets: &[Target], place: &str) -> Result<(), Failed> {
+    let (tell, ended) = channel();
+    for (group, target) in (1..).zip(targets.iter().cloned()) {
+        let (tell, place) = (tell.clone(), groups::create_place_of(group, place)?);
+        let args = BackupArgs { spool_max: args.spool_max / targets.len() as u64, ..args.clone() };
+        thread::spawn(move || {
+            tell.send(keep_archive(&args, &target, &place).map_err(|failed| of_group(group, failed)))
+        });
+    }
+    drop(tell);
+    ended.recv()?
 }
 
 /// Writes a backup to this file, and says nothing about it.

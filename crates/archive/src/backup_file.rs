@@ -98,8 +98,11 @@ pub fn describe_damage(error: SnapshotError) -> anyhow::Error {
 
 /// One line about a state.
 pub fn describe(machine: &Machine) -> String {
+    let group =
+        Some(machine.keyspace().placement()).filter(|it| !it.is_alone()).map(|it| format!(" of {it}"));
     format!(
-        "state at {}: {} keys, digest {:016x}, data digest {:016x}",
+        "state{} at {}: {} keys, digest {:016x}, data digest {:016x}",
+        group.unwrap_or_default(),
         machine.applied_position(),
         machine.keyspace().keys(),
         machine.digest(),

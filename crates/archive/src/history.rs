@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufWriter, Write as _};
+use std::path::Path;
 
 use clap::Args;
 use jiff::Timestamp;
@@ -16,10 +17,11 @@ use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::ApplyObserver;
 use quorate_replica::machine::entry::{self, UserWrite};
 use quorate_storage::WritePlace;
+use quorate_tool::groups::for_each;
 
 use super::archive::replay::{Moment, Replay, Watcher, stamp_ms};
 use super::archive::{Archive, time_of};
-use super::{Failed, complain};
+use super::{Failed, complain, groups, print};
 
 /// Changed keys that are shown for one command, unless `--values` asks for everything.
 const KEYS_SHOWN_MAX: usize = 4;
@@ -76,7 +78,18 @@ pub fn parse_position(text: &str) -> Result<WritePlace, String> {
 
 /// Runs the command.
 pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
-    let place = Archive::open(&args.place, args.decrypt.as_ref())?;
+    match groups::count_in(Path::new(&args.place)) {
+        1 => show(args, &args.place),
+        count => for_each(1..=count, |group| {
+            // Its reader may have seen enough.
+            let _ = print(format!("group {group}:\n"));
+            show(args, &groups::place_of(group, &args.place))
+        }),
+    }
+}
+
+fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
+    let place = Archive::open(place, args.decrypt.as_ref())?;
     let mut replay = match args.from {
         Some(from_ms) => Replay::near(&place, Moment::At(from_ms))?,
         None => Replay::oldest(&place)?,

@@ -5,6 +5,7 @@
 pub mod archive;
 pub mod backup;
 pub mod backup_file;
+pub mod groups;
 pub mod history;
 pub mod old_backup;
 mod place;

@@ -64,7 +64,7 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
     }
     // All servers must make the same state of the same backup, and clients must not be able to guess the seed.
     let seed = digest ^ file.cluster().get() as u64;
-    let mut state = StateWriter::found(file.cluster(), &FoundingEntry { seed, limits })?;
+    let mut state = StateWriter::found(file.cluster(), &FoundingEntry::new(seed, limits))?;
     for _ in 0..keys {
         let (key, value) = (content.text()?, content.text()?);
         let set = Command::of(&[b"set", &key, &value]).map_err(|error| anyhow!("{error:?}"))?;

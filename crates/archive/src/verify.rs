@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use quorate_basis::file_disk::FileDisk;
+use quorate_basis::groups::{file_of, folder_of};
 use quorate_basis::progress::Progress;
 use quorate_replica::transfer::snapshot_worker;
 use quorate_storage::snapshot::file_name;
 use quorate_storage::{Outcome, SnapshotFile, verify as storage};
 use serde_json::json;
 
-use super::{Failed, archive, backup_file, complain, old_backup, print};
+use super::{Failed, archive, backup_file, complain, groups, old_backup, print};
 
 /// `verify`.
 #[derive(Args, Debug)]
@@ -33,20 +34,34 @@ pub struct VerifyArgs {
 /// Runs the command.
 pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     let path = args.data.as_ref().or(args.path.as_ref()).expect("clap requires one of them");
-    let text = path.to_string_lossy();
-    let found = if args.data.is_none() && archive::is_archive(&text) {
-        archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)
-    } else if args.data.is_some() || path.is_dir() {
-        verify_folder(path).with_context(|| format!("the data folder {}", path.display()))
-    } else {
-        verify_file(path).with_context(|| path.display().to_string())
+    let found = match groups::count_in(path) {
+        1 => verify_one(args, path)?,
+        count => {
+            let own = |group| if path.exists() { path.join(folder_of(group)) } else { file_of(group, path) };
+            let verify = |group| {
+                verify_one(args, &own(group))
+                    .map(|found| format!("group {group}:\n{found}"))
+                    .with_context(|| format!("group {group}"))
+            };
+            (1..=count).map(verify).collect::<anyhow::Result<_>>()?
+        }
     };
-    let found = found?;
     if args.json {
         let lines: Vec<&str> = found.lines().collect();
         return Ok(print(format!("{}\n", json!({ "intact": true, "findings": lines })))?);
     }
     Ok(print(found)?)
+}
+
+fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<String> {
+    let text = path.to_string_lossy();
+    if args.data.is_none() && archive::is_archive(&text) {
+        archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)
+    } else if args.data.is_some() || path.is_dir() {
+        verify_folder(path).with_context(|| format!("the data folder {}", path.display()))
+    } else {
+        verify_file(path).with_context(|| path.display().to_string())
+    }
 }
 
 fn verify_folder(data: &Path) -> anyhow::Result<String> {

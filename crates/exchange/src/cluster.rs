@@ -27,6 +27,11 @@ impl Cluster {
         Ok(Self(Pipeline::new(config)?.retry_for(patience)))
     }
 
+    /// From now on, everything fails once the cluster has closed the session of this connection.
+    pub(crate) fn in_one_session(self) -> Self {
+        Self(self.0.in_one_session())
+    }
+
     /// Sends commands together. Returns their answers, also errors.
     pub(crate) async fn send<A: AsRef<[u8]>>(&self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         self.send_encoded(keys::encoded(commands)).await

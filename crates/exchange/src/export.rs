@@ -91,6 +91,11 @@ pub struct ExportArgs {
 /// Runs the command.
 pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     log_output::write_aside();
+    if args.out.is_none() && (args.target.access.group.is_some() || args.target.access.groups > Some(1)) {
+        return Err(Failed::not_executed(
+            "no server can follow several groups: export a file of each with --out and --group",
+        ));
+    }
     let out = match (&args.listen, &args.switch, &args.out) {
         (listen, Some(old), _) => return give_back(old, listen.as_ref(), args),
         (Some(listen), None, _) => {

@@ -6,6 +6,7 @@ mod events;
 pub mod examine;
 mod follow;
 mod found;
+mod groups;
 mod inflow;
 mod live;
 mod load;
@@ -13,6 +14,7 @@ mod old_server;
 mod record;
 mod refresh;
 mod returning;
+mod route;
 mod scan;
 mod sentinels;
 mod sides;
@@ -20,6 +22,7 @@ mod source;
 mod status;
 mod steps;
 mod stream;
+mod transaction;
 mod users;
 mod values;
 mod writer;
@@ -40,10 +43,10 @@ use super::keys::{Name, error_in, select};
 use super::{Failed, Target, ask_info, complain, print};
 use examine::KnownCommands;
 use found::Found;
-use live::Live;
+use live::{Live, ask_any};
 pub(super) use returning::Exporter;
-use source::SCHEME;
 pub(super) use source::{Connecting, Source};
+use source::{Questions, SCHEME};
 use writer::Writer;
 
 /// Keys that one command deletes.
@@ -52,7 +55,7 @@ const DELETED_MAX: usize = 1_000;
 /// `import SOURCE`
 #[derive(Args, Debug)]
 pub struct ImportArgs {
-    /// A running Redis or Valkey, such as `redis://old-host:6379`, or an RDB file, such as dump.rdb; `-` reads it from standard input
+    /// A running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such as dump.rdb; `-` reads it from standard input
     source: PathBuf,
     /// Shows what the file or the running server has that a cluster cannot hold, and what an import needs. Writes nothing
     #[arg(long)]
@@ -118,8 +121,9 @@ pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
         return Ok(print(found.to_string())?);
     }
     args.target.read_secrets()?;
+    let groups = each_group(&args.target)?;
     if !args.replace {
-        refuse_data(&args.target)?;
+        refuse_data(&groups)?;
     }
     let (input, bytes): (Box<dyn Read + Send>, u64) = if is_stdin {
         (Box::new(io::stdin()), 0)
@@ -130,7 +134,7 @@ pub fn import(args: &ImportArgs, known: &KnownCommands) -> Result<(), Failed> {
         (Box::new(file), bytes)
     };
     let mut progress = Progress::new(format!("importing {name}"), &complain);
-    let (found, ended) = load::load(load::items_of(input), &args.target, None, args.replace, &mut |done| {
+    let (found, ended) = load::load(load::items_of(input), &groups, None, args.replace, &mut |done| {
         progress.at(done, bytes);
     });
     drop(progress);
@@ -155,10 +159,19 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
     let mut sentinel =
         args.sentinel.as_ref().map(|sentinel| args.connecting.sentinel(sentinel)).transpose()?;
     sentinel.iter_mut().for_each(|sentinel| sentinel.timeout = args.target.timeout);
-    let (target, scans, replaces, is_stopped) = (&args.target, args.scan, args.replace, args.writes_stopped);
+    let groups = &each_group(&args.target)?;
+    if groups.len() > 1 && sentinel.is_some() {
+        return Err(Failed::not_executed(
+            "Redis Sentinels cannot watch several groups: give the applications the addresses of the proxies",
+        ));
+    }
+    // If it does not answer, the command says that later, or does not need it.
+    let is_quorate = !args.source_lost && Questions::open_to_any(&source).is_ok_and(|old| old.is_quorate);
+    let (scans, replaces, is_stopped) = (args.scan || is_quorate, args.replace, args.writes_stopped);
     let live = Live {
         source,
-        target,
+        groups,
+        is_quorate,
         spool,
         copies_users,
         replaces,
@@ -190,7 +203,8 @@ pub(super) fn give_back(
     source.timeout = target.timeout;
     let live = Live {
         source,
-        target,
+        groups: std::slice::from_ref(target),
+        is_quorate: false,
         spool: std::env::temp_dir(),
         copies_users: false,
         replaces: false,
@@ -206,7 +220,8 @@ pub(super) fn give_back(
 
 /// Writes the keys of a file into the cluster. Those with the same names are replaced, or left out.
 pub(super) fn put(file: File, target: &Target, replaces: bool) -> Result<(), Failed> {
-    let (found, ended) = load::load(load::items_of(file), target, None, replaces, &mut |_| {});
+    let (found, ended) =
+        load::load(load::items_of(file), std::slice::from_ref(target), None, replaces, &mut |_| {});
     match ended {
         Ok(()) if found.left_out.is_empty() => Ok(()),
         Ok(()) => Err(Failed::not_executed(found.to_string().trim_end())),
@@ -217,14 +232,18 @@ pub(super) fn put(file: File, target: &Target, replaces: bool) -> Result<(), Fai
     }
 }
 
-/// Deletes keys of the cluster.
-pub(super) fn delete(names: &[Name], target: &Target) -> anyhow::Result<()> {
-    let writer = Writer::open(target, target.timeout)?;
+/// Deletes keys of the cluster. `is_alone`: it has one group, so a command can have any keys.
+pub(super) fn delete(names: &[Name], target: &Target, is_alone: bool) -> anyhow::Result<()> {
+    let writer = Writer::open(std::slice::from_ref(target), target.timeout)?;
     let of_one_database = names.chunk_by(|(one, _), (other, _)| one == other);
     for names in of_one_database.flat_map(|names| names.chunks(DELETED_MAX)) {
-        let keys = names.iter().map(|(_, key)| Bytes::copy_from_slice(key));
-        let delete = [Bytes::from_static(b"UNLINK")].into_iter().chain(keys).collect();
-        if let Some(text) = error_in(&writer.send(&[select(names[0].0), delete])?) {
+        let delete = |names: &[Name]| {
+            let keys = names.iter().map(|(_, key)| Bytes::copy_from_slice(key));
+            [Bytes::from_static(b"UNLINK")].into_iter().chain(keys).collect()
+        };
+        let deletes = names.chunks(if is_alone { DELETED_MAX } else { 1 }).map(delete);
+        let commands: Vec<_> = [select(names[0].0)].into_iter().chain(deletes).collect();
+        if let Some(text) = error_in(&writer.send(&commands)?) {
             bail!("{text}");
         }
     }
@@ -266,24 +285,22 @@ fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
     Ok(found)
 }
 
-/// Keys of applications could have the same names as those of the file.
-fn refuse_data(target: &Target) -> Result<(), Failed> {
-    let servers = &target.access.servers;
-    let mut last = Failed::not_executed("no server was given");
-    for server in servers {
-        let info = match ask_info(server, target.timeout) {
-            Ok(info) => info,
-            Err(error) => {
-                last = Failed::not_executed(format!("{server}: {error}"));
-                continue;
-            }
-        };
-        return match info.keys() {
-            0 => Ok(()),
-            keys => Err(Failed::not_executed(format!(
-                "the cluster has {keys} keys already. With --replace, those with the same names are replaced, and the others stay"
-            ))),
-        };
+/// An import needs all groups.
+fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
+    if target.access.group.is_some() {
+        return Err(Failed::not_executed("an import concerns all groups: leave out --group"));
     }
-    Err(last)
+    Ok(target.each_group()?)
+}
+
+/// Keys of applications could have the same names as those of the file.
+fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
+    let keys =
+        groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys()));
+    match keys.sum::<anyhow::Result<u64>>()? {
+        0 => Ok(()),
+        keys => Err(Failed::not_executed(format!(
+            "the cluster has {keys} keys already. With --replace, those with the same names are replaced, and the others stay"
+        ))),
+    }
 }

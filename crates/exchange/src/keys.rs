@@ -58,6 +58,10 @@ impl Scan {
         Some([select(self.database), words([b"SCAN", cursor, b"COUNT", SCAN_COUNT])])
     }
 
+    pub(crate) fn database(&self) -> u8 {
+        self.database
+    }
+
     /// The names in the answers to [`Self::question`].
     pub(crate) fn names(&mut self, answers: Vec<Frame>) -> anyhow::Result<Vec<Name>> {
         // An old server's errors do not come so far.

@@ -4,6 +4,7 @@
 
 mod cluster;
 pub mod export;
+mod feed;
 pub mod import;
 mod keys;
 pub mod put_back;

@@ -70,7 +70,7 @@ impl PutBack<'_> {
         file.rewind()?;
         import::put(file, self.target, self.replaces)?;
         if self.deletes {
-            import::delete(newer, self.target)?;
+            import::delete(newer, self.target, then.keyspace().placement().is_alone())?;
         }
         let deleted = if self.deletes { newer.len() } else { 0 };
         Ok(print(format!(
@@ -84,6 +84,12 @@ impl PutBack<'_> {
         let now = backup::take(self.target)?;
         let now = backup_file::load(&now, &mut Progress::new("reading the cluster".to_owned(), &complain))?;
         let now = now.keyspace();
+        if now.placement() != then.placement() {
+            let (then, now) = (then.placement(), now.placement());
+            return Err(Failed::not_executed(format!(
+                "the archive is that of {then}, and the servers are {now}"
+            )));
+        }
         let is_match = |key: &[u8]| matches(self.pattern.as_bytes(), key);
         // Some keys have expired, and are not removed yet.
         let lives = |keyspace: &Keyspace, value: Record<'_>| {

@@ -26,12 +26,14 @@ macro_rules! sabotage {
     ($wrong:ident($($argument:expr),*)) => {};
 }
 
+mod groups;
 mod phase;
 mod plan;
 mod run;
 #[cfg(feature = "sabotage")]
 mod sabotage;
 
+pub use groups::{GroupStep, OutOfStep, Progress};
 pub use phase::{Move, Phase};
 pub use plan::{Act, Command};
 pub use run::{Answer, Ending, Run};

@@ -2,7 +2,8 @@
 
 use quorate_raft::sabotage::{correctly, is_on};
 
-use crate::phase::Phase;
+use crate::groups::{GroupStep, OutOfStep, Progress};
+use crate::phase::{Move, Phase};
 use crate::plan::{Act, copying, giving_back, switching};
 use crate::run::Run;
 
@@ -52,4 +53,27 @@ pub(crate) fn return_plan(phase: Phase) -> Option<Vec<Act>> {
 /// Both sides accept writes if the last step was only late.
 pub(crate) fn may_open(run: &Run) -> Option<bool> {
     is_on("opened-after-last-step").then(|| run.has_closed())
+}
+
+/// The position of the first group counts for all.
+pub(crate) fn progress_of_both(first: Progress) -> Option<Progress> {
+    is_on("one-position").then_some(first)
+}
+
+pub(crate) fn next_group_step(
+    first: Option<&Move>,
+    own: Option<&Move>,
+    run: u64,
+) -> Option<Result<Option<GroupStep>, OutOfStep>> {
+    let (first, own) = (first?, own?);
+    // Only the run that has switched the first group opens the others.
+    let is_left = is_on("other-groups-left-closed") && first.run != run;
+    // A group takes over as soon as it is told of the switch.
+    let is_early = is_on("group-opens-first")
+        && own.run == run
+        && first.phase == Phase::Switching
+        && own.phase >= Phase::Switching;
+    let opening =
+        Some(GroupStep::Change(Some(Phase::TakenOver))).filter(|_| is_early && own.phase == Phase::Switching);
+    (is_left || is_early).then_some(Ok(opening))
 }

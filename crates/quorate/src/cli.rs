@@ -25,7 +25,8 @@ use quorate_archive::{archive, backup_file, history, old_backup};
 use quorate_exchange::put_back;
 use quorate_tool::{
     Access, DEMO_SERVERS, EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Info, LOGIN, LOOK_EVERY, STATUS_WAIT_MAX,
-    ServerConnection, TLS, Target, ask, ask_info, complain, pause, print, server_connection, table, wait,
+    ServerConnection, TLS, Target, ask, ask_info, complain, groups, pause, print, server_connection, table,
+    wait,
 };
 
 pub(crate) use bench::{BenchArgs, bench};

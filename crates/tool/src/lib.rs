@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod groups;
 pub mod server_connection;
 
 use std::ffi::OsStr;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
-use clap::{Arg, Args, Command, Error};
+use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 use quorate_basis::address::{Address, BadAddress};
 use quorate_basis::certificates::{CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::units::parse_duration;
@@ -56,8 +57,23 @@ pub struct Target {
 }
 
 /// The cluster, and how to connect to it.
-#[derive(Args, Clone, Debug)]
+#[derive(Clone, Debug)]
 pub struct Access {
+    /// With `--group`, the addresses of that group.
+    pub servers: Vec<Address>,
+    /// The only group that the command concerns, if there are several.
+    pub group: Option<u8>,
+    /// The number of groups, if the user has given it.
+    pub groups: Option<u8>,
+    ca: Option<PathBuf>,
+    cert: Option<PathBuf>,
+    user: Option<String>,
+    password_file: Option<PathBuf>,
+}
+
+/// The cluster, and how to connect to it.
+#[derive(Args)]
+struct Flags {
     /// Client addresses of the cluster; one is enough while its server is up
     #[arg(
         long,
@@ -68,7 +84,13 @@ pub struct Access {
         value_parser = ServerParser,
         global = true
     )]
-    pub servers: Vec<Address>,
+    servers: Vec<Address>,
+    /// Number of groups on the machines of --servers [default: 1, or as many as a proxy there has]
+    #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = groups::parser(), global = true)]
+    groups: Option<u8>,
+    /// Only this one of several groups: adds 10 times N to the ports of --servers
+    #[arg(long, value_name = "N", value_parser = groups::parser(), global = true)]
+    group: Option<u8>,
     /// Encrypts the connections. The file names the authorities that sign the certificates of servers, see `quorate
     /// certs ca`
     #[arg(long, value_name = "FILE", env = "QUORATE_CA", global = true)]
@@ -82,6 +104,30 @@ pub struct Access {
     /// File with the password of the user. A password can also be in the environment, as `QUORATE_PASSWORD`
     #[arg(long, value_name = "FILE", env = "QUORATE_PASSWORD_FILE", global = true)]
     password_file: Option<PathBuf>,
+}
+
+impl Args for Access {
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for Access {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let Flags { servers, groups, group, ca, cert, user, password_file } =
+            Flags::from_arg_matches(matches)?;
+        let all = Self { servers, group: None, groups, ca, cert, user, password_file };
+        let Some(group) = group else { return Ok(all) };
+        all.of_group(group).map_err(|why| Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
 }
 
 /// The usual error shows the wrong text, and a URL can contain a password.
@@ -126,7 +172,7 @@ impl Target {
 impl Access {
     /// Without a login, and not encrypted.
     pub fn plain(servers: Vec<Address>) -> Self {
-        Self { servers, ca: None, cert: None, user: None, password_file: None }
+        Self { servers, group: None, groups: None, ca: None, cert: None, user: None, password_file: None }
     }
 
     /// Reads the certificates and the password. Every command calls this before it connects.

@@ -90,16 +90,20 @@ impl Output {
         }
     }
 
-    /// A new backup beside older ones.
-    pub(super) fn open_in(place: &str, keep: Option<NonZeroUsize>) -> Result<Self, Failed> {
+    /// A new backup beside older ones. It gets the `wanted` name if that is free.
+    pub(super) fn open_in(
+        place: &str,
+        keep: Option<NonZeroUsize>,
+        mut wanted: Option<&str>,
+    ) -> Result<Self, Failed> {
         let folder = match Place::open(place)? {
             Place::Folder(folder) => folder,
             Place::Bucket(location) => {
-                return Ok(Self::Object { upload: Box::new(upload::begin(&location)?), keep });
+                return Ok(Self::Object { upload: Box::new(upload::begin(&location, wanted)?), keep });
             }
         };
         loop {
-            let path = folder.join(series::new_name());
+            let path = folder.join(wanted.take().map_or_else(series::new_name, str::to_owned));
             // Another backup may have begun in the same second.
             if !path.exists()
                 && let Some(file) = BackupFile::open(&path)?

@@ -6,22 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+pub(super) use crate::feed::{Change, Name};
+
 /// Bytes of waiting names. If there are more, the replica gets a new copy of everything.
 const NAMES_BYTES_MAX: usize = 1 << 30;
 /// Memory of a name besides its bytes.
 const NAME_BYTES: usize = 100;
-
-/// A key, after the number of its database.
-pub(super) type Name = Arc<(u8, Vec<u8>)>;
-
-/// A difference between the cluster and a replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
-    /// A key has changed, or no longer exists.
-    Key(Name),
-    /// All keys of a database were removed.
-    Emptied(u8),
-}
 
 /// See the module.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use quorate_resp::Frame;
 use super::follow::{Follower, Touched, databases_in};
 use super::source::{Questions, Source};
 use super::values::{are_equal, has_groups, parts};
-use super::writer::Writer;
+use super::writer::{ClusterScan, Writer};
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
 use large::Large;
 
@@ -114,7 +114,7 @@ impl<'a> Comparison<'a> {
             progress.step(&format!("comparing database {database}: {} keys", self.compared), None);
         }
         // The others were compared before, or have changed since.
-        let mut scan = Scan::new(database);
+        let mut scan = self.writer.scan(database);
         while let Some(names) = only_in_cluster(&mut scan, self.writer, &mut self.old)? {
             self.compare(&names, follower)?;
         }
@@ -247,12 +247,11 @@ fn follow_until(end: u64, follower: &mut Follower<'_>) -> anyhow::Result<()> {
 
 /// Those of the next names in the cluster that the old server does not have. `None` at the end.
 pub(super) fn only_in_cluster(
-    scan: &mut Scan,
+    scan: &mut ClusterScan,
     writer: &Writer,
     old: &mut Questions,
 ) -> anyhow::Result<Option<Vec<Name>>> {
-    let Some(question) = scan.question() else { return Ok(None) };
-    let mut names = scan.names(writer.send_elsewhere(&question)?)?;
+    let Some(mut names) = writer.names(scan)? else { return Ok(None) };
     let questions = keys::about(&names, &["EXISTS"]);
     let mut answers = keys::answers(&questions, old.ask_all(&questions)?)?.into_iter();
     names.retain(|_| answers.next() == Some(Frame::Integer(0)));

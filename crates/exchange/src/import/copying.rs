@@ -10,12 +10,11 @@ use super::events::{Events, HISTORY};
 use super::follow::{Follower, databases_in};
 use super::inflow::{Begins, Inflow, Snapshot};
 use super::load::{self, Items};
-use super::record::{PART, RECORD, Record};
+use super::record::{PART, Record};
 use super::scan::all_keys;
 use super::sides::Sides;
 use super::source::Questions;
 use super::users::copy_users;
-use crate::keys::Scan;
 use crate::{complain, print};
 
 /// A copy that has not begun yet: its changes already arrive.
@@ -34,8 +33,7 @@ impl<'a> Sides<'a> {
             let count = copy_users(&mut Questions::open(&live.source)?, self.writer)?;
             print(format!("copied {}\n", super::found::plural(count, "user")))?;
         }
-        let text = self.writer.ask(&["GET", RECORD])?;
-        let record = text.as_text().filter(|_| has_copy).and_then(|text| serde_json::from_slice(text).ok());
+        let record = self.writer.record()?.filter(|_| has_copy);
         if live.scans {
             return self.receive_events(record);
         }
@@ -55,7 +53,7 @@ impl<'a> Sides<'a> {
                 }
             };
             if let Some(record) = record {
-                self.writer.ask(&["SET", RECORD, &record.to_text()])?;
+                self.writer.begin_record(&record)?;
                 self.delete_parts(record.databases)?;
                 let mut follower = Follower::new(&live.source, self.writer, (inflow, None), record);
                 if follower.resume()? {
@@ -75,7 +73,7 @@ impl<'a> Sides<'a> {
             return Ok(false);
         };
         let record = Record { from: 0, database: 0, to: 0, ahead: 0, ..record };
-        self.writer.ask(&["SET", RECORD, &record.to_text()])?;
+        self.writer.begin_record(&record)?;
         self.delete_parts(record.databases)?;
         let mut follower = Follower::new(&self.live.source, self.writer, (inflow, Some(events)), record);
         Comparison::new(&self.live.source, self.writer)?.begin(&mut follower)?;
@@ -102,7 +100,7 @@ impl<'a> Sides<'a> {
         self.add_used_databases()?;
         let mut progress = Progress::new(format!("copying {}", self.live.source), &complain);
         let (found, ended) =
-            load::load(items, self.live.target, Some(self.membership()), true, &mut |done| {
+            load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
                 progress.at(done, 0);
             });
         drop(progress);
@@ -110,7 +108,7 @@ impl<'a> Sides<'a> {
         print(format!("copied {found}"))?;
         let databases = self.databases();
         let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
-        self.writer.ask(&["SET", RECORD, &record.to_text()])?;
+        self.writer.begin_record(&record)?;
         self.delete_parts(databases)?;
         self.follower = Some(Follower::new(&self.live.source, self.writer, (inflow, events), record));
         Ok(())
@@ -123,7 +121,7 @@ impl<'a> Sides<'a> {
         let databases = if had_keys { follower.record.databases } else { 0 };
         let mut old = Questions::open(&self.live.source)?;
         for database in databases_in(databases) {
-            let mut scan = Scan::new(database);
+            let mut scan = writer.scan(database);
             while let Some(names) = only_in_cluster(&mut scan, writer, &mut old)? {
                 if !names.is_empty() {
                     follower.read_again(names, (follower.record.to, follower.selected))?;

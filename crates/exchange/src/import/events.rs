@@ -12,6 +12,7 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
 use super::inflow::{Inflow, Link};
 use super::source::{Questions, Source};
+use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
 
 /// The name of a history that consists of reports.
@@ -62,18 +63,33 @@ struct Counts {
 impl Events {
     /// Begins to listen. Everything that changes from now on is in the stream of the returned [`Inflow`].
     pub(super) fn begin(source: &Source, folder: &Path) -> anyhow::Result<(Self, Arc<Inflow>)> {
+        let mut questions = Questions::open(source)?;
+        if questions.is_quorate {
+            let position = feed::end(questions.ask(&feed::question_for_end())?)?;
+            return Self::receiving(folder, move |state, inflow| {
+                state.follow(inflow, questions, position).map_err(io::Error::other)
+            });
+        }
         let mut link = Link::open(source)?;
         link.send(&["PSUBSCRIBE", CHANNELS])?;
+        let (events, inflow) = Self::receiving(folder, move |state, inflow| state.receive(inflow, link))?;
+        events.check(source)?;
+        Ok((events, inflow))
+    }
+
+    fn receiving(
+        folder: &Path,
+        receive: impl FnOnce(&State, &Arc<Inflow>) -> io::Result<()> + Send + 'static,
+    ) -> anyhow::Result<(Self, Arc<Inflow>)> {
         let inflow = Inflow::at(0, true, folder)?;
         let events = Self { inflow: Arc::clone(&inflow), state: Arc::default() };
         let state = Arc::clone(&events.state);
         inflow.receive_with(move |inflow| {
-            let result = state.receive(inflow, link);
+            let result = receive(&state, inflow);
             state.lock().has_ended = true;
             state.changed.notify_all();
             result
         })?;
-        events.check(source)?;
         Ok((events, inflow))
     }
 
@@ -102,6 +118,7 @@ impl Events {
         let mut counts = self.state.lock();
         counts.asked += 1;
         let number = counts.asked;
+        self.state.changed.notify_all();
         while counts.answered < number && !counts.has_ended {
             counts = self.state.changed.wait(counts).unwrap_or_else(PoisonError::into_inner);
         }
@@ -117,6 +134,46 @@ impl State {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Follows a cluster of Quorate from this position on. Its changes name emptied databases, too.
+    fn follow(&self, inflow: &Arc<Inflow>, mut old: Questions, mut position: Position) -> anyhow::Result<()> {
+        // The last question whether everything has arrived, and the end of the changes after it was asked.
+        let mut awaited = (0, position);
+        while Arc::strong_count(inflow) > 1 {
+            let (asked, answered) = self.questions();
+            if answered >= awaited.0 && asked > answered {
+                awaited = (asked, feed::end(old.ask(&feed::question_for_end())?)?);
+            }
+            let found = feed::changes(old.ask(&feed::question(position, None))?);
+            let (is_all, mut stream) = (found.is_none(), BytesMut::new());
+            let changes;
+            (changes, position) = found.unwrap_or((Vec::new(), position));
+            for change in &changes {
+                let (database, command) = match change {
+                    Change::Key(name) => (name.0, vec![&b"TOUCH"[..], &name.1]),
+                    Change::Emptied(database) => (*database, vec![&b"FLUSHDB"[..]]),
+                };
+                encode_command(&mut stream, &["SELECT", &database.to_string()]);
+                encode_command(&mut stream, &command);
+            }
+            inflow.append(&stream)?;
+            let mut counts = self.lock();
+            if is_all || position >= awaited.1 {
+                counts.answered = counts.answered.max(if is_all { asked } else { awaited.0 });
+                self.changed.notify_all();
+            }
+            if counts.asked == counts.answered {
+                drop(self.changed.wait_timeout(counts, WAIT));
+            }
+        }
+        Ok(())
+    }
+
+    /// How many questions there were, and how many of them have their answer.
+    fn questions(&self) -> (u64, u64) {
+        let counts = self.lock();
+        (counts.asked, counts.answered)
+    }
+
     /// Returns when nothing else uses the stream.
     fn receive(&self, inflow: &Arc<Inflow>, mut link: Link) -> io::Result<()> {
         link.set_patience(WAIT)?;
@@ -124,10 +181,7 @@ impl State {
         // The last question that was sent, while its answer is missing.
         let (mut sent, mut at, mut database) = (None, Instant::now(), String::new());
         while Arc::strong_count(inflow) > 1 {
-            let (asked, answered) = {
-                let counts = self.lock();
-                (counts.asked, counts.answered)
-            };
+            let (asked, answered) = self.questions();
             if sent.is_none() && (asked > answered || at.elapsed() >= ASK_EVERY) {
                 link.send(&["PING"])?;
                 (sent, at) = (Some(asked), Instant::now());

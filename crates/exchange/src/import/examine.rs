@@ -284,7 +284,8 @@ fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
         return Ok(format!("{} of data; there is no cluster yet", Bytes(needed)));
     };
     let (most, used) = (cluster.number("maxmemory"), cluster.number("used_memory"));
-    let free = most.saturating_sub(used);
+    // Only a guess for several groups: a whole database is in one of them.
+    let free = most.saturating_sub(used) * it.live.groups.len() as u64;
     if most > 0 && needed > free {
         bail!(
             "{} of data, and the cluster has {} free: raise --memory-max of its servers",
@@ -298,7 +299,7 @@ fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Deadlines are times of the old server's clock.
 fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let old_ms = time_ms(&it.old.ask(&["TIME"])?).context("no answer to TIME")?;
-    let target = it.live.target;
+    let target = it.live.first();
     let answers = target.access.servers.iter().find_map(|server| ask(server, &["TIME"], target.timeout).ok());
     let (whose, own_ms) = match answers.as_ref().and_then(time_ms) {
         Some(time_ms) => ("the cluster", time_ms),
@@ -317,6 +318,9 @@ fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
 
 /// The old server keeps the last changes for replicas that come back.
 fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    if it.live.is_quorate {
+        return Ok("after one, the import compares all keys".to_owned());
+    }
     if it.live.scans {
         return events(it);
     }

@@ -12,8 +12,10 @@ use super::compare::Changed;
 use super::events::Events;
 use super::inflow::Inflow;
 use super::record::{RECORD, Record};
+use super::route::Route;
 use super::source::{Found, Questions, Source, text};
 use super::stream::{Stream, Unit, names_of, swapped, with_deadline};
+use super::transaction::{Done, Stored};
 use super::writer::Writer;
 use crate::complain;
 use crate::keys::Name;
@@ -23,12 +25,6 @@ const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
 /// How long to wait for changes before looking at something else.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
-
-/// Runs a command in another database.
-const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.pcall(unpack(ARGV, 2))";
-
-/// Another import goes on in the place of this one, or has ended it.
-pub(super) const OVERTAKEN: &str = "another import has taken over";
 
 /// A set of databases that contains only this one.
 pub(super) fn bit(database: u8) -> u16 {
@@ -51,8 +47,8 @@ pub(super) struct Follower<'a> {
     /// As the cluster has it, and the database that is selected at [`Record::to`].
     pub(super) record: Record,
     pub(super) selected: u8,
-    /// The record was read since the last transaction, and the next one fails if it changes.
-    is_watched: bool,
+    /// For each group, its own record.
+    pub(super) stored: Vec<Stored>,
     /// Keys that were read again. They contain all changes up to this position.
     pub(super) ahead: BTreeMap<Name, u64>,
     /// While both sides are compared.
@@ -65,19 +61,12 @@ pub(super) struct Follower<'a> {
 #[derive(Default)]
 pub(super) struct Touched {
     pub(super) names: Vec<Name>,
-    /// The cluster does not know a command.
+    /// The cluster does not know a command, or its keys are in several groups.
     is_unknown: bool,
     /// A command names no keys, such as `FLUSHDB`.
     pub(super) concerns_all: bool,
     /// The databases that were exchanged, one bit for each.
     pub(super) swapped: u16,
-}
-
-/// What a transaction has done.
-pub(super) enum Done {
-    Ran(Vec<Frame>),
-    /// It was refused as a whole.
-    Refused(String),
 }
 
 impl<'a> Follower<'a> {
@@ -88,7 +77,7 @@ impl<'a> Follower<'a> {
         record: Record,
     ) -> Self {
         let (stream, selected) = (Stream::new(record.from, record.database), record.database);
-        let ahead = BTreeMap::new();
+        let (ahead, stored) = (BTreeMap::new(), vec![Stored::new(&record); writer.count()]);
         Self {
             source,
             writer,
@@ -97,7 +86,7 @@ impl<'a> Follower<'a> {
             stream,
             record,
             selected,
-            is_watched: false,
+            stored,
             ahead,
             changed: None,
             changes: 0,
@@ -188,6 +177,13 @@ impl<'a> Follower<'a> {
                 }
             };
             touched.concerns_all |= names.is_empty();
+            touched.is_unknown |= Route::of(*database, words, self.writer.count()) == Route::Spread;
+            if swapped(words).is_some() && self.writer.count() > 1 {
+                self.writer.ask(&["DEL", RECORD])?;
+                bail!(
+                    "the old server has exchanged two databases, which groups cannot do. Run the same command again: it copies everything again"
+                );
+            }
             let swapped = swapped(words).into_iter().flatten();
             touched.swapped |= swapped.fold(0, |all, database| all | bit(database));
             let databases = names.iter().fold(bit(*database), |all, (database, _)| all | bit(*database));
@@ -279,64 +275,5 @@ impl<'a> Follower<'a> {
             failed.extend(keys);
         }
         if failed.is_empty() { Ok(()) } else { self.read_again(failed, (end, selected)) }
-    }
-
-    /// Runs commands and stores the new record, if no other import has changed it. Returns an answer for each command.
-    pub(super) fn transaction(
-        &mut self,
-        commands: &[(u8, Vec<Bytes>)],
-        next: Record,
-    ) -> anyhow::Result<Done> {
-        let word = |text: &'static str| Bytes::from_static(text.as_bytes());
-        let watch = || [vec![word("WATCH"), word(RECORD)], vec![word("GET"), word(RECORD)]];
-        loop {
-            if !self.is_watched {
-                let answers = self.writer.send(&watch())?;
-                self.check_record(answers.last())?;
-            }
-            let mut batch = vec![vec![word("MULTI")]];
-            batch.extend(commands.iter().map(|(database, command)| {
-                if *database == self.writer.home() {
-                    return command.clone();
-                }
-                // A transaction of this connection has one database, but its scripts can choose another one.
-                [&[word("EVAL"), word(IN_DATABASE), word("0"), database.to_string().into()], &command[..]]
-                    .concat()
-            }));
-            batch.push(vec![word("SET"), word(RECORD), Bytes::from(next.to_text())]);
-            batch.push(vec![word("EXEC")]);
-            let end = batch.len() - 1;
-            batch.extend(watch());
-            let answers = self.writer.send(&batch)?;
-            self.is_watched = false;
-            if let Frame::Array(done) = &answers[end] {
-                let is_refused =
-                    |answer: &Frame| matches!(answer, Frame::Error(text) if text.starts_with(b"READONLY"));
-                if done.iter().any(is_refused) {
-                    bail!("{OVERTAKEN}");
-                }
-                self.record = next;
-                self.check_record(answers.last())?;
-                self.is_watched = true;
-                return Ok(Done::Ran(done[..commands.len()].to_vec()));
-            }
-            if let Frame::Error(text) = &answers[end] {
-                let refused = answers[..end].iter().find(|answer| matches!(answer, Frame::Error(_)));
-                let text = if let Some(Frame::Error(text)) = refused { text } else { text };
-                let text = String::from_utf8_lossy(text).into_owned();
-                if text.starts_with("OOM") || text.starts_with("NOPERM") {
-                    bail!("{text}");
-                }
-                return Ok(Done::Refused(text));
-            }
-            // The connection has moved to another server, or the record has changed.
-            self.check_record(answers.last())?;
-        }
-    }
-
-    fn check_record(&self, found: Option<&Frame>) -> anyhow::Result<()> {
-        let is_ours =
-            found.and_then(Frame::as_text).is_some_and(|text| **text == *self.record.to_text().as_bytes());
-        if is_ours { Ok(()) } else { bail!("{OVERTAKEN}") }
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
@@ -10,6 +11,7 @@ use quorate_basis::wording::utc;
 use quorate_moving::{Command, Ending, Move, Run};
 
 use super::compare::Comparison;
+use super::follow::databases_in;
 use super::old_server::{self, Closing};
 use super::record::RECORD;
 use super::returning::Exporter;
@@ -24,7 +26,8 @@ use crate::{Failed, Target, ask_info, print};
 /// What to do with a running server.
 pub(super) struct Live<'a> {
     pub(super) source: Source,
-    pub(super) target: &'a Target,
+    /// Each group of the cluster.
+    pub(super) groups: &'a [Target],
     /// The folder for files.
     pub(super) spool: PathBuf,
     pub(super) copies_users: bool,
@@ -34,6 +37,8 @@ pub(super) struct Live<'a> {
     pub(super) accepts_differences: bool,
     /// Reads the keys and follows events, because the old server sends no stream.
     pub(super) scans: bool,
+    /// The old server belongs to a cluster of Quorate.
+    pub(super) is_quorate: bool,
     /// People have stopped the applications, because the old server cannot.
     pub(super) is_stopped: bool,
     /// Names the old server to applications.
@@ -43,20 +48,29 @@ pub(super) struct Live<'a> {
 }
 
 impl Live<'_> {
+    /// The group whose log decides about the move.
+    pub(super) fn first(&self) -> &Target {
+        &self.groups[0]
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.first().timeout
+    }
+
     /// Runs a command until it ends.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
         // Writes of applications wait for the others.
         let patience = match command {
-            Command::Import => self.target.timeout.max(OUTAGE_MAX),
-            Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.target.timeout,
+            Command::Import => self.timeout().max(OUTAGE_MAX),
+            Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.timeout(),
         };
-        let writer = Writer::open(self.target, patience)?;
+        let writer = Writer::open(self.groups, patience)?;
         let mut sides = Sides::new(self, &writer, command);
         if let Some(one) = &self.sentinel {
             let found = match command {
-                Command::GiveBack => Sentinels::find_back(one, &self.source, self.target),
+                Command::GiveBack => Sentinels::find_back(one, &self.source, self.first()),
                 Command::Import | Command::Switch { .. } | Command::Abort { .. } => {
-                    Sentinels::find(one, &mut Questions::open(&self.source)?, self.target)
+                    Sentinels::find(one, &mut Questions::open(&self.source)?, self.first())
                 }
             };
             match found {
@@ -117,7 +131,7 @@ impl Live<'_> {
             Ending::GivenBack => {
                 let pause = sides.paused.map_or(0, |paused| paused.elapsed().as_millis());
                 if let Some(sentinels) = &sides.sentinels {
-                    sentinels.switch_back(self.target)?;
+                    sentinels.switch_back(self.first())?;
                 }
                 Ok(print(format!(
                     "{source} has taken over; writes were impossible for {pause} ms. The cluster refuses them from now on\n"
@@ -175,7 +189,7 @@ impl Live<'_> {
         let ids = info.map_or_else(
             |_| Vec::new(),
             |info| {
-                ["master_replid", "master_replid2", "run_id"]
+                ["master_replid", "master_replid2", "run_id", "quorate_cluster"]
                     .map(|field| info.text(field).to_owned())
                     .to_vec()
             },
@@ -185,32 +199,72 @@ impl Live<'_> {
         ids.chain([format!("{address}{place}")]).collect::<Vec<_>>().join(" ")
     }
 
+    /// That of the first group.
     pub(super) fn info(&self) -> anyhow::Result<Info> {
-        self.ask_any(|server| ask_info(server, self.target.timeout))
+        ask_any(self.first(), |server| ask_info(server, self.timeout()))
     }
 
-    /// Asks one server after the other until one answers.
-    fn ask_any(&self, ask: impl Fn(&Address) -> io::Result<Info>) -> anyhow::Result<Info> {
-        let mut last = None;
-        for server in &self.target.access.servers {
-            match ask(server) {
-                Ok(info) => return Ok(info),
-                Err(error) => last = Some(anyhow::Error::from(error).context(server.to_string())),
-            }
-        }
-        Err(last.context("no server was given")?)
+    /// The keys of all groups.
+    pub(super) fn keys(&self) -> anyhow::Result<u64> {
+        self.groups
+            .iter()
+            .map(|group| Ok(ask_any(group, |server| ask_info(server, self.timeout()))?.keys()))
+            .sum()
     }
 
-    /// The same from a server that has applied everything that was confirmed until now.
-    pub(super) fn current_info(&self) -> anyhow::Result<Info> {
-        let wait = self.target.timeout;
-        self.ask_any(|server| {
+    /// That of each group, from a server that has applied everything that was confirmed until now.
+    pub(super) fn current_infos(&self) -> anyhow::Result<Vec<Info>> {
+        let wait = self.timeout();
+        let ask = |server: &Address| {
             let mut connection = ServerConnection::open(server, wait)?;
             // A read waits for it.
             connection.call(&["GET", RECORD], wait)?;
             connection.info(wait)
-        })
+        };
+        self.groups.iter().map(|group| ask_any(group, ask)).collect()
     }
+
+    /// Each group refuses an import into databases with keys. But by then, the first one could have closed them for applications.
+    pub(super) fn refuse_keys(&self, databases: u16) -> anyhow::Result<()> {
+        if self.groups.len() == 1 || self.replaces {
+            return Ok(());
+        }
+        let infos = self.current_infos()?;
+        for database in databases_in(databases) {
+            if let keys @ 1.. = infos.iter().map(|info| sizes(info, database).0).sum::<u64>() {
+                bail!(
+                    "database {database} of the cluster has {keys} keys already. With --replace, they are deleted first"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the old server with this `INFO` belongs to another cluster, which has one group.
+    pub(super) fn refuse_itself(&self, old: &Info) -> anyhow::Result<()> {
+        if old.number("quorate_groups") > 1 {
+            bail!(
+                "{} has several groups: export a file of each with --group, and import these with --replace",
+                self.source
+            );
+        }
+        if self.info()?.text("quorate_cluster") == old.text("quorate_cluster") {
+            bail!("{} belongs to the cluster of --servers: name the new cluster there", self.source);
+        }
+        Ok(())
+    }
+}
+
+/// Asks one server of a group after the other until one answers.
+pub(super) fn ask_any(group: &Target, ask: impl Fn(&Address) -> io::Result<Info>) -> anyhow::Result<Info> {
+    let mut last = None;
+    for server in &group.access.servers {
+        match ask(server) {
+            Ok(info) => return Ok(info),
+            Err(error) => last = Some(anyhow::Error::from(error).context(server.to_string())),
+        }
+    }
+    Err(last.context("no server was given")?)
 }
 
 /// The number of keys in a database, and of those that expire.

@@ -14,12 +14,15 @@ use tokio::task::JoinSet;
 
 use super::Found;
 use super::record::PART;
+use super::route::group_of;
+use super::steps::has_run;
+use super::transaction::OVERTAKEN;
 use super::writer::OUTAGE_MAX;
 use crate::Target;
 use crate::cluster::Cluster;
 use crate::keys::{PIECE_BYTES, Pieces, Value, error_in, restore};
 
-/// Connections that write at the same time.
+/// Connections that write to one group at the same time.
 const CONNECTIONS: usize = 4;
 /// Batches on their way to each connection.
 const BATCHES_EACH: usize = 4;
@@ -37,6 +40,8 @@ enum Message {
 /// Commands that are sent together.
 #[derive(Default)]
 struct Batch {
+    /// Counted from 0.
+    group: usize,
     database: u64,
     /// A large value, which comes first. It is alone in its batch.
     pieces: Option<Pieces>,
@@ -77,28 +82,29 @@ pub(super) fn items_of(input: impl Read + Send + 'static) -> Items {
 /// Returns what is in the cluster, and why the rest is not.
 pub(super) fn load(
     items: Items,
-    target: &Target,
+    groups: &[Target],
     import: Option<Membership>,
     replaces: bool,
     show: &mut dyn FnMut(u64),
 ) -> (Found, anyhow::Result<()>) {
     let mut found = Found::default();
-    let result = run(items, (target, import), replaces, &mut found, show);
+    let result = run(items, (groups, import), replaces, &mut found, show);
     (found, result)
 }
 
 fn run(
     items: Items,
-    target: (&Target, Option<Membership>),
+    target: (&[Target], Option<Membership>),
     replaces: bool,
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
     // A value can have hundreds of megabytes.
     let (messages, inbox) = channel(1);
-    let thread = thread::Builder::new().name("rdb".to_owned());
-    let thread =
-        thread.spawn(move || read(items, replaces, &messages)).context("the thread that reads the file")?;
+    let (thread, groups) = (thread::Builder::new().name("rdb".to_owned()), target.0.len());
+    let thread = thread
+        .spawn(move || read(items, (groups, replaces), &messages))
+        .context("the thread that reads the file")?;
     let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
     runtime.block_on(write(inbox, target, found, show))?;
     // Everything that was read before an error is in the cluster.
@@ -106,8 +112,16 @@ fn run(
 }
 
 /// Reads everything, and ends early if nothing is written any more.
-fn read(mut items: Items, replaces: bool, messages: &Sender<Message>) -> anyhow::Result<()> {
-    let (mut batch, mut position) = (Batch::default(), 0);
+fn read(
+    mut items: Items,
+    (groups, replaces): (usize, bool),
+    messages: &Sender<Message>,
+) -> anyhow::Result<()> {
+    let mut batches: Vec<Batch> = (0..groups).map(|group| Batch { group, ..Batch::default() }).collect();
+    let send = |batch: &mut Batch, database, position| {
+        messages.blocking_send(Message::Batch(batch.take(database, position))).is_ok()
+    };
+    let mut position = 0;
     while let Some((item, end)) = items()? {
         position = end;
         let message = match item {
@@ -117,8 +131,9 @@ fn read(mut items: Items, replaces: bool, messages: &Sender<Message>) -> anyhow:
             }
             Item::Key(Key { name, database, deadline_ms, value: Ok(payload) }) => {
                 let value = Value { payload: payload.into(), due_ms: deadline_ms.unwrap_or(0) };
+                let batch = &mut batches[group_of(database as u8, &name, groups)];
                 if (batch.database != database || value.payload.len() > PIECE_BYTES)
-                    && messages.blocking_send(Message::Batch(batch.take(database, position))).is_err()
+                    && !send(batch, database, position)
                 {
                     return Ok(());
                 }
@@ -134,17 +149,22 @@ fn read(mut items: Items, replaces: bool, messages: &Sender<Message>) -> anyhow:
                 }
             }
             Item::Library(text) => {
-                if replaces {
-                    batch.add(&[b"FUNCTION", b"LOAD", b"REPLACE", &text]);
+                let words: &[&[u8]] = if replaces {
+                    &[b"FUNCTION", b"LOAD", b"REPLACE", &text]
                 } else {
-                    batch.add(&[b"FUNCTION", b"LOAD", &text]);
+                    &[b"FUNCTION", b"LOAD", &text]
+                };
+                for batch in &mut batches {
+                    batch.add(words);
+                    batch.subjects.push(Subject::Library);
                 }
-                batch.subjects.push(Subject::Library);
                 continue;
             }
             Item::Script(text) => {
-                batch.add(&[b"SCRIPT", b"LOAD", &text]);
-                batch.subjects.push(Subject::Script);
+                for batch in &mut batches {
+                    batch.add(&[b"SCRIPT", b"LOAD", &text]);
+                    batch.subjects.push(Subject::Script);
+                }
                 continue;
             }
             Item::Note(name, value) => Message::Note(name, value),
@@ -154,15 +174,14 @@ fn read(mut items: Items, replaces: bool, messages: &Sender<Message>) -> anyhow:
             return Ok(());
         }
     }
-    batch.position = position;
-    drop(messages.blocking_send(Message::Batch(batch)));
+    let _ = batches.iter_mut().all(|batch| send(batch, 0, position));
     Ok(())
 }
 
 impl Batch {
     /// Ends this batch, and begins the next one for this database.
     fn take(&mut self, database: u64, position: u64) -> Self {
-        let full = std::mem::replace(self, Self { database, ..Self::default() });
+        let full = std::mem::replace(self, Self { group: self.group, database, ..Self::default() });
         Self { position, ..full }
     }
 
@@ -210,7 +229,7 @@ fn error_of(answer: &Frame) -> Option<String> {
 /// Writes all batches, several at a time.
 async fn write(
     inbox: Receiver<Message>,
-    target: (&Target, Option<Membership>),
+    target: (&[Target], Option<Membership>),
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
@@ -226,11 +245,12 @@ async fn write(
 async fn send_all(
     mut inbox: Receiver<Message>,
     sent: &mut Sent,
-    (target, import): (&Target, Option<Membership>),
+    (groups, import): (&[Target], Option<Membership>),
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
-    let (mut connections, mut database, mut next) = (Vec::new(), None, 0);
+    // For each group: its database, its connections, and how often they were used.
+    let mut all: Vec<(Option<u64>, Vec<Cluster>, usize)> = vec![Default::default(); groups.len()];
     while let Some(message) = inbox.recv().await {
         let mut batch = match message {
             Message::Batch(batch) => batch,
@@ -243,16 +263,17 @@ async fn send_all(
                 continue;
             }
         };
+        let (database, connections, next) = &mut all[batch.group];
         let is_other = database.replace(batch.database) != Some(batch.database);
         let is_alone = is_other || batch.pieces.is_some();
-        while !sent.is_empty() && (is_alone || sent.len() >= CONNECTIONS * BATCHES_EACH) {
+        while !sent.is_empty() && (is_alone || sent.len() >= groups.len() * CONNECTIONS * BATCHES_EACH) {
             show(settle(sent, found).await?);
         }
         if is_other {
-            connections = connect(target, import.as_ref(), batch.database).await?;
+            *connections = connect(&groups[batch.group], import.as_ref(), batch.database).await?;
         }
-        let cluster: Cluster = connections[next % CONNECTIONS].clone();
-        next += 1;
+        let cluster: Cluster = connections[*next % CONNECTIONS].clone();
+        *next += 1;
         sent.spawn(async move {
             let answers = batch.send(&cluster).await;
             (batch, answers)
@@ -269,12 +290,16 @@ async fn connect(
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
         let cluster = Cluster::open(target, target.timeout.max(OUTAGE_MAX))?;
+        // The next run closes the session. In another one, old values could replace what applications have written since the switch.
+        let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
         let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
-        if let Some(join) = import {
-            commands.push([&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat());
-        }
-        if let Some(text) = error_in(&cluster.send(&commands).await?) {
+        commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
+        let answers = cluster.send(&commands).await?;
+        if let Some(text) = error_in(&answers) {
             bail!("{text}");
+        }
+        if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
+            bail!("{OVERTAKEN}");
         }
         connections.push(cluster);
     }
@@ -299,7 +324,7 @@ async fn settle(sent: &mut Sent, found: &mut Found) -> anyhow::Result<u64> {
             (Subject::Key { name, .. }, Some(text)) => {
                 found.leave_out(&name, format_args!("the error {text}"));
             }
-            (Subject::Library, None) => found.libraries += 1,
+            (Subject::Library, None) => found.libraries += u64::from(batch.group == 0),
             (Subject::Library, Some(text)) => {
                 found.leave_out(b"a library of functions", format_args!("the error {text}"));
             }

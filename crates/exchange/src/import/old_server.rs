@@ -1,6 +1,8 @@
 //! The connection over which a run changes the old server: nothing else lets it accept or refuse writes. It is opened once. If it ends, so does the run,
 //! because the next one ends the connections of those before it.
 
+mod cluster;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::source::{SCHEME, Source, text};
 use crate::complain;
 use crate::server_connection::{Info, ServerConnection};
+use cluster::Exit;
 
 /// Clients wait for so long at most, and get errors after that.
 pub(super) const PAUSE: Duration = Duration::from_secs(20);
@@ -71,6 +74,8 @@ pub(super) struct OldServer {
     pub(super) closing: Closing,
     /// A managed service may refuse `CONFIG`.
     has_settings: bool,
+    /// If it belongs to a cluster of Quorate.
+    exit: Option<Exit>,
 }
 
 fn lock(connection: &Mutex<Option<ServerConnection>>) -> MutexGuard<'_, Option<ServerConnection>> {
@@ -95,6 +100,7 @@ impl OldServer {
             run_id: String::new(),
             closing: Closing::Refuses,
             has_settings: true,
+            exit: None,
         };
         old.ask(&["CLIENT", "SETNAME", name])?;
         let info = old.info("server")?;
@@ -161,6 +167,9 @@ impl OldServer {
 
     /// Ends the connections of all other runs of this cluster.
     pub(super) fn end_others(&self, prefix: &str, name: &str) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.claim(self);
+        }
         let list = match self.ask(&["CLIENT", "LIST"]) {
             Ok(list) => text(&list),
             Err(why) => {
@@ -249,7 +258,7 @@ impl OldServer {
             ServerConnection::open_to(address, source.login.as_ref(), source.tls.as_ref(), self.wait);
         let connection = Arc::new(Mutex::new(Some(connection.with_context(|| source.to_string())?)));
         let (wait, run_id, closing) = (self.wait, String::new(), self.closing);
-        Ok(Self { source, wait, connection, run_id, closing, has_settings: true })
+        Ok(Self { source, wait, connection, run_id, closing, has_settings: true, exit: None })
     }
 
     fn of_replica(&self, address: &Address) -> anyhow::Result<(OfReplica, Vec<Address>)> {
@@ -261,6 +270,9 @@ impl OldServer {
 
     /// From now on, it accepts no writes, also after a restart if that can be stored.
     pub(super) fn close(&self, pause: Duration) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.set(self, true);
+        }
         let pause = match self.closing {
             Closing::IsStopped => return Ok(()),
             Closing::Refuses => pause,
@@ -301,6 +313,9 @@ impl OldServer {
 
     /// Fails if it may have accepted writes since it was closed.
     pub(super) fn check_closed(&self) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.check_closed(self);
+        }
         let info = self.info("all")?;
         if info.text("run_id") != self.run_id {
             bail!("{} has restarted meanwhile", self.source);
@@ -316,7 +331,7 @@ impl OldServer {
 
     /// The writes that wait get an error now, unless they must wait until the server ends.
     pub(super) fn end_pause(&self) -> anyhow::Result<()> {
-        if self.closing == Closing::Refuses { self.unpause() } else { Ok(()) }
+        if self.closing == Closing::Refuses && self.exit.is_none() { self.unpause() } else { Ok(()) }
     }
 
     pub(super) fn unpause(&self) -> anyhow::Result<()> {
@@ -325,6 +340,9 @@ impl OldServer {
 
     /// It accepts writes again, and so would its replicas.
     pub(super) fn open(&self, settings: &Settings) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.set(self, false);
+        }
         if self.closing == Closing::IsStopped {
             return Ok(());
         }

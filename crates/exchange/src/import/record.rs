@@ -1,6 +1,8 @@
 //! How far an import has come in the stream of the old server. The cluster keeps it in a key, which changes in the same transaction as the data: so every
 //! command of the old server runs once, and an import that was interrupted goes on.
 
+use quorate_keyspace::slots::IMPORT_PART;
+use quorate_moving::Progress;
 use quorate_replica::machine::moves;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +12,7 @@ use super::old_server::Settings;
 pub(super) const RECORD: &str = moves::RECORD;
 
 /// A large value has this name until it is complete.
-pub(super) const PART: &str = "quorate:import:";
+pub(super) const PART: &str = IMPORT_PART;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -28,6 +30,15 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// The record of two groups together. `None` if they follow different histories.
+    pub(super) fn and(self, other: &Self) -> Option<Self> {
+        let progress = |record: &Self| Progress { to: record.to, ahead: record.ahead };
+        let Progress { to, ahead } = progress(&self).and(progress(other));
+        let (from, database) = (self.from, self.database).min((other.from, other.database));
+        let databases = self.databases | other.databases;
+        (self.id == other.id).then_some(Self { id: self.id, from, database, to, ahead, databases })
+    }
+
     pub(super) fn to_text(&self) -> String {
         serde_json::to_string(self).expect("it has only texts and numbers")
     }

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use quorate_rdb::is_empty;
 use quorate_resp::Frame;
 
-use super::follow::{BYTES_MAX, Done, Follower, PATIENCE, bit, databases_in};
+use super::follow::{BYTES_MAX, Follower, PATIENCE, bit, databases_in};
 use super::record::{PART, Record};
 use super::source::{Found, Questions};
 use super::stream::{Unit, names_of};
+use super::transaction::Done;
 use crate::complain;
 use crate::keys::{Name, PIECE_BYTES, Pieces, Value, restore, words};
 
@@ -107,7 +108,7 @@ impl Follower<'_> {
                     None => words([b"DEL", &name.1]),
                     Some(value) if value.payload.len() > PIECE_BYTES => {
                         self.store(std::mem::take(&mut commands), found.offset)?;
-                        if let Err(why) = self.build(name.0, &value)? {
+                        if let Err(why) = self.build(name, &value)? {
                             self.leave_out(name, &why)?;
                             continue;
                         }
@@ -172,12 +173,12 @@ impl Follower<'_> {
     }
 
     /// Builds a large value under the name [`PART`], or says why that is not possible.
-    fn build(&self, database: u8, value: &Value) -> anyhow::Result<Result<(), String>> {
+    fn build(&self, name: &Name, value: &Value) -> anyhow::Result<Result<(), String>> {
         let pieces = match Pieces::of(value, PART.as_bytes()) {
             Ok(pieces) => pieces,
             Err(why) => return Ok(Err(why.to_owned())),
         };
-        match self.writer.build(database, pieces)? {
+        match self.writer.build(name, pieces)? {
             Err(text) if !text.starts_with("ERR ") => bail!("{text}"),
             built => Ok(built),
         }

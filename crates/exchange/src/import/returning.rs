@@ -113,7 +113,7 @@ impl Sides<'_> {
     }
 
     fn libraries(&self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
-        let target = &self.live.target.access.servers;
+        let target = &self.live.first().access.servers;
         let address = target.first().context("no server was given")?.clone();
         let (login, tls) = (LOGIN.get().cloned(), TLS.get().map(|tls| Arc::clone(tls.config())));
         Questions::open(&Source { address, login, tls, ..self.live.source.clone() })?.libraries()

@@ -10,9 +10,10 @@ use super::compare::Comparison;
 use super::copying::Stream;
 use super::events::silent_changes;
 use super::follow::{Follower, bit, databases_in};
+use super::groups::Runner;
 use super::live::{Live, sizes};
 use super::old_server::{Closing, OldServer, PAUSE, Settings, check_role};
-use super::record::{RECORD, Record, settings_of_older};
+use super::record::{RECORD, settings_of_older};
 use super::scan::copy_libraries;
 use super::sentinels::{Sentinels, refuse_without};
 use super::source::Questions;
@@ -142,6 +143,14 @@ impl<'a> Sides<'a> {
 
     // --- the cluster ---
 
+    fn step(&self, words: &[&str]) -> Result<Vec<Known>, Trouble> {
+        let aborts = matches!(self.command, Command::Abort { .. });
+        self.writer.step_everywhere(
+            words,
+            &Runner { run: self.run, source: &self.source, replaces: self.live.replaces, aborts },
+        )
+    }
+
     fn note(&mut self, moves: Vec<Known>) -> Result<Option<Known>, Trouble> {
         // An import of an older program does not say which server it has copied. There is only one.
         let is_ours = |known: &Known| known.it.is_from(&self.source) || known.it.source.is_empty();
@@ -158,25 +167,26 @@ impl<'a> Sides<'a> {
         if self.source.is_empty() {
             self.source = self.live.names();
         }
-        let found = self.writer.step(&["LOOK"])?;
+        let found = self.step(&["LOOK"])?;
         let found = self.note(found)?;
         let lives = found.as_ref().is_some_and(Known::lives);
         Ok(Answer::Found(found.map(|known| known.it), lives))
     }
 
     fn begin(&mut self) -> Result<Answer, Trouble> {
-        let databases = used_databases(&self.old()?.info("keyspace")?).max(1).to_string();
-        let run = self.run.to_string();
+        let databases = used_databases(&self.old()?.info("keyspace")?).max(1);
+        self.live.refuse_keys(databases)?;
+        let (run, databases) = (self.run.to_string(), databases.to_string());
         let mut words = vec!["BEGIN", &*run, &*self.by, &*self.source, &*databases];
         words.extend(self.live.replaces.then_some("REPLACE"));
-        let found = self.writer.step(&words)?;
+        let found = self.step(&words)?;
         self.joined(found)
     }
 
     fn join(&mut self, after: u64) -> Result<Answer, Trouble> {
         let number = self.now().map_or(0, |now| now.number);
         let words = join(number, after, self.run, &self.by, &self.source);
-        let found = self.writer.step(&words.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let found = self.step(&words.iter().map(String::as_str).collect::<Vec<_>>())?;
         self.joined(found)
     }
 
@@ -184,7 +194,7 @@ impl<'a> Sides<'a> {
         self.note(found)?;
         let now = self.now();
         if now.as_ref().is_some_and(|now| now.run == self.run) {
-            self.signs_of_life = Some(SignsOfLife::begin(self.live.target, self.membership())?);
+            self.signs_of_life = Some(SignsOfLife::begin(self.live.groups, self.membership())?);
         }
         Ok(Answer::Changed(now))
     }
@@ -207,7 +217,7 @@ impl<'a> Sides<'a> {
             // Its session ends.
             self.signs_of_life = None;
         }
-        let found = self.writer.step(&words)?;
+        let found = self.step(&words)?;
         self.note(found)?;
         Ok(Answer::Changed(self.now()))
     }
@@ -246,8 +256,7 @@ impl<'a> Sides<'a> {
             let Answer::Found(Some(now), true) = self.look().map_err(|trouble| trouble.why)? else {
                 return Ok(());
             };
-            let text = self.writer.ask(&["GET", RECORD])?;
-            let record = text.as_text().and_then(|text| serde_json::from_slice::<Record>(text).ok());
+            let record = self.writer.record()?;
             let info = questions.info("replication")?;
             let from = record.map_or(0, |record| record.from);
             let behind = info.number("master_repl_offset").saturating_sub(from);
@@ -256,7 +265,7 @@ impl<'a> Sides<'a> {
                 return Ok(());
             }
             // The more, the better.
-            let state = (!is_copying, if is_copying { self.live.info()?.keys() } else { u64::MAX - behind });
+            let state = (!is_copying, if is_copying { self.live.keys()? } else { u64::MAX - behind });
             if best < Some(state) {
                 (best, since) = (Some(state), Instant::now());
             } else if since.elapsed() > IDLE_MAX {
@@ -285,11 +294,15 @@ impl<'a> Sides<'a> {
     }
 
     fn connect(&mut self) -> anyhow::Result<()> {
-        let (source, wait) = (&self.live.source, self.live.target.timeout);
+        let (source, wait) = (&self.live.source, self.live.timeout());
         let how = (self.live.scans, self.live.is_stopped);
         // Also refuses one of several masters of a Redis Cluster, before anything changes.
         let mut questions = Questions::open(source).context(LOST)?;
-        let old = OldServer::connect(source, wait, &self.connection_name(), how).context(LOST)?;
+        let mut old = OldServer::connect(source, wait, &self.connection_name(), how).context(LOST)?;
+        if questions.is_quorate {
+            self.live.refuse_itself(&old.info("all")?)?;
+            old.meet_cluster()?;
+        }
         if let Some(why) = self.unwatched.take() {
             return Err(why);
         }
@@ -313,13 +326,16 @@ impl<'a> Sides<'a> {
 
     /// Keys that never expire: in the old server, and in the databases of the move.
     fn lasting_keys(&self) -> anyhow::Result<(u64, u64)> {
-        let (old, new) = (self.old()?.info("keyspace")?, self.live.current_info()?);
+        let (old, new) = (self.old()?.info("keyspace")?, self.live.current_infos()?);
         let lasting = |info: &Info, databases: u16| -> u64 {
             let sizes = databases_in(databases).map(|database| sizes(info, database));
             sizes.map(|(keys, expiring)| keys - expiring).sum()
         };
         // Without the record.
-        Ok((lasting(&old, u16::MAX), lasting(&new, self.databases()).saturating_sub(1)))
+        Ok((
+            lasting(&old, u16::MAX),
+            new.iter().map(|info| lasting(info, self.databases()).saturating_sub(1)).sum(),
+        ))
     }
 
     /// An empty source would delete the last copy.
@@ -453,7 +469,11 @@ impl<'a> Sides<'a> {
     }
 
     fn follow(&mut self) -> anyhow::Result<()> {
-        let source = format!("{}{}", self.live.source, if self.live.scans { " --scan" } else { "" });
+        let source = format!(
+            "{}{}",
+            self.live.source,
+            if self.live.scans && !self.live.is_quorate { " --scan" } else { "" }
+        );
         complain(&format!(
             "everything is copied, and changes follow. When the applications can move, run `quorate import {source} --switch`"
         ));

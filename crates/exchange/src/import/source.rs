@@ -207,6 +207,8 @@ pub(super) struct Questions {
     run_id: String,
     /// It belongs to a Redis Cluster, and refuses transactions with keys of several slots.
     is_clustered: bool,
+    /// It belongs to a cluster of Quorate.
+    pub(super) is_quorate: bool,
     /// The last `SELECT`, and when the connection was used.
     selected: Option<Vec<u8>>,
     used: Instant,
@@ -245,12 +247,14 @@ impl Questions {
             source: source.clone(),
             run_id: String::new(),
             is_clustered: false,
+            is_quorate: false,
             selected: None,
             used: Instant::now(),
         };
         let info = Info::parse(&questions.accepted(&["INFO"], info)?)?;
         info.text("run_id").clone_into(&mut questions.run_id);
         questions.is_clustered = info.text("redis_mode") == "cluster";
+        questions.is_quorate = !info.text("quorate_version").is_empty();
         Ok(questions)
     }
 
@@ -396,7 +400,20 @@ impl Questions {
             keys => vec![keys],
         };
         let commands: Vec<_> = parts.iter().flat_map(|keys| at_one_moment(keys)).collect();
-        let answers = self.ask_all(&commands)?;
+        let answers = match (self.ask_all(&commands), keys) {
+            // It limits the work of a transaction.
+            (Err(_), [_, _, ..]) if self.is_quorate => {
+                let (first, second) = keys.split_at(keys.len() / 2);
+                let (first, second) = (self.read(first)?, self.read(second)?);
+                let (keys, offsets) =
+                    (first.keys.into_iter().chain(second.keys), [first.offsets, second.offsets].concat());
+                return Ok(Found { keys: keys.collect(), offsets, ..second });
+            }
+            (Err(why), [(_, key)]) if self.is_quorate => {
+                return Err(why.context(format!("the key {}", key.escape_ascii())));
+            }
+            (answers, _) => answers?,
+        };
         let done = commands.iter().zip(answers).filter(|(command, _)| command[0] == "EXEC");
         let mut found = Found { offset: 0, now_ms: 0, keys: Vec::new(), offsets: Vec::new() };
         for (keys, (_, answers)) in parts.into_iter().zip(done) {

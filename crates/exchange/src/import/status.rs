@@ -7,24 +7,22 @@ use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 use super::follow::databases_in;
 use super::live::Live;
 use super::old_server::OldServer;
-use super::record::{RECORD, Record};
 use super::steps::Known;
 use super::writer::Writer;
 use crate::{Failed, print, table};
 
 impl Live<'_> {
     pub(super) fn status(&self) -> Result<(), Failed> {
-        let writer = Writer::open(self.target, self.target.timeout)?;
+        let writer = Writer::open(self.groups, self.timeout())?;
         let source = self.names();
-        let moves = writer.step(&["LOOK"]).map_err(|trouble| trouble.why)?;
+        let moves = writer.step(0, &["LOOK"]).map_err(|trouble| trouble.why)?;
         let Some(known) = moves.into_iter().rfind(|known| known.it.is_from(&source)) else {
             return Ok(print(format!("nothing of {} was copied\n", self.source))?);
         };
         let Known { it, idle_ms } = &known;
         let databases = databases_in(it.databases).map(|database| database.to_string());
         let databases = databases.collect::<Vec<_>>().join(", ");
-        let old =
-            OldServer::connect(&self.source, self.target.timeout, "quorate-status", (self.scans, false));
+        let old = OldServer::connect(&self.source, self.timeout(), "quorate-status", (self.scans, false));
         let accepts = old.as_ref().map_err(|why| format!("{why:#}")).map(|old| old.check_open().is_ok());
         let lives = known.lives();
         let mut rows = vec![
@@ -48,10 +46,9 @@ impl Live<'_> {
                 },
             ),
         ];
-        if let (Phase::Following, Ok(old)) = (it.phase, &old) {
+        if let (Phase::Following, Ok(old), false) = (it.phase, &old, self.is_quorate) {
             writer.settle(it.home)?;
-            let record = writer.ask(&["GET", RECORD])?;
-            let record = record.as_text().and_then(|text| serde_json::from_slice::<Record>(text).ok());
+            let record = writer.record()?;
             let end = old.info("replication")?.number("master_repl_offset");
             let behind = end.saturating_sub(record.map_or(0, |record| record.to));
             rows.push(("behind", format!("{behind} bytes")));

@@ -6,12 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use quorate_moving::{Move, Phase};
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 
+use super::groups::Runner;
+use super::record::{RECORD, Record};
 use super::source::text;
+use super::transaction::OVERTAKEN;
 use super::writer::Writer;
 use crate::Target;
 
@@ -65,10 +68,10 @@ pub(crate) fn name_of_run(command: &str) -> String {
 }
 
 impl Writer {
-    /// Takes a step, and returns all moves as they are then.
-    pub(crate) fn step(&self, words: &[&str]) -> Result<Vec<Known>, Trouble> {
+    /// Takes a step in one group, and returns all its moves as they are then.
+    pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
         let command = [&["IMPORT", "MOVE"], words].concat();
-        let answers = self.send(&[command]).map_err(|why| Trouble { why, is_open: true })?;
+        let answers = self.send_to(group, &[command]).map_err(|why| Trouble { why, is_open: true })?;
         match answers.into_iter().next() {
             Some(Frame::Array(moves)) => {
                 Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
@@ -85,13 +88,37 @@ impl Writer {
     /// The old server has begun to use these databases, too.
     pub(super) fn add_databases(&self, databases: u16) -> anyhow::Result<()> {
         let (now, run) = self.position().context("there is no import")?;
+        let runner = Runner { run, source: &now.source, replaces: false, aborts: false };
         let (number, run, databases) = (now.number.to_string(), run.to_string(), databases.to_string());
-        let moves = self.step(&change([&number, &run], now.phase, Some(now.phase), &databases));
+        let moves =
+            self.step_everywhere(&change([&number, &run], now.phase, Some(now.phase), &databases), &runner);
         let found =
             moves.map_err(|trouble| trouble.why)?.into_iter().find(|known| known.it.number == now.number);
         self.note(found.map(|known| known.it), run.parse()?);
         Ok(())
     }
+}
+
+impl Writer {
+    /// Stores the first record of this run. Each later write checks that it is still there.
+    pub(super) fn begin_record(&self, record: &Record) -> anyhow::Result<()> {
+        self.ask(&["SET", RECORD, &record.to_text()])?;
+        // After a switch, every client can write it.
+        let (now, run) = self.position().context("there is no import")?;
+        let moves = self.step(0, &["LOOK"]).map_err(|trouble| trouble.why)?;
+        let found = moves.iter().map(|known| &known.it).find(|it| it.number == now.number);
+        if found.is_none_or(|it| it.run != run) {
+            self.send(&[vec!["DEL", RECORD]])?;
+            bail!("{OVERTAKEN}");
+        }
+        Ok(())
+    }
+}
+
+/// Whether this answer to a step has a move of this run.
+pub(super) fn has_run(answer: &Frame, run: &str) -> bool {
+    let Frame::Array(moves) = answer else { return false };
+    moves.iter().filter_map(known).any(|known| known.it.run.to_string() == run)
 }
 
 fn known(fields: &Frame) -> Option<Known> {
@@ -126,14 +153,15 @@ pub(crate) struct SignsOfLife {
 }
 
 impl SignsOfLife {
-    pub(crate) fn begin(target: &Target, words: [String; 6]) -> anyhow::Result<Self> {
-        let (writer, has_ended) = (Writer::open(target, target.timeout)?, Arc::new(AtomicBool::new(false)));
+    pub(crate) fn begin(groups: &[Target], words: [String; 6]) -> anyhow::Result<Self> {
+        let (writer, has_ended) =
+            (Writer::open(groups, groups[0].timeout)?, Arc::new(AtomicBool::new(false)));
         let ended = Arc::clone(&has_ended);
         let thread = thread::Builder::new().name("signs of life".to_owned()).spawn(move || {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             while !ended.load(Ordering::Relaxed) {
                 // If the cluster does not answer, the run notices that itself.
-                drop(writer.step(&words));
+                (0..writer.count()).for_each(|group| drop(writer.step(group, &words)));
                 thread::park_timeout(SIGN_OF_LIFE_EVERY);
             }
         });

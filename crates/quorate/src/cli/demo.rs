@@ -1,4 +1,5 @@
-//! `quorate demo`: a cluster of three servers on this machine, each a child process.
+//! `quorate demo`: a cluster of three servers on this machine, each a child process. With several groups, each "server" is a machine's worth of
+//! processes: one for each group, and a proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -20,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{sleep, timeout};
 
-use super::{Failed, LOOK_EVERY, ask, complain, print};
+use super::{Failed, LOOK_EVERY, ask, complain, groups, print};
 
 const HOST: &str = "127.0.0.1";
 const SERVERS: u16 = 3;
@@ -47,14 +48,17 @@ pub(crate) struct DemoArgs {
     /// Data folder, created if missing
     #[arg(long, value_name = "DIR", default_value = "./quorate-demo")]
     data: PathBuf,
+    /// Groups that share the keys. With more than one, proxies listen on those ports, and each group adds 10 times its number to all of them
+    #[arg(long, value_name = "N", value_parser = groups::parser(), default_value = "1")]
+    groups: u8,
 }
 
 /// What a server does while the demo runs.
 enum News {
     /// It writes a line to its log.
     Line(u16, String),
-    /// It ends.
-    Ended(u16),
+    /// Its process with this id ends.
+    Ended(u16, Option<u32>),
     /// The user has typed this line.
     Typed(String),
 }
@@ -69,7 +73,8 @@ struct Demo {
     port: u16,
     data: PathBuf,
     binary: PathBuf,
-    servers: BTreeMap<u16, Child>,
+    groups: u8,
+    servers: BTreeMap<u16, Vec<Child>>,
     /// The servers that the user has killed.
     killed: BTreeSet<u16>,
     news: Receiver<News>,
@@ -82,12 +87,22 @@ impl Demo {
         let binary = std::env::current_exe().context("the path of this program")?;
         let ports = (0..SERVERS).map(|at| args.port + at);
         for port in ports.clone().chain(ports.clone().map(peer_port)).chain(ports.map(http_port)) {
-            check_free(port, args.port, &binary)?;
+            for group in 0..=if args.groups > 1 { args.groups } else { 0 } {
+                let address =
+                    Address { host: HOST.to_owned(), port }.of_group(group).map_err(anyhow::Error::msg)?;
+                check_free(address.port, args.port, &binary)?;
+            }
         }
         let (report, news) = channel(LINES_WAITING_MAX);
         let mut demo = Self {
             port: args.port,
-            data: args.data.clone(),
+            // The number of groups cannot change.
+            data: if args.groups > 1 {
+                args.data.join(format!("{}-groups", args.groups))
+            } else {
+                args.data.clone()
+            },
+            groups: args.groups,
             binary,
             servers: BTreeMap::new(),
             killed: BTreeSet::new(),
@@ -95,17 +110,50 @@ impl Demo {
             report,
         };
         for id in 1..=SERVERS {
-            let child = demo.spawn(id)?;
-            demo.servers.insert(id, child);
+            let children = demo.spawn(id)?;
+            demo.servers.insert(id, children);
         }
         Ok(demo)
     }
 
-    fn spawn(&self, id: u16) -> anyhow::Result<Child> {
-        let port = self.port + id - 1;
+    fn spawn(&self, id: u16) -> anyhow::Result<Vec<Child>> {
+        let (port, groups) = (self.port + id - 1, self.groups.to_string());
         let peers: Vec<String> =
             (1..=SERVERS).map(|peer| format!("{peer}={HOST}:{}", peer_port(self.port + peer - 1))).collect();
-        let mut command = Command::new(&self.binary);
+        let serve = |group: u8| {
+            let mut command = Command::new(&self.binary);
+            command
+                .arg("serve")
+                .args(["--id", &id.to_string()])
+                .arg("--data")
+                .arg(self.data.join(id.to_string()))
+                .args(["--listen", &format!("{HOST}:{port}")])
+                .args(["--peer-listen", &format!("{HOST}:{}", peer_port(port))])
+                .args(["--peers", &peers.join(",")])
+                .args(["--http-listen", &format!("{HOST}:{}", http_port(port))])
+                .args(["--groups", &groups, "--group", &group.to_string()]);
+            command
+        };
+        let mut commands: Vec<Command> = (1..=self.groups).map(serve).collect();
+        if self.groups > 1 {
+            let machines: Vec<String> = (0..SERVERS).map(|at| format!("{HOST}:{}", self.port + at)).collect();
+            let mut proxy = Command::new(&self.binary);
+            proxy.args([
+                "proxy",
+                "--groups",
+                &groups,
+                "--servers",
+                &machines.join(","),
+                "--listen",
+                &format!("{HOST}:{port}"),
+            ]);
+            proxy.args(["--http-listen", &format!("{HOST}:{}", http_port(port))]);
+            commands.push(proxy);
+        }
+        commands.into_iter().map(|command| self.spawn_one(id, command)).collect()
+    }
+
+    fn spawn_one(&self, id: u16, mut command: Command) -> anyhow::Result<Child> {
         // The settings in the environment are meant for one server, not for three.
         for (name, _) in std::env::vars_os() {
             let is_setting = name.to_str().is_some_and(|name| name.starts_with("QUORATE_"));
@@ -114,14 +162,6 @@ impl Demo {
             }
         }
         let mut child = command
-            .arg("serve")
-            .args(["--id", &id.to_string()])
-            .arg("--data")
-            .arg(self.data.join(id.to_string()))
-            .args(["--listen", &format!("{HOST}:{port}")])
-            .args(["--peer-listen", &format!("{HOST}:{}", peer_port(port))])
-            .args(["--peers", &peers.join(",")])
-            .args(["--http-listen", &format!("{HOST}:{}", http_port(port))])
             .arg("--exit-on-stdin-close")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -133,8 +173,8 @@ impl Demo {
             .with_context(|| format!("server {id}"))?;
         let (out, err) = (child.stdout.take(), child.stderr.take());
         if let (Some(out), Some(err)) = (out, err) {
-            tokio::task::spawn_local(follow(id, err, self.report.clone(), false));
-            tokio::task::spawn_local(follow(id, out, self.report.clone(), true));
+            tokio::task::spawn_local(follow(id, err, self.report.clone(), None));
+            tokio::task::spawn_local(follow(id, out, self.report.clone(), Some(News::Ended(id, child.id()))));
         }
         Ok(child)
     }
@@ -175,12 +215,14 @@ impl Demo {
                     let _ = log.write_all(prefixed(id, &line).as_bytes());
                 }
                 News::Typed(line) => self.typed(line.trim())?,
-                News::Ended(id) if self.killed.contains(&id) => {
-                    self.reap(id).await;
+                // The other processes of a server end with the first one.
+                News::Ended(id, process) if !self.has_process(id, process) => {}
+                News::Ended(id, process) if self.killed.contains(&id) => {
+                    self.reap(id, process).await;
                     print(format!("Server {id} is dead. To start it again, type {id} and Enter.\n"))?;
                 }
-                News::Ended(id) => {
-                    let status = self.reap(id).await;
+                News::Ended(id, process) => {
+                    let status = self.reap(id, process).await;
                     complain(&format!("server {id} ended ({status}); {} says why", self.log().display()));
                     if self.servers.is_empty() {
                         bail!("no server is left");
@@ -199,13 +241,13 @@ impl Demo {
                 match news {
                     News::Line(id, line) => held.push(prefixed(id, &line)),
                     News::Typed(_) => {}
-                    News::Ended(id) => {
+                    News::Ended(id, process) => {
                         // Its last lines may not have arrived yet.
                         sleep(LOOK_EVERY).await;
                         while let Ok(News::Line(id, line)) = self.news.try_recv() {
                             held.push(prefixed(id, &line));
                         }
-                        let status = self.reap(id).await;
+                        let status = self.reap(id, process).await;
                         bail!("server {id} ended before it served ({status})");
                     }
                 }
@@ -220,19 +262,35 @@ impl Demo {
         let Some(id) = line.parse().ok().filter(|id| (1..=SERVERS).contains(id)) else {
             return Ok(print(format!("Type a number from 1 to {SERVERS} to kill that server.\n"))?);
         };
-        if let Some(child) = self.servers.get_mut(&id) {
+        if let Some(children) = self.servers.get_mut(&id) {
             self.killed.insert(id);
-            return child.start_kill().with_context(|| format!("server {id}"));
+            return children
+                .iter_mut()
+                .try_for_each(Child::start_kill)
+                .with_context(|| format!("server {id}"));
         }
-        let child = self.spawn(id)?;
-        self.servers.insert(id, child);
+        let children = self.spawn(id)?;
+        self.servers.insert(id, children);
         self.killed.remove(&id);
         Ok(print(format!("Server {id} starts again.\n"))?)
     }
 
-    async fn reap(&mut self, id: u16) -> String {
-        let Some(mut child) = self.servers.remove(&id) else { return "gone".to_owned() };
-        child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string())
+    fn has_process(&self, id: u16, process: Option<u32>) -> bool {
+        self.servers.get(&id).is_some_and(|children| children.iter().any(|child| child.id() == process))
+    }
+
+    /// Says how this process has ended, and ends the others of its server.
+    async fn reap(&mut self, id: u16, process: Option<u32>) -> String {
+        let mut how = "gone".to_owned();
+        for mut child in self.servers.remove(&id).unwrap_or_default() {
+            if child.id() == process {
+                how = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
+            } else {
+                // If this fails, it has ended already.
+                let _ = child.kill().await;
+            }
+        }
+        how
     }
 
     fn log(&self) -> PathBuf {
@@ -284,10 +342,10 @@ impl Demo {
 
     /// The servers stop when their standard input ends.
     async fn stop(&mut self) {
-        for child in self.servers.values_mut() {
+        for child in self.servers.values_mut().flatten() {
             drop(child.stdin.take());
         }
-        for child in self.servers.values_mut() {
+        for child in self.servers.values_mut().flatten() {
             if timeout(STOP_WAIT, child.wait()).await.is_err() {
                 // If this fails, it is killed when it is dropped.
                 let _ = child.start_kill();
@@ -305,18 +363,18 @@ fn read_lines(report: &Sender<News>) {
     }
 }
 
-/// Passes on a server's log, or tells when its standard output ends.
-async fn follow(id: u16, stream: impl AsyncRead + Unpin, report: Sender<News>, is_stdout: bool) {
+/// Passes on a server's log, or tells `end` when its standard output ends.
+async fn follow(id: u16, stream: impl AsyncRead + Unpin, report: Sender<News>, end: Option<News>) {
     let mut lines = BufReader::new(stream).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         // Standard output carries `ready`, which is for programs.
-        if !is_stdout && report.send(News::Line(id, line)).await.is_err() {
+        if end.is_none() && report.send(News::Line(id, line)).await.is_err() {
             return;
         }
     }
-    if is_stdout {
+    if let Some(end) = end {
         // This fails if the demo is ending.
-        let _ = report.send(News::Ended(id)).await;
+        let _ = report.send(end).await;
     }
 }
 

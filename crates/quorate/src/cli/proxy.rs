@@ -1,20 +1,23 @@
 //! `quorate proxy`: a Redis server that is always there, beside an application.
 
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use quorate_basis::address::Address;
+use quorate_basis::certificates::{self, CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::log_output::{self, LogFormat};
-use quorate_basis::open_files;
 use quorate_basis::units::{parse_bytes, parse_duration};
+use quorate_basis::{open_files, text_file};
 use quorate_client::upstream::Upstream;
 use quorate_proxy::{Address as Listen, Secrets, Settings};
+use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{Access, Failed, LOGIN, TLS};
+use super::{Access, Failed, LOGIN, TLS, complain};
 
 /// The proxy knows only the servers that are named.
 const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no others. It starts even if none of them is up, and then waits";
@@ -34,6 +37,13 @@ pub(crate) struct ProxyArgs {
         value_delimiter = ','
     )]
     listen: Vec<String>,
+    /// With --groups, where clients of Redis Cluster connect. For each group, the proxy also listens on this port plus 10 times its number
+    #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PROXY_CLUSTER_LISTEN")]
+    cluster_listen: Option<Address>,
+    /// With --groups, a folder with a certificate for clients (tls.crt, tls.key; see `quorate certs issue`). Clients on other machines must
+    /// then use TLS
+    #[arg(long, value_name = "DIR", env = "QUORATE_PROXY_TLS_CERTS")]
+    tls_certs: Option<PathBuf>,
     /// How long a command is sent again if no server answers. Then it fails with INDOUBT, because it may have run
     #[arg(long, value_name = "DURATION", env = "QUORATE_PROXY_WAIT", default_value = "30s", value_parser = parse_duration)]
     wait: Duration,
@@ -49,19 +59,33 @@ pub(crate) struct ProxyArgs {
     /// The format of the log
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", default_value = "text")]
     log_format: LogFormat,
+    /// Stops when standard input ends: `demo` uses it so that its proxies never outlive it
+    #[arg(long, hide = true)]
+    exit_on_stdin_close: bool,
 }
 
 /// Serves until a signal comes.
 pub(crate) fn proxy(args: ProxyArgs) -> Result<(), Failed> {
-    let mut certificates = read_all(&args.access.certificate_files());
+    let own = args.tls_certs.iter().flat_map(|folder| [folder.join(CERTIFICATE_FILE), folder.join(KEY_FILE)]);
+    let files: Vec<PathBuf> = args.access.certificate_files().into_iter().chain(own).collect();
+    let mut certificates = read_all(&files);
     args.access.read_secrets()?;
+    let groups = args.access.groups.unwrap_or(1);
     let listen = args.listen.iter().map(|text| parse_listen(text)).collect::<anyhow::Result<Vec<_>>>()?;
+    check_for_groups(&args, groups)?;
     log_output::start(args.log_format);
-    // Each client needs a connection to a server, too.
-    let clients_max = open_files::raise_limit(2 * args.clients_max).div_ceil(2);
+    // Each client can need a connection to a server of each group, too.
+    let sockets = 1 + usize::from(groups);
+    let clients_max = open_files::raise_limit(sockets * args.clients_max).div_ceil(sockets);
+    let names = |servers: &[Address]| servers.iter().map(|server| server.to_string().into()).collect();
+    let several =
+        (1..=groups).filter(|_| groups > 1).map(|group| Ok(names(&args.access.of_group(group)?.servers)));
     let settings = Settings {
+        groups: several.collect::<anyhow::Result<_>>()?,
+        cluster_listen: args.cluster_listen.clone(),
+        for_clients: args.tls_certs.as_deref().map(for_clients).transpose()?,
         upstream: Upstream {
-            servers: args.access.servers.iter().map(|server| server.to_string().into()).collect(),
+            servers: names(&args.access.servers),
             tls: TLS.get().cloned(),
             login: LOGIN.get().cloned(),
         },
@@ -71,15 +95,20 @@ pub(crate) fn proxy(args: ProxyArgs) -> Result<(), Failed> {
         client_memory_max: args.client_memory_max,
         http_listen: args.http_listen.map(|address| address.to_string()),
     };
-    let access = args.access;
-    let mut secrets = Secrets { tls: TLS.get().cloned(), login: LOGIN.get().cloned() };
+    let (access, tls_certs) = (args.access, args.tls_certs);
+    let mut secrets = Secrets {
+        tls: TLS.get().cloned(),
+        login: LOGIN.get().cloned(),
+        for_clients: settings.for_clients.clone(),
+    };
     let renew = move || {
-        let (login, found) = (access.login()?, read_all(&access.certificate_files()));
+        let (login, found) = (access.login()?, read_all(&files));
         if login == secrets.login && found == certificates {
             return Ok(None);
         }
         if found != certificates {
-            secrets.tls = access.tls()?;
+            (secrets.tls, secrets.for_clients) =
+                (access.tls()?, tls_certs.as_deref().map(for_clients).transpose()?);
         }
         (secrets.login, certificates) = (login, found);
         Ok(Some(secrets.clone()))
@@ -94,12 +123,75 @@ pub(crate) fn proxy(args: ProxyArgs) -> Result<(), Failed> {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
+                () = end_of_input(), if args.exit_on_stdin_close => {}
             }
         };
         quorate_proxy::run(settings, Box::new(renew), stop).await
     });
     log_output::finish();
     Ok(result?)
+}
+
+async fn end_of_input() {
+    let (ended, has_ended) = tokio::sync::oneshot::channel::<()>();
+    // A task of the runtime would keep the process alive while it reads.
+    std::thread::spawn(move || {
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        drop(ended);
+    });
+    let _ = has_ended.await;
+}
+
+/// Checks the settings that concern several groups.
+fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<()> {
+    if args.access.group.is_some() {
+        bail!("a proxy serves all groups: leave out --group");
+    }
+    if groups == 1 {
+        if args.cluster_listen.is_some() || args.tls_certs.is_some() {
+            bail!(
+                "--cluster-listen and --tls-certs need --groups. With one group, clients of other machines connect to the servers"
+            );
+        }
+        return Ok(());
+    }
+    if let Some(address) = &args.cluster_listen {
+        parse_listen(&address.to_string())?;
+    }
+    let addresses =
+        args.listen.iter().filter_map(|text| text.parse::<Address>().ok()).chain(args.cluster_listen.clone());
+    let is_loopback = |address: &Address| {
+        address.to_string().to_socket_addrs().into_iter().flatten().any(|it| it.ip().is_loopback())
+    };
+    let Some(open) = addresses.into_iter().find(|address| !is_loopback(address)) else { return Ok(()) };
+    // A server lets clients of its own machine in without a password, and without TLS.
+    match args.access.servers.iter().find(|server| is_loopback(server)) {
+        Some(server) => bail!(
+            "clients of other machines can reach {open}, and the servers would take them for local ones, because {server} in --servers is a \
+             loopback address. Name the address of this machine in the network there"
+        ),
+        None if args.tls_certs.is_none() => {
+            complain(&format!(
+                "clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted"
+            ));
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// Reads the folder of `--tls-certs`.
+fn for_clients(folder: &Path) -> anyhow::Result<Arc<ServerConfig>> {
+    let read = || {
+        let key =
+            certificates::private_key(&text_file::read_bytes(&folder.join(KEY_FILE)).context(KEY_FILE)?)
+                .context(KEY_FILE)?;
+        let chain = certificates::read_certificates(&folder.join(CERTIFICATE_FILE))?;
+        let builder = ServerConfig::builder_with_provider(certificates::provider().into())
+            .with_safe_default_protocol_versions()?;
+        anyhow::Ok(Arc::new(builder.with_no_client_auth().with_single_cert(chain, key)?))
+    };
+    read().with_context(|| format!("--tls-certs {}", folder.display()))
 }
 
 /// The contents of these files; `None` for one that cannot be read.
@@ -116,7 +208,7 @@ fn parse_listen(text: &str) -> anyhow::Result<Listen> {
     let is_local =
         address.host == "localhost" || address.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if let Some(login) = LOGIN.get().filter(|_| !is_local) {
-        anyhow::bail!(
+        bail!(
             "--listen {text}: everyone who reaches this address would have the rights of user {}. Listen on 127.0.0.1 or on a Unix \
              socket, or leave out the password: then each client logs in itself",
             login.user

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::Args;
 use jiff::Timestamp;
+use quorate_archive::groups;
 use quorate_basis::address::parse_id;
 use quorate_basis::file_disk::FileDisk;
+use quorate_basis::groups::{file_of, folder_of};
 use quorate_basis::progress::Progress;
 use quorate_raft::NodeId;
 use quorate_replica::Machine;
@@ -16,6 +18,7 @@ use quorate_storage::{Disk, Incarnation, WritePlace};
 
 use super::archive::replay::{Moment, Replay};
 use super::archive::{Archive, time_of};
+use super::groups::for_each;
 use super::history::{LatestWrite, first_write, parse_position, parse_time};
 use super::put_back::PutBack;
 use super::{
@@ -69,33 +72,89 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
     if args.has_servers || args.only.is_some() {
         args.target.read_secrets()?;
     }
-    match (&args.data, args.id, &args.out, &args.only) {
-        (Some(data), Some(id), _, _) => create(args, data, id),
-        (_, _, Some(out), _) => write(&go_back(args)?, out),
-        (_, _, None, Some(pattern)) => {
-            let (target, replaces, deletes, is_confirmed) =
-                (&args.target, !args.missing, args.delete, args.yes);
-            PutBack { target, pattern, replaces, deletes, is_confirmed }.run(&go_back(args)?)
+    let access = &args.target.access;
+    let count = access.groups.unwrap_or_else(|| groups::count_in(&args.from));
+    let chosen = match access.group {
+        None if count == 1 => return Part { args, target: args.target.clone(), group: None }.restore(),
+        None if args.before.is_some() => {
+            return Err(Failed::not_executed(
+                "each group has positions of its own: go back to a time with --at, or add --group",
+            ));
         }
-        (_, _, None, None) => Err(Failed::not_executed("--data and --id say which folder to create")),
+        None => 1..=count,
+        Some(group) => group..=group,
+    };
+    let of_group = |group| {
+        let access = if access.group.is_some() { access.clone() } else { access.of_group(group)? };
+        let target = Target { access, timeout: args.target.timeout };
+        // With --group, the path may also be that of its own backup.
+        Part { args, target, group: (count > 1).then_some((group, count)) }.restore()
+    };
+    for_each(chosen, of_group)?;
+    let Some(out) = args.out.as_deref().filter(|_| access.group.is_none()).map(Path::display) else {
+        return Ok(());
+    };
+    Ok(print(format!(
+        "All groups have their backup. On each machine: `quorate restore --from {out} --data DIR --id 1`\n"
+    ))?)
+}
+
+/// The whole cluster, or one of its groups.
+struct Part<'a> {
+    args: &'a RestoreArgs,
+    target: Target,
+    /// Its number, and that of all groups.
+    group: Option<(u8, u8)>,
+}
+
+impl Part<'_> {
+    fn restore(&self) -> Result<(), Failed> {
+        let (args, group) = (self.args, self.group.map(|(group, _)| group));
+        match (&args.data, args.id, &args.out, &args.only) {
+            (Some(data), Some(id), _, _) => match group {
+                Some(group) if !args.from.is_dir() => {
+                    create(self, &file_of(group, &args.from), &data.join(folder_of(group)), id)
+                }
+                Some(group) => create(self, &args.from.join(folder_of(group)), data, id),
+                None => create(self, &args.from, data, id),
+            },
+            (_, _, Some(out), _) => {
+                let machine = go_back(self)?;
+                let own = group.map(|group| groups::create_file_of(group, out)).transpose()?;
+                write(&machine, own.as_deref().unwrap_or(out), group.is_none())
+            }
+            (_, _, None, Some(pattern)) => {
+                let (target, replaces, deletes, is_confirmed) =
+                    (&self.target, !args.missing, args.delete, args.yes);
+                PutBack { target, pattern, replaces, deletes, is_confirmed }.run(&go_back(self)?)
+            }
+            (_, _, None, None) => Err(Failed::not_executed("--data and --id say which folder to create")),
+        }
+    }
+
+    fn check(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.group.map_or(Ok(()), |group| groups::check(machine, group))
     }
 }
 
 /// Builds the state of a moment.
-fn go_back(args: &RestoreArgs) -> Result<Machine, Failed> {
+fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
+    let (args, from) = (part.args, part.args.from.to_string_lossy());
+    let from = part.group.map_or_else(|| from.to_string(), |(group, _)| groups::place_of(group, &from));
     let moment = args.at.map(Moment::At).or(args.before.map(Moment::Before)).unwrap_or(Moment::Latest);
-    let place = Archive::open(&args.from.to_string_lossy(), args.decrypt.as_ref())?;
+    let place = Archive::open(&from, args.decrypt.as_ref())?;
     let mut replay = Replay::begin(&place, moment)?;
     let mut latest = LatestWrite::default();
     let next = match replay.go_to(moment, &mut latest) {
         Err(error) if args.has_servers && replay.is_at_end() => {
             complain(&format!("{error:#}. The rest comes from the cluster"));
-            replay.go_on(&args.target, moment, &mut latest)?
+            replay.go_on(&part.target, moment, &mut latest)?
         }
         reached => reached?,
     };
     let (now_ms, reached_ms) = (u64::try_from(Timestamp::now().as_millisecond())?, replay.machine.now_ms());
     let machine = replay.finish(now_ms)?;
+    part.check(&machine)?;
     let mut text = format!("{place} at {}: {} keys\n", time_of(reached_ms), machine.keyspace().keys());
     if let Some(write) = latest.describe() {
         text.push_str(&format!("last command: {write}\n"));
@@ -107,28 +166,31 @@ fn go_back(args: &RestoreArgs) -> Result<Machine, Failed> {
     Ok(machine)
 }
 
-/// Writes a state as a backup.
-fn write(machine: &Machine, out: &Path) -> Result<(), Failed> {
+/// Writes a state as a backup. `is_all`: there is no other group.
+fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let context = || format!("{}; nothing was written", out.display());
     let file = backup_file::write(machine, folder).with_context(context)?;
     std::fs::rename(folder.join(file.name()), out).with_context(context)?;
     let out = out.display();
+    if !is_all {
+        return Ok(print(format!("{out} is a backup\n"))?);
+    }
     Ok(print(format!(
         "{out} is a backup: create the folder of each server from it, such as `quorate restore --from {out} --data DIR --id 1`\n"
     ))?)
 }
 
-fn create(args: &RestoreArgs, data: &Path, id: NodeId) -> Result<(), Failed> {
-    let backup = || args.from.display().to_string();
+fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), Failed> {
+    let backup = || from.display().to_string();
     let folder = || format!("the data folder {}", data.display());
-    let archive = args.from.display();
-    if archive::is_archive(&archive.to_string()) {
+    let archive = part.args.from.display();
+    if archive::is_archive(&backup()) {
         return Err(Failed::not_executed(format!(
             "{archive} is an archive: write a backup of one moment first, with `quorate restore --from {archive} --out backup.snap`"
         )));
     }
-    let file = backup_file::open(&args.from).with_context(backup)?;
+    let file = backup_file::open(from).with_context(backup)?;
     // Checked before the backup is read, which can take long.
     if data.exists() {
         let found = FileDisk::open_existing(data).map_err(Into::into);
@@ -138,6 +200,7 @@ fn create(args: &RestoreArgs, data: &Path, id: NodeId) -> Result<(), Failed> {
     let mut progress = Progress::new(format!("verifying {}", backup()), &complain);
     let (file, machine) = old_backup::load(file, &mut progress).with_context(backup)?;
     drop(progress);
+    part.check(&machine).with_context(backup)?;
     let state = backup_file::describe(&machine);
     drop(machine);
     let incarnation = Incarnation(getrandom::u64().context("the operating system gives no random numbers")?);

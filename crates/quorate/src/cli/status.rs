@@ -1,5 +1,7 @@
 //! `quorate status`: whether the cluster serves, in one sentence, then one line for each server.
 
+mod several;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
@@ -72,7 +74,7 @@ pub(crate) fn status(args: &StatusArgs) -> ExitCode {
     }
     let wait = args.target.timeout.min(STATUS_WAIT_MAX);
     loop {
-        let (text, is_serving) = look(&args.target.access.servers, wait, args.json);
+        let (text, is_serving) = look(args, wait);
         // On a terminal, the new text replaces the old one.
         let clear = if args.watch && !args.json && std::io::stdout().is_terminal() { CLEAR } else { "" };
         let is_printed = print(format!("{clear}{text}")).is_ok();
@@ -99,11 +101,14 @@ fn ask_infos(servers: &[Address], wait: Duration) -> Vec<Result<Info, String>> {
     })
 }
 
-/// What each server says about itself, and the leader about all.
-fn ask_all(servers: &[Address], wait: Duration) -> (Vec<Result<Info, String>>, Serving) {
+/// What each server says about itself, and the leader about all. `infos` are the first answers.
+fn ask_all(
+    servers: &[Address],
+    mut infos: Vec<Result<Info, String>>,
+    wait: Duration,
+) -> (Vec<Result<Info, String>>, Serving) {
     let begun = Instant::now();
     loop {
-        let infos = ask_infos(servers, wait);
         if !infos.iter().any(Result::is_ok) {
             return (infos, Err(Failed::not_executed("")));
         }
@@ -120,6 +125,7 @@ fn ask_all(servers: &[Address], wait: Duration) -> (Vec<Result<Info, String>>, S
             return (infos, serving);
         }
         pause();
+        infos = ask_infos(servers, wait);
     }
 }
 
@@ -137,8 +143,32 @@ fn has_answered(infos: &[Result<Info, String>], id: u64) -> bool {
 }
 
 /// The text to print, and whether the cluster serves.
-fn look(servers: &[Address], wait: Duration, is_json: bool) -> (String, bool) {
-    let (mut infos, serving) = ask_all(servers, wait);
+fn look(args: &StatusArgs, wait: Duration) -> (String, bool) {
+    let Target { access, .. } = &args.target;
+    // With one group, nothing else is asked.
+    let infos = access.groups.is_none().then(|| ask_infos(&access.servers, wait));
+    let are_several = infos
+        .as_ref()
+        .is_none_or(|infos| infos.iter().flatten().any(|info| info.number("quorate_groups") > 1));
+    match if are_several { args.target.count_groups() } else { 1 } {
+        1 => look_at_one(
+            &access.servers,
+            infos.unwrap_or_else(|| ask_infos(&access.servers, wait)),
+            wait,
+            args.json,
+        ),
+        count => several::look(&args.target, count, wait, args.json),
+    }
+}
+
+/// The same for one group.
+fn look_at_one(
+    servers: &[Address],
+    infos: Vec<Result<Info, String>>,
+    wait: Duration,
+    is_json: bool,
+) -> (String, bool) {
+    let (mut infos, serving) = ask_all(servers, infos, wait);
     let mut servers = servers.to_vec();
     let mut have_all_answered = false;
     if let Ok(Ok(report)) = &serving {

@@ -9,7 +9,7 @@ use clap::CommandFactory as _;
 /// What stands for each placeholder of a format string.
 fn sample(placeholder: &str) -> &'static str {
     match placeholder {
-        "id" | "old" | "new" | "node" => "3",
+        "id" | "group" | "old" | "new" | "node" => "3",
         "address" | "client" | "join" => "h3:7",
         "host" => "h3",
         "data" => "folder",

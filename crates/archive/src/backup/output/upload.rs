@@ -8,8 +8,8 @@ use super::super::series;
 use super::{Failed, Received, complain};
 
 /// Finds out whether the store accepts the backup, before a server prepares it.
-pub(super) fn begin(location: &Arc<Location>) -> anyhow::Result<Upload> {
-    let mut name = series::new_name();
+pub(super) fn begin(location: &Arc<Location>, wanted: Option<&str>) -> anyhow::Result<Upload> {
+    let mut name = wanted.map_or_else(series::new_name, str::to_owned);
     // Another backup may have begun in the same second.
     while location.list(&name)?.contains(&name) {
         pause();

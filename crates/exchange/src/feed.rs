@@ -1,0 +1,153 @@
+//! Reads the changes of all keys of a cluster: the commands, and what the answers say.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use quorate_keyspace::DATABASES;
+use quorate_resp::Frame;
+
+/// Changes of each database that are read at once.
+const CHANGES_MAX: usize = 10_000;
+
+/// A key, after the number of its database.
+pub(crate) type Name = Arc<(u8, Vec<u8>)>;
+
+/// A change in a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// A key has changed, or no longer exists.
+    Key(Name),
+    /// All keys of a database were removed.
+    Emptied(u8),
+}
+
+/// A place in the order of all changes.
+pub(crate) type Position = (u64, u64);
+
+/// Asks for the position behind the last change.
+pub(crate) fn question_for_end() -> Vec<String> {
+    ["XREAD", "STREAMS", &feed(0), "+"].map(str::to_owned).to_vec()
+}
+
+/// What the answer to that says.
+pub(crate) fn end(answer: Frame) -> anyhow::Result<Position> {
+    entries(answer).first().map(|(id, ..)| *id).context("the cluster does not say which change was the last")
+}
+
+/// Asks for the changes after this position. `wait_ms`: for how long the cluster waits if there are none.
+pub(crate) fn question((index, number): Position, wait_ms: Option<&str>) -> Vec<String> {
+    let mut words = ["XREAD", "COUNT", &CHANGES_MAX.to_string()].map(str::to_owned).to_vec();
+    words.extend(wait_ms.into_iter().flat_map(|ms| ["BLOCK", ms]).chain(["STREAMS"]).map(str::to_owned));
+    words.extend((0..DATABASES as u8).map(feed));
+    words.extend((0..DATABASES).map(|_| format!("{index}-{number}")));
+    words
+}
+
+/// The changes in the answer to that, and the position behind them. `None` if there are none.
+pub(crate) fn changes(answer: Frame) -> Option<(Vec<Change>, Position)> {
+    in_order(entries(answer))
+}
+
+/// Reads `4711-2`.
+pub(crate) fn parse_position(text: &str) -> Option<Position> {
+    let (index, number) = text.split_once('-')?;
+    Some((index.parse().ok()?, number.parse().ok()?))
+}
+
+fn array(frame: Frame) -> Vec<Frame> {
+    if let Frame::Map(pairs) = frame {
+        return pairs.into_iter().map(|(name, value)| Frame::Array(vec![name, value])).collect();
+    }
+    if let Frame::Array(items) = frame { items } else { Vec::new() }
+}
+
+/// The changes of all keys of a database.
+fn feed(database: u8) -> String {
+    format!("__changes@{database}__:*")
+}
+
+/// An entry of a feed: its id, the number of its database, and its fields.
+type Entry = (Position, u8, Vec<Frame>);
+
+fn entries(answer: Frame) -> Vec<Entry> {
+    let mut all = Vec::new();
+    for stream in array(answer) {
+        let mut parts = array(stream).into_iter();
+        let name = parts.next().and_then(|name| name.as_text().cloned()).unwrap_or_default();
+        let Some(database) = (0..DATABASES as u8).find(|number| *feed(*number).as_bytes() == *name) else {
+            continue;
+        };
+        for entry in parts.next().map(array).unwrap_or_default() {
+            let mut parts = array(entry).into_iter();
+            let id = parts.next().and_then(|id| parse_position(std::str::from_utf8(id.as_text()?).ok()?));
+            all.extend(id.map(|id| (id, database, parts.next().map(array).unwrap_or_default())));
+        }
+    }
+    all
+}
+
+/// Puts the changes of all databases into one order, as far as all of them are known, and returns the position behind them.
+fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
+    let text = |fields: &[Frame], name: &str| {
+        let mut pairs = fields.chunks_exact(2);
+        let found = pairs.find(|pair| pair[0].as_text().is_some_and(|text| **text == *name.as_bytes()));
+        found.and_then(|pair| pair[1].as_text().cloned())
+    };
+    let is_mark = |entry: &Entry| text(&entry.2, "event").is_some_and(|event| *event == *b"mark");
+    if !entries.iter().all(is_mark) {
+        // It may be behind changes that did not fit into the answer.
+        entries.retain(|entry| !is_mark(entry));
+    }
+    // A full one has perhaps more changes, which must come before later ones of others.
+    let ends = (0..DATABASES as u8).filter_map(|database| {
+        let ids = entries.iter().filter(|entry| entry.1 == database).map(|entry| entry.0);
+        if ids.clone().count() < CHANGES_MAX { None } else { ids.max() }
+    });
+    let end = ends.min().unwrap_or((u64::MAX, u64::MAX));
+    entries.retain(|entry| entry.0 <= end);
+    entries.sort_by_key(|entry| entry.0);
+    let position = entries.last()?.0;
+    let changes = entries.iter().filter(|entry| !is_mark(entry)).map(|(_, database, fields)| {
+        text(fields, "key")
+            .map_or(Change::Emptied(*database), |key| Change::Key(Arc::new((*database, key.to_vec()))))
+    });
+    Some((changes.collect(), position))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(ms: u64, database: u8, fields: &[&'static str]) -> Entry {
+        ((ms, 0), database, fields.iter().map(|field| Frame::bulk(*field)).collect())
+    }
+
+    fn key(database: u8, name: &str) -> Change {
+        Change::Key(Arc::new((database, name.as_bytes().to_vec())))
+    }
+
+    #[test]
+    fn changes_of_all_databases_have_one_order() {
+        let mark = |ms| entry(ms, 5, &["event", "mark"]);
+        let changes = vec![
+            entry(3, 0, &["event", "set", "key", "a"]),
+            mark(9),
+            entry(2, 1, &["event", "flushdb"]),
+            entry(5, 1, &["event", "del", "key", "b", "type", "none"]),
+        ];
+        let (found, position) = in_order(changes).unwrap();
+        assert_eq!(found, [Change::Emptied(1), key(0, "a"), key(1, "b")]);
+        assert_eq!(position, (5, 0));
+        assert_eq!(in_order(vec![mark(9), mark(9)]), Some((Vec::new(), (9, 0))));
+        assert_eq!(in_order(Vec::new()), None);
+    }
+
+    #[test]
+    fn a_database_with_more_changes_holds_up_the_others() {
+        let many = (1..=CHANGES_MAX as u64).map(|ms| entry(ms, 0, &["event", "set", "key", "a"]));
+        let changes = many.chain([entry(7, 1, &["key", "b"]), entry(1 << 40, 1, &["key", "c"])]);
+        let (found, position) = in_order(changes.collect()).unwrap();
+        assert_eq!((found.len(), position), (CHANGES_MAX + 1, (10_000, 0)));
+        assert!(!found.contains(&key(1, "c")));
+    }
+}

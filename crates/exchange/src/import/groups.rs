@@ -1,0 +1,91 @@
+//! Takes a step of a move in all groups. [`GroupStep`] has the order, and why it is safe.
+
+use anyhow::anyhow;
+use quorate_moving::{GroupStep, Move, OutOfStep, Phase};
+
+use super::steps::{Known, Trouble, change, join};
+use super::writer::Writer;
+
+/// No group needs more steps, unless other runs come between all the time.
+const STEPS_MAX: usize = 16;
+
+/// A run, and what the user wants of it.
+pub(super) struct Runner<'a> {
+    pub(super) run: u64,
+    /// What identifies the old server.
+    pub(super) source: &'a str,
+    pub(super) replaces: bool,
+    pub(super) aborts: bool,
+}
+
+impl Runner<'_> {
+    fn find<'m>(&self, moves: &'m [Known]) -> Option<&'m Move> {
+        moves.iter().map(|known| &known.it).rfind(|it| it.is_from(self.source))
+    }
+}
+
+impl Writer {
+    /// Takes a step in the first group, and brings the others there. Returns the moves of the first one as they were last.
+    pub(super) fn step_everywhere(&self, words: &[&str], runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {
+        let mut moves = self.step(0, words)?;
+        for group in 1..self.count() {
+            let is_concerned = runner
+                .find(&moves)
+                .map_or(runner.aborts, |first| first.run == runner.run || first.phase == Phase::TakenOver);
+            if is_concerned {
+                // The step has run in the first group.
+                moves = self.align(group, runner).map_err(|trouble| Trouble { is_open: true, ..trouble })?;
+            }
+        }
+        Ok(moves)
+    }
+
+    fn align(&self, group: usize, runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {
+        let mut own_moves = self.step(group, &["LOOK"])?;
+        for _ in 0..STEPS_MAX {
+            let moves = self.step(0, &["LOOK"])?;
+            let first = runner.find(&moves);
+            let same = own_moves
+                .iter()
+                .map(|known| &known.it)
+                .find(|own| Some(own.number) == first.map(|first| first.number));
+            let own = same.or(runner.find(&own_moves));
+            let step = GroupStep::next(first, own, runner.run, runner.aborts).map_err(|OutOfStep| {
+                anyhow!("group {} is not as far in this import as group 1, perhaps because one was restored. End it with --abort, and begin again", group + 1)
+            })?;
+            let Some(words) = step.and_then(|step| words_of(step, first, own, runner)) else {
+                return Ok(moves);
+            };
+            let taken = self.step(group, &words.iter().map(String::as_str).collect::<Vec<_>>());
+            own_moves = taken.map_err(|Trouble { why, is_open }| Trouble {
+                why: why.context(format!("group {}", group + 1)),
+                is_open,
+            })?;
+        }
+        Err(anyhow!("other commands for this import run all the time").into())
+    }
+}
+
+fn words_of(
+    step: GroupStep,
+    first: Option<&Move>,
+    own: Option<&Move>,
+    runner: &Runner<'_>,
+) -> Option<Vec<String>> {
+    let changed = |next, databases: u16| {
+        let (own, databases) = (own?, databases.to_string());
+        let (number, run) = (own.number.to_string(), own.run.to_string());
+        Some(change([&number, &run], own.phase, next, &databases).into_iter().map(str::to_owned).collect())
+    };
+    match step {
+        GroupStep::Begin => {
+            let Move { number, by, source, databases, .. } = first?;
+            let words = ["BEGIN", &number.to_string(), by, source, &databases.to_string(), "REPLACE"]
+                .map(str::to_owned);
+            Some(words[..5 + usize::from(runner.replaces)].to_vec())
+        }
+        GroupStep::Join => Some(join(own?.number, own?.run, runner.run, &first?.by, &first?.source).to_vec()),
+        GroupStep::AddDatabases => changed(Some(own?.phase), first?.databases),
+        GroupStep::Change(next) => changed(next, 0),
+    }
+}

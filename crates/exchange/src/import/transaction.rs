@@ -1,0 +1,149 @@
+//! Runs changes of the old server together with the record of their position.
+
+use anyhow::bail;
+use bytes::Bytes;
+use quorate_resp::Frame;
+
+use super::follow::Follower;
+use super::record::{RECORD, Record};
+use super::route::Route;
+
+/// Runs a command in another database.
+const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.pcall(unpack(ARGV, 2))";
+
+/// Another import goes on in the place of this one, or has ended it.
+pub(super) const OVERTAKEN: &str = "another import has taken over";
+
+/// A command, after its database.
+type Step = (u8, Vec<Bytes>);
+
+/// What a transaction has done.
+pub(super) enum Done {
+    Ran(Vec<Frame>),
+    /// It was refused as a whole.
+    Refused(String),
+}
+
+/// The record as one group has it.
+#[derive(Clone)]
+pub(super) struct Stored {
+    text: String,
+    /// It was read since the last transaction, and the next one fails if it changes.
+    is_watched: bool,
+}
+
+impl Stored {
+    pub(super) fn new(record: &Record) -> Self {
+        Self { text: record.to_text(), is_watched: false }
+    }
+
+    fn check(&self, found: Option<&Frame>) -> anyhow::Result<()> {
+        let is_ours = found.and_then(Frame::as_text).is_some_and(|text| **text == *self.text.as_bytes());
+        if is_ours { Ok(()) } else { bail!("{OVERTAKEN}") }
+    }
+}
+
+impl Follower<'_> {
+    /// Runs commands and stores the new record, if no other import has changed it. Returns an answer for each command.
+    ///
+    /// Of several groups, each runs its part in turn. So the whole is never refused: a command that is not possible gets an error.
+    pub(super) fn transaction(&mut self, commands: &[Step], next: Record) -> anyhow::Result<Done> {
+        let groups = self.writer.count();
+        let done = match groups {
+            1 => self.in_group(0, &Vec::from_iter(commands), &next)?,
+            _ => {
+                let routes: Vec<Route> =
+                    commands.iter().map(|(database, words)| Route::of(*database, words, groups)).collect();
+                let mut all = vec![None; commands.len()];
+                for group in 0..groups {
+                    let (places, own): (Vec<usize>, Vec<&Step>) = commands
+                        .iter()
+                        .enumerate()
+                        .filter(|(place, _)| routes[*place].includes(group))
+                        .unzip();
+                    for (place, answer) in places.into_iter().zip(self.in_parts(group, &own, &next)?) {
+                        all[place] = all[place]
+                            .take()
+                            .filter(|first| matches!(first, Frame::Error(_)))
+                            .or(Some(answer));
+                    }
+                }
+                let spread = || Frame::Error("ERR its keys are in several groups".into());
+                Done::Ran(all.into_iter().map(|answer| answer.unwrap_or_else(spread)).collect())
+            }
+        };
+        if let Done::Ran(_) = done {
+            self.record = next;
+        }
+        Ok(done)
+    }
+
+    /// Runs these in one group, in several transactions if they are too much for one.
+    fn in_parts(&mut self, group: usize, commands: &[&Step], next: &Record) -> anyhow::Result<Vec<Frame>> {
+        let why = match self.in_group(group, commands, next)? {
+            Done::Ran(answers) => return Ok(answers),
+            Done::Refused(why) => why,
+        };
+        match commands {
+            [] => bail!("{why}"),
+            [_] => self
+                .in_parts(group, &[], next)
+                .map(|_| vec![Frame::Error(format!("ERR {}", why.trim_start_matches("ERR ")).into())]),
+            _ => {
+                // If this process ends in between, the next one reads the keys of both halves again.
+                let between = Record { ahead: next.ahead.max(next.to), ..self.record.clone() };
+                let (first, second) = commands.split_at(commands.len() / 2);
+                Ok([self.in_parts(group, first, &between)?, self.in_parts(group, second, next)?].concat())
+            }
+        }
+    }
+
+    /// One transaction in one group.
+    fn in_group(&mut self, group: usize, commands: &[&Step], next: &Record) -> anyhow::Result<Done> {
+        let word = |text: &'static str| Bytes::from_static(text.as_bytes());
+        let watch = || [vec![word("WATCH"), word(RECORD)], vec![word("GET"), word(RECORD)]];
+        loop {
+            if !self.stored[group].is_watched {
+                let answers = self.writer.send_to(group, &watch())?;
+                self.stored[group].check(answers.last())?;
+            }
+            let mut batch = vec![vec![word("MULTI")]];
+            batch.extend(commands.iter().map(|(database, command)| {
+                if *database == self.writer.home() {
+                    return command.clone();
+                }
+                // A transaction of this connection has one database, but its scripts can choose another one.
+                [&[word("EVAL"), word(IN_DATABASE), word("0"), database.to_string().into()], &command[..]]
+                    .concat()
+            }));
+            batch.push(vec![word("SET"), word(RECORD), Bytes::from(next.to_text())]);
+            batch.push(vec![word("EXEC")]);
+            let end = batch.len() - 1;
+            batch.extend(watch());
+            let answers = self.writer.send_to(group, &batch)?;
+            self.stored[group].is_watched = false;
+            if let Frame::Array(done) = &answers[end] {
+                let is_refused =
+                    |answer: &Frame| matches!(answer, Frame::Error(text) if text.starts_with(b"READONLY"));
+                if done.iter().any(is_refused) {
+                    bail!("{OVERTAKEN}");
+                }
+                self.stored[group] = Stored::new(next);
+                self.stored[group].check(answers.last())?;
+                self.stored[group].is_watched = true;
+                return Ok(Done::Ran(done[..commands.len()].to_vec()));
+            }
+            if let Frame::Error(text) = &answers[end] {
+                let refused = answers[..end].iter().find(|answer| matches!(answer, Frame::Error(_)));
+                let text = if let Some(Frame::Error(text)) = refused { text } else { text };
+                let text = String::from_utf8_lossy(text).into_owned();
+                if text.starts_with("OOM") || text.starts_with("NOPERM") {
+                    bail!("{text}");
+                }
+                return Ok(Done::Refused(text));
+            }
+            // The connection has moved to another server, or the record has changed.
+            self.stored[group].check(answers.last())?;
+        }
+    }
+}

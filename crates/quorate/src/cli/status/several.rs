@@ -1,0 +1,124 @@
+//! The status of several groups: one verdict, and then each group like a cluster of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_basis::address::Address;
+use quorate_basis::groups::verdict;
+use quorate_resp::Frame;
+use serde_json::{Value, json};
+
+use super::{ask_infos, look_at_one};
+use crate::cli::{Target, ask};
+
+/// What one group says.
+struct Look {
+    text: String,
+    is_serving: bool,
+    /// Each user with its rules, if this client may see them.
+    users: Option<BTreeSet<String>>,
+    /// The machine of the leader, and the ids of the other servers with theirs.
+    leader: Option<Address>,
+    followers: Vec<(u64, Address)>,
+}
+
+/// The text to print, and whether all groups serve.
+pub(super) fn look(target: &Target, count: u8, wait: Duration, is_json: bool) -> (String, bool) {
+    let groups = match target.each_of(count) {
+        Ok(groups) => groups,
+        Err(error) => return (format!("Unknown: {error}\n"), false),
+    };
+    let machines = &target.access.servers;
+    let looks: Vec<Look> = std::thread::scope(|scope| {
+        let look = |group: &Target| {
+            let servers = group.access.servers.clone();
+            scope.spawn(move || look_at(machines, servers, wait, is_json))
+        };
+        let asked: Vec<_> = groups.iter().map(look).collect();
+        asked.into_iter().map(|asked| asked.join().expect("asking does not panic")).collect()
+    });
+    let is_serving = looks.iter().all(|look| look.is_serving);
+    let objects: Vec<Value> =
+        looks.iter().filter(|_| is_json).filter_map(|look| serde_json::from_str(&look.text).ok()).collect();
+    let mut verdict = match is_json {
+        true => verdict(objects.iter().map(|group| group["verdict"].as_str().unwrap_or_default())),
+        false => verdict(looks.iter().map(|look| look.text.as_str())),
+    };
+    let users = different_users(&looks);
+    if users.is_some() && verdict.starts_with("Healthy") {
+        "Degraded: the groups have different users.".clone_into(&mut verdict);
+    }
+    let notes: Vec<String> = users.into_iter().chain(busy_machine(&looks)).collect();
+    if is_json {
+        let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "groups": objects });
+        return (format!("{status}\n"), is_serving);
+    }
+    let mut text: String = [verdict].into_iter().chain(notes).map(|line| line + "\n").collect();
+    for (group, look) in (1..).zip(&looks) {
+        text.push_str(&format!("\nGroup {group}: {}", look.text));
+    }
+    (text, is_serving)
+}
+
+/// `servers` are the addresses of a group on these machines.
+fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_json: bool) -> Look {
+    let mut infos = ask_infos(&servers, wait);
+    let answered =
+        || machines.iter().zip(&infos).filter_map(|(machine, info)| Some((machine, info.as_ref().ok()?)));
+    let leader =
+        answered().find(|(_, info)| info.text("raft_role") == "leader").map(|(machine, _)| machine.clone());
+    let followers = answered().filter(|(_, info)| info.text("raft_role") == "follower");
+    let followers = followers.map(|(machine, info)| (info.number("raft_id"), machine.clone())).collect();
+    // A machine need not have every group, and the leader knows who is missing.
+    if leader.is_some() {
+        (servers, infos) = servers
+            .into_iter()
+            .zip(infos)
+            .filter(|(_, info)| !info.as_ref().is_err_and(|error| error.contains("Connection refused")))
+            .unzip();
+    }
+    let first = servers.iter().zip(&infos).find(|(_, info)| info.is_ok()).map(|(server, _)| server.clone());
+    let (text, is_serving) = look_at_one(&servers, infos, wait, is_json);
+    let users = first.filter(|_| is_serving).and_then(|server| users(&server, wait));
+    Look { text, is_serving, users, leader, followers }
+}
+
+fn users(server: &Address, wait: Duration) -> Option<BTreeSet<String>> {
+    let Ok(Frame::Array(lines)) = ask(server, &["ACL", "LIST"], wait) else { return None };
+    // Each group hashes a password with another salt.
+    let without_hashes = |line: &Frame| {
+        let line = String::from_utf8_lossy(line.as_text()?).into_owned();
+        let words = line
+            .split(' ')
+            .enumerate()
+            .map(|(at, word)| if at > 1 && word.starts_with('$') { "$" } else { word });
+        Some(words.collect::<Vec<_>>().join(" "))
+    };
+    lines.iter().map(without_hashes).collect()
+}
+
+/// A change of users can fail in one group after it has run in another.
+fn different_users(looks: &[Look]) -> Option<String> {
+    let known = || looks.iter().filter_map(|look| look.users.as_ref());
+    let different = known().flatten().filter(|line| !known().all(|users| users.contains(*line)));
+    let names: BTreeSet<String> =
+        different.filter_map(|line| Some(line.split(' ').nth(1)?.escape_debug().to_string())).collect();
+    let names = Some(Vec::from_iter(names).join(", ")).filter(|names| !names.is_empty())?;
+    Some(format!(
+        "These users differ between the groups: {names}. Send their last ACL SETUSER or ACL DELUSER again, through a proxy"
+    ))
+}
+
+/// A leader has about twice the work of a follower.
+fn busy_machine(looks: &[Look]) -> Option<String> {
+    let mut led: BTreeMap<String, usize> = BTreeMap::new();
+    for leader in looks.iter().filter_map(|look| look.leader.as_ref()) {
+        *led.entry(leader.to_string()).or_default() += 1;
+    }
+    let leads = |machine: &Address| led.get(&machine.to_string()).copied().unwrap_or(0);
+    (1..).zip(looks).find_map(|(group, look): (u8, _)| {
+        let (client, (id, idle)) = (look.leader.as_ref()?, look.followers.iter().min_by_key(|(_, machine)| leads(machine))?);
+        let count = leads(client);
+        (count > leads(idle) + 1).then(|| format!("{client} leads {count} groups. To spread the work: `quorate members transfer {id} --group {group} --servers {client}`"))
+    })
+}

@@ -1,0 +1,80 @@
+//! Commands for several groups.
+
+use std::sync::mpsc::channel;
+use std::thread;
+
+use anyhow::anyhow;
+use clap::builder::RangedI64ValueParser;
+use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_resp::Frame;
+
+use crate::{Access, Failed, STATUS_WAIT_MAX, Target, ask};
+
+/// For `--group` and `--groups`.
+pub fn parser() -> RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX))
+}
+
+impl Access {
+    /// The same for one of several groups on these machines.
+    pub fn of_group(&self, group: u8) -> anyhow::Result<Self> {
+        let servers = self.servers.iter().map(|machine| machine.of_group(group).map_err(|why| anyhow!(why)));
+        Ok(Self { servers: servers.collect::<anyhow::Result<_>>()?, group: Some(group), ..self.clone() })
+    }
+}
+
+impl Target {
+    /// The number of groups that the command concerns. Without `--group` and `--groups`, the first address that answers decides: a proxy for
+    /// several says how many it has.
+    pub fn count_groups(&self) -> u8 {
+        match self.access {
+            Access { group: Some(_), .. } => return 1,
+            Access { groups: Some(count), .. } => return count,
+            Access { .. } => {}
+        }
+        let (tell, answers) = channel();
+        for server in self.access.servers.clone() {
+            let (tell, wait) = (tell.clone(), self.timeout.min(STATUS_WAIT_MAX));
+            // No one waits for a server that hangs.
+            thread::spawn(move || ask(&server, &["GROUP"], wait).map(|answer| tell.send(answer)));
+        }
+        drop(tell);
+        let Ok(Frame::Array(items)) = answers.recv() else { return 1 };
+        let [Frame::Integer(0), Frame::Integer(count), ..] = items[..] else { return 1 };
+        u8::try_from(count).unwrap_or(1).clamp(1, GROUPS_MAX)
+    }
+
+    /// Each of these groups; or just this, if there is one.
+    pub fn each_of(&self, count: u8) -> anyhow::Result<Vec<Self>> {
+        if count == 1 {
+            return Ok(vec![self.clone()]);
+        }
+        (1..=count)
+            .map(|group| Ok(Self { access: self.access.of_group(group)?, timeout: self.timeout }))
+            .collect()
+    }
+
+    /// Each group that the command concerns.
+    pub fn each_group(&self) -> anyhow::Result<Vec<Self>> {
+        self.each_of(self.count_groups())
+    }
+}
+
+/// Does something for each of these groups, also if it fails for one. The error names all failures.
+pub fn for_each(
+    groups: impl IntoIterator<Item = u8>,
+    mut work: impl FnMut(u8) -> Result<(), Failed>,
+) -> Result<(), Failed> {
+    let failures =
+        groups.into_iter().filter_map(|group| work(group).err().map(|failed| of_group(group, failed)));
+    let all = failures.reduce(|all, next| Failed {
+        text: format!("{}\n{}", all.text, next.text),
+        code: all.code.max(next.code),
+    });
+    all.map_or(Ok(()), Err)
+}
+
+/// The same failure, with the name of its group.
+pub fn of_group(group: u8, Failed { text, code }: Failed) -> Failed {
+    Failed { text: format!("group {group}: {text}"), code }
+}
