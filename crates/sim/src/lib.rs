@@ -8,6 +8,7 @@
 //! - [`checks`]: the end of a run: the cluster recovers, and the clients' history is checked
 //! - [`linearizability`]: the checker for the history of one key
 //! - [`moves`]: moves between an old server and a cluster
+//! - [`groups`]: applications in front of several groups
 //! - [`report`]: traces and pages for people
 //! - [`lab`]: the tests of the MIT course
 //! - [`explore`]: every order of events of three nodes
@@ -21,6 +22,7 @@ pub mod checks;
 pub mod clients;
 pub mod explore;
 pub mod fuzz;
+pub mod groups;
 pub mod invariants;
 pub mod lab;
 pub mod linearizability;

@@ -113,6 +113,18 @@ enum Command {
         #[arg(long)]
         sabotage: bool,
     },
+    /// Applications behind two proxies, in front of groups that die and return.
+    Groups {
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        from: u64,
+        /// How many seeds.
+        #[arg(long, default_value_t = 1_000)]
+        count: u64,
+        /// Find every deliberate bug instead.
+        #[arg(long)]
+        sabotage: bool,
+    },
     /// Tries every order of events of three real nodes. Takes minutes and up to half a gigabyte of memory.
     Explore,
     /// Measures the speed of the simulator on one thread: five servers, five Clerks, faults and checks.
@@ -180,6 +192,8 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Sabotage { name, from, seeds, .. } => {
             sabotage::command::one(&mut out, &name.unwrap_or_default(), from, seeds)
         }
+        Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
+        Command::Groups { from, count, sabotage: false } => cli::groups::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::moves::hunt(&mut out, from),
         Command::Moves { from, count, sabotage: false } => cli::moves::run(&mut out, from, count),
         Command::Explore => explore_all(&mut out),

@@ -2,6 +2,7 @@
 //! they are not part of the library.
 
 pub(crate) mod determinism;
+pub(crate) mod groups;
 pub(crate) mod moves;
 pub(crate) mod report;
 pub(crate) mod show;

@@ -30,9 +30,18 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result
 
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
+    hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))
+}
+
+/// `hunt` returns the seed that finds a bug.
+pub(super) fn hunt_all(
+    out: &mut impl io::Write,
+    bugs: &[(&'static str, &str)],
+    hunt: impl Fn(&'static str) -> Option<u64>,
+) -> io::Result<bool> {
     let mut all_found = true;
-    for (bug, about) in BUGS {
-        let found = moves::hunt(bug, from);
+    for (bug, about) in bugs {
+        let found = hunt(bug);
         all_found &= found.is_some();
         let by = found.map_or_else(|| "NOT FOUND".to_owned(), |seed| format!("seed {seed}"));
         writeln!(out, "{by:<10} {bug}: {about}")?;

@@ -70,7 +70,7 @@ fn starts() -> KnownBoots {
 fn some_log() -> Restored {
     let payloads = [
         (1, Payload::Noop),
-        (1, Payload::Data(entry::founding(&FoundingEntry { seed: 1, limits: StateLimits::default() }))),
+        (1, Payload::Data(entry::founding(&FoundingEntry::new(1, StateLimits::default())))),
         (1, Payload::Data(entry::batch(NOW_MS, 0, &[entry::open_gateway(id(2), 7, 7)]))),
         (2, Payload::Noop),
     ];

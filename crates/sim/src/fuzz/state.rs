@@ -84,10 +84,8 @@ mod tests {
     #[test]
     fn a_valid_state_can_be_loaded_and_used() {
         let mut machine = Machine::new(cluster());
-        let founding = Payload::Data(entry::founding(&entry::FoundingEntry {
-            seed: 1,
-            limits: entry::StateLimits::default(),
-        }));
+        let founding =
+            Payload::Data(entry::founding(&entry::FoundingEntry::new(1, entry::StateLimits::default())));
         let first = Entry { position: Position::new(Term(1), Index(1)), payload: founding };
         machine.apply(&first, &mut NoObserver).expect("a valid founding entry");
         let node = NodeId::new(1).expect("not zero");

@@ -17,7 +17,7 @@ use quorate_storage::ClusterId;
 pub fn users(input: &[u8]) {
     let cluster = ClusterId::new(7).expect("not zero");
     let mut machine = Machine::new(cluster);
-    let founding = entry::founding(&FoundingEntry { seed: 1, limits: StateLimits::default() });
+    let founding = entry::founding(&FoundingEntry::new(1, StateLimits::default()));
     apply(&mut machine, founding);
     let open = entry::open_gateway(NodeId::new(1).expect("not zero"), 1, 1);
     apply(&mut machine, entry::batch(1, 0, &[open]));

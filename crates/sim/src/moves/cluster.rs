@@ -15,7 +15,7 @@ use quorate_storage::ClusterId;
 /// The list with all numbers.
 const NUMBERS: &str = "numbers";
 
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     machine: Machine,
     gateway: Option<SessionKey>,
     openings: u64,
@@ -40,16 +40,21 @@ impl ApplyObserver for Answer {
     fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
+/// Adds a number to the list.
+pub(crate) fn push(number: u64) -> Call {
+    call(&["rpush", NUMBERS, &number.to_string()])
+}
+
 fn call(words: &[&str]) -> Call {
     let spec = commands::by_name(words[0].as_bytes()).expect("a command");
     Call::new(0, spec, &words[1..])
 }
 
 impl Cluster {
-    pub(super) fn new(now_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64) -> Self {
         let machine = Machine::new(ClusterId::new(1).expect("not 0"));
         let mut cluster = Self { machine, gateway: None, openings: 0, next: Seq(1) };
-        cluster.apply(entry::founding(&FoundingEntry { seed: 1, limits: StateLimits::default() }));
+        cluster.apply(entry::founding(&FoundingEntry::new(1, StateLimits::default())));
         cluster.apply(entry::level(LEVEL_MAX));
         cluster.apply(entry::batch(now_ms, 0, &[]));
         cluster
@@ -64,11 +69,11 @@ impl Cluster {
     }
 
     /// Time passes for everything that depends on it.
-    pub(super) fn advance(&mut self, now_ms: u64) {
+    pub(crate) fn advance(&mut self, now_ms: u64) {
         self.apply(entry::batch(now_ms, 0, &[]));
     }
 
-    pub(super) fn write(&mut self, now_ms: u64, write: &LoggedWrite) -> Reply {
+    pub(crate) fn write(&mut self, now_ms: u64, write: &LoggedWrite) -> Reply {
         loop {
             if let Some(session) = self.gateway {
                 let head =
@@ -89,26 +94,26 @@ impl Cluster {
         }
     }
 
-    pub(super) fn open_session(&mut self, now_ms: u64) -> SessionKey {
+    pub(crate) fn open_session(&mut self, now_ms: u64) -> SessionKey {
         let reply = self.write(now_ms, &LoggedWrite::OpenSession { ttl_ms: None });
         let Reply::Session(session) = reply else { panic!("no session: {reply:?}") };
         session.key
     }
 
-    pub(super) fn step(&mut self, now_ms: u64, step: MoveStep) -> Reply {
+    pub(crate) fn step(&mut self, now_ms: u64, step: MoveStep) -> Reply {
         self.write(now_ms, &LoggedWrite::Move(Box::new(step)))
     }
 
     /// The only move.
-    pub(super) fn state(&self) -> Option<Move> {
+    pub(crate) fn state(&self) -> Option<Move> {
         self.machine.moves().last().cloned()
     }
 
-    pub(super) fn has_taken_over(&self) -> bool {
+    pub(crate) fn has_taken_over(&self) -> bool {
         self.machine.moves().last().is_some_and(|it| it.phase == Phase::TakenOver)
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.machine.now_ms()
     }
 
@@ -119,7 +124,7 @@ impl Cluster {
         self.machine.keyspace().read(&Command::Single(call(words)), &Context::new(limits, 0, 0))
     }
 
-    pub(super) fn numbers(&self) -> Vec<u64> {
+    pub(crate) fn numbers(&self) -> Vec<u64> {
         let Data::Array(numbers) = self.read(&["lrange", NUMBERS, "0", "-1"]) else { return Vec::new() };
         let number = |reply: &Data| {
             let Data::Value(value) = reply else { return None };
@@ -129,7 +134,7 @@ impl Cluster {
     }
 
     /// The record of the import.
-    pub(super) fn record(&self) -> Option<(u64, usize)> {
+    pub(crate) fn record(&self) -> Option<(u64, usize)> {
         let Data::Value(value) = self.read(&["get", RECORD]) else { return None };
         let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
         let (history, position) = text.split_once(' ')?;
@@ -137,13 +142,15 @@ impl Cluster {
     }
 
     /// An application writes a number. Returns whether that is confirmed.
-    pub(super) fn push(&mut self, now_ms: u64, number: u64) -> bool {
-        let push = Command::Single(call(&["rpush", NUMBERS, &number.to_string()]));
-        matches!(self.write(now_ms, &LoggedWrite::Plain(push)), Reply::Data(Data::Integer(_)))
+    pub(crate) fn push(&mut self, now_ms: u64, number: u64) -> bool {
+        matches!(
+            self.write(now_ms, &LoggedWrite::Plain(Command::Single(push(number)))),
+            Reply::Data(Data::Integer(_))
+        )
     }
 
     /// A run writes numbers and its position in one transaction. `replaces`: instead of all numbers before. Returns whether it still may.
-    pub(super) fn copy(
+    pub(crate) fn copy(
         &mut self,
         now_ms: u64,
         (session, seq): (SessionKey, u64),
@@ -152,7 +159,7 @@ impl Cluster {
     ) -> bool {
         let mut commands = Vec::new();
         commands.extend(replaces.then(|| call(&["del", NUMBERS])));
-        commands.extend(numbers.iter().map(|number| call(&["rpush", NUMBERS, &number.to_string()])));
+        commands.extend(numbers.iter().copied().map(push));
         commands.extend(
             record.map(|(history, position)| call(&["set", RECORD, &format!("{history} {position}")])),
         );

@@ -5,7 +5,7 @@
 //! data are simulated. After each event, at most one side may accept writes. At the end, each confirmed number is there once.
 
 mod applications;
-mod cluster;
+pub(crate) mod cluster;
 mod old;
 mod runs;
 mod scene;

@@ -64,7 +64,7 @@ pub(crate) fn many_clients(_: u64) -> Verdict {
     let mut server = Server { machine: Machine::new(cluster), next: Index(1), written: 0 };
     // The last changes need the same memory for one client as for all.
     server.machine.limit_history(0);
-    server.apply(entry::founding(&FoundingEntry { seed: 1, limits: StateLimits::default() }));
+    server.apply(entry::founding(&FoundingEntry::new(1, StateLimits::default())));
     let opened = server.apply(entry::batch(1, 0, &[entry::open_gateway(node_id(0), 1, 1)]));
     let gateway = SessionKey { index: opened.0, ordinal: 0 };
     let put = Command::of(&[b"set", b"k", b"v"]).expect("a valid command");

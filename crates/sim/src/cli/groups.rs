@@ -1,0 +1,25 @@
+//! `quorate-sim groups`.
+
+use std::io;
+
+use quorate_sim::groups::{self, BUGS};
+
+/// Returns false if a seed fails.
+pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result<bool> {
+    let run = |seed| {
+        groups::run(seed)
+            .map(|writes| writes.iter().sum::<u64>())
+            .map_err(|violation| format!("{violation}\nseed {seed} fails"))
+    };
+    let writes: Result<u64, String> = (from..from.saturating_add(count)).map(run).sum();
+    match &writes {
+        Ok(writes) => writeln!(out, "{count} seeds pass: {writes} writes")?,
+        Err(violation) => writeln!(out, "{violation}")?,
+    }
+    Ok(writes.is_ok())
+}
+
+/// Returns false if a bug is not found.
+pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
+    super::moves::hunt_all(out, &BUGS.map(|(bug, about, _)| (bug, about)), |bug| groups::hunt(bug, from))
+}

@@ -1,0 +1,160 @@
+//! An application with its router. It numbers its writes, and sends them without waiting for answers.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_resp::Frame;
+use quorate_routing::{GroupSet, Output, Router};
+
+use super::group::{Group, Line};
+use crate::world::prng::Prng;
+
+/// Writes a second key that the command does not name as one.
+const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1)";
+/// Keys with this beginning are written only in transactions.
+pub(super) const OF_TRANSACTIONS: &str = "t";
+/// Commands without an answer.
+const AHEAD_MAX: usize = 12;
+
+/// What an answer says if it is no error.
+#[derive(Debug)]
+enum Expected {
+    Database(u8),
+    User(String),
+    /// This write has run.
+    Written(u64),
+    /// All groups have this change to the users.
+    Changed(String),
+    Listens(bool),
+    Status(&'static str),
+    Script,
+}
+
+pub(super) struct Application {
+    pub(super) router: Router,
+    pub(super) out: Output,
+    pub(super) lines: Vec<Line>,
+    is_subscriber: bool,
+    expected: VecDeque<Expected>,
+    /// As far as it has answers.
+    pub(super) database: u8,
+    pub(super) user: String,
+    listens: bool,
+    /// It has no wish to end its subscription.
+    stays: bool,
+    /// The numbers of its writes that have run.
+    pub(super) written: BTreeSet<u64>,
+    /// Messages that it must still get.
+    pub(super) owed: BTreeSet<Bytes>,
+}
+
+impl Application {
+    pub(super) fn new(groups: u8, serving: GroupSet, is_subscriber: bool) -> Self {
+        Self {
+            router: Router::new(groups, serving, "", None),
+            out: Output::default(),
+            lines: (0..groups).map(|_| Line::default()).collect(),
+            is_subscriber,
+            expected: VecDeque::new(),
+            database: 0,
+            user: String::new(),
+            listens: false,
+            stays: false,
+            written: BTreeSet::new(),
+            owed: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn is_subscriber(&self) -> bool {
+        self.is_subscriber
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.expected.is_empty()
+    }
+
+    /// A group has published this.
+    pub(super) fn published(&mut self, message: &Bytes) {
+        if self.listens && self.stays {
+            self.owed.insert(message.clone());
+        }
+    }
+
+    fn say(&mut self, expected: Expected, words: &[&str]) {
+        self.expected.push_back(expected);
+        let words = words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+        self.router.command(Ok(words), &mut self.out);
+    }
+
+    /// Sends something. No other call has this `number`, and later ones have higher numbers.
+    pub(super) fn act(&mut self, prng: &mut Prng, number: u64) {
+        let (text, key) = (number.to_string(), format!("k{}", prng.below(20)));
+        if self.is_subscriber {
+            if self.is_idle() && (!self.listens || prng.chance(0.1)) {
+                self.stays = !self.listens;
+                self.owed.clear();
+                self.say(
+                    Expected::Listens(self.stays),
+                    &[if self.stays { "subscribe" } else { "unsubscribe" }, "news"],
+                );
+            }
+            return;
+        }
+        match prng.below(12) {
+            _ if self.expected.len() >= AHEAD_MAX => {}
+            0 => {
+                let database = prng.below(6).saturating_sub(2) as u8;
+                self.say(Expected::Database(database), &["select", &database.to_string()]);
+            }
+            1 => self.say(Expected::User(text.clone()), &["auth", &text]),
+            2 => self.say(Expected::Changed(text.clone()), &["acl", "setuser", &text]),
+            3 => self.say(Expected::Script, &["eval", SCRIPT, "1", &key, &format!("k{}", prng.below(20))]),
+            4..=6 => {
+                self.say(Expected::Status("OK"), &["multi"]);
+                self.say(Expected::Status("QUEUED"), &["publish", "news", &text]);
+                self.say(Expected::Status("QUEUED"), &["set", &format!("{OF_TRANSACTIONS}{key}"), &text]);
+                self.say(Expected::Written(number), &["exec"]);
+            }
+            _ => self.say(Expected::Written(number), &["set", &key, &text]),
+        }
+    }
+
+    /// Checks an answer or a message.
+    pub(super) fn reads(&mut self, frame: &Frame, groups: &[Group]) -> Result<(), String> {
+        if let Frame::Array(parts) = frame
+            && let [kind, _, Frame::Bulk(message)] = &parts[..]
+            && *kind == Frame::bulk("message")
+        {
+            self.owed.remove(message);
+            return if self.listens {
+                Ok(())
+            } else {
+                Err("a message comes without a subscription".to_owned())
+            };
+        }
+        let expected = self.expected.pop_front().ok_or_else(|| format!("{frame:?} answers no command"))?;
+        let error = if let Frame::Error(text) = frame { Some(&text[..]) } else { None };
+        let have = |change: &String| groups.iter().filter(|group| group.users.contains(change)).count();
+        let is_right = match (&expected, error) {
+            (_, Some(text)) if text.starts_with(b"WRONGGROUP") => false,
+            (Expected::Written(number), _) => self.written.contains(number) == error.is_none(),
+            (Expected::Changed(change), None) => have(change) == groups.len(),
+            (Expected::Changed(change), Some(text)) => !text.starts_with(b"CLUSTERDOWN") || have(change) == 0,
+            (Expected::Script, _) | (_, Some(_)) => true,
+            (Expected::Status(text), None) => *frame == Frame::simple(text),
+            (Expected::Database(_) | Expected::User(_), None) => *frame == Frame::simple("OK"),
+            (Expected::Listens(_), None) => matches!(frame, Frame::Array(_)),
+        };
+        if !is_right {
+            return Err(format!("{expected:?} is answered with {frame:?}"));
+        }
+        match expected {
+            _ if error.is_some() => {}
+            Expected::Database(database) => self.database = database,
+            Expected::User(user) => self.user = user,
+            Expected::Listens(listens) => self.listens = listens,
+            Expected::Written(_) | Expected::Changed(_) | Expected::Status(_) | Expected::Script => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,113 @@
+//! One group, and a line to it.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_connections::{Page, Part};
+use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
+use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
+use quorate_raft::sabotage::is_on;
+use quorate_resp::Protocol;
+
+const LIMITS: Limits =
+    Limits { key_bytes_max: 100, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
+const OK: &str = "+OK\r\n";
+const QUEUED: &str = "+QUEUED\r\n";
+
+pub(super) struct Group {
+    pub(super) keyspace: Keyspace,
+    pub(super) is_up: bool,
+    /// The numbers of the changes to users that it has.
+    pub(super) users: BTreeSet<String>,
+}
+
+/// A connection with its relay.
+#[derive(Default)]
+pub(super) struct Line {
+    pub(super) commands: VecDeque<Vec<String>>,
+    /// `None` is the end of the line.
+    pub(super) replies: VecDeque<Option<Bytes>>,
+    pub(super) database: u8,
+    pub(super) user: String,
+    pub(super) listens: bool,
+    pub(super) transaction: Option<Vec<Call>>,
+    /// The relay has given up a command of the transaction.
+    is_aborted: bool,
+}
+
+fn confirmation(kind: &str, count: u8) -> Bytes {
+    format!("*3\r\n${}\r\n{kind}\r\n$4\r\nnews\r\n:{count}\r\n", kind.len()).into()
+}
+
+impl Line {
+    /// The relay gives up a command, because the group is down. Like the real one, it then answers the rest of a transaction itself.
+    pub(super) fn give_up(&mut self, name: &str) -> Bytes {
+        self.is_aborted =
+            name == "multi" || self.transaction.is_some() && !["exec", "discard"].contains(&name);
+        self.transaction = None;
+        "-ERR the command was not sent\r\n".into()
+    }
+
+    /// The answer of the relay itself, if it has one.
+    pub(super) fn own_answer(&mut self, name: &str) -> Option<Bytes> {
+        let answer = match name {
+            _ if !self.is_aborted => return None,
+            "exec" => "-EXECABORT it was given up\r\n",
+            "discard" => OK,
+            _ => return Some(QUEUED.into()),
+        };
+        self.is_aborted = false;
+        Some(answer.into())
+    }
+}
+
+impl Group {
+    pub(super) fn new(placement: Placement) -> Self {
+        let mut keyspace = Keyspace::new(1);
+        keyspace.set_placement(placement);
+        Self { keyspace, is_up: true, users: BTreeSet::new() }
+    }
+
+    /// Returns the answer, and the calls that have run. `refuses` concerns the commands that describe a connection.
+    pub(super) fn run(&mut self, line: &mut Line, words: &[String], refuses: bool) -> (Bytes, Vec<Call>) {
+        let answer = |text: &'static str| (text.into(), Vec::new());
+        match words[0].as_str() {
+            "auth" | "select" | "multi" if refuses => return answer("-NOPERM not now\r\n"),
+            "auth" => line.user.clone_from(&words[1]),
+            "select" => line.database = words[1].parse().expect("a number"),
+            "acl" => drop(self.users.insert(words[2].clone())),
+            "multi" => line.transaction = Some(Vec::new()),
+            "exec" | "discard" if line.transaction.is_none() => return answer("-ERR without MULTI\r\n"),
+            "discard" => line.transaction = None,
+            "exec" => {
+                let commands = line.transaction.take().unwrap_or_default();
+                return self
+                    .write(&Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands })));
+            }
+            kind @ ("subscribe" | "unsubscribe") => {
+                line.listens = kind == "subscribe";
+                return (confirmation(kind, line.listens.into()), Vec::new());
+            }
+            _ => {
+                let call = Call::new(line.database, commands::find(words).expect("a command"), &words[1..]);
+                let Some(calls) = &mut line.transaction else { return self.write(&Command::Single(call)) };
+                calls.push(call);
+                return answer(QUEUED);
+            }
+        }
+        answer(OK)
+    }
+
+    fn write(&mut self, command: &Command) -> (Bytes, Vec<Call>) {
+        let placement = self.keyspace.placement();
+        if is_on("declared-keys-only") && command.runs_script() {
+            self.keyspace.set_placement(Placement::ALONE);
+        }
+        let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(LEVEL_OF_REAL_WORK));
+        self.keyspace.set_placement(placement);
+        let calls = if matches!(reply, Reply::Error(_)) { Vec::new() } else { command.calls().to_vec() };
+        let mut page = Page::default();
+        page.put(Part::Data(Protocol::Resp2, reply));
+        (page.read().into(), calls)
+    }
+}

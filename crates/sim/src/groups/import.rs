@@ -1,0 +1,104 @@
+//! Another cluster moves into two groups. Commands of `quorate import` die and sleep between any two of their requests, and several run at once.
+//! Applications write unique numbers wherever that is possible: even ones belong to the first group.
+//!
+//! Checks that the old cluster and a group never both accept writes, that the last switch opens all groups, and that each number is there once.
+
+mod actor;
+
+use quorate_keyspace::Reply as Data;
+use quorate_moving::{Command, Phase};
+use quorate_replica::command::Reply;
+use quorate_replica::machine::moves::MoveStep;
+
+use crate::moves::cluster::Cluster;
+use crate::world::prng::Prng;
+use actor::Actor;
+
+const BEGIN_MS: u64 = 1_800_000_000_000;
+const FAULTY_EVENTS: u64 = 1_500;
+const LAST_EVENTS_MAX: u64 = 10_000;
+const EVENT_MS: u64 = 100;
+
+/// Both sides.
+struct Clusters {
+    now_ms: u64,
+    old: Cluster,
+    groups: [Cluster; 2],
+}
+
+impl Clusters {
+    /// Returns the run that has the word in the old cluster, and whether that is closed.
+    fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> (u64, bool) {
+        let reply = self.old.step(self.now_ms, MoveStep::Exit { after, run, closes });
+        let Reply::Data(Data::Array(items)) = reply else { unreachable!("the old cluster has no import") };
+        let [Data::Integer(run), Data::Integer(is_closed)] = items[..] else {
+            unreachable!("it has two numbers")
+        };
+        (run.cast_unsigned(), is_closed == 1)
+    }
+}
+
+pub(super) fn run(seed: u64) -> Result<u64, String> {
+    let mut prng = Prng::new(seed);
+    let mut clusters = Clusters {
+        now_ms: BEGIN_MS,
+        old: Cluster::new(BEGIN_MS),
+        groups: [(); 2].map(|()| Cluster::new(BEGIN_MS)),
+    };
+    let (mut actors, mut confirmed) = (Vec::<(Actor, u64)>::new(), Vec::new());
+    for event in 1..LAST_EVENTS_MAX {
+        clusters.now_ms += EVENT_MS;
+        let (is_faulty, at) = (event < FAULTY_EVENTS, prng.below(actors.len().max(1) as u64) as usize);
+        let is_open = clusters.groups.each_ref().map(Cluster::has_taken_over);
+        // Most can go wrong during the switch.
+        let is_delicate =
+            clusters.groups[0].state().is_some_and(|it| it.phase == Phase::Switching) && prng.chance(0.15);
+        match if is_delicate { prng.between(16, 20) } else { prng.below(100) } {
+            0..=14 => {
+                let Clusters { now_ms, old, groups } = &mut clusters;
+                let in_old = old.push(*now_ms, event);
+                if in_old && is_open.contains(&true) {
+                    return Err("both sides accept writes".to_owned());
+                }
+                let group = (event % 2) as usize;
+                confirmed.extend(
+                    (in_old || is_open[group] && groups[group].push(*now_ms, event)).then_some(event),
+                );
+            }
+            _ if !is_faulty && actors.is_empty() && is_open == [true; 2] => {
+                return judge(&clusters, &confirmed);
+            }
+            choice if actors.is_empty() || is_faulty && choice == 15 => {
+                let command = match prng.below(10) {
+                    0..5 if is_faulty => Command::Import,
+                    5 | 6 if is_faulty => Command::Abort { source_is_lost: false, discards_writes: false },
+                    _ => Command::Switch { source_is_lost: false },
+                };
+                actors.push((Actor::new(command, prng.draw() >> 2, &mut clusters), 0));
+            }
+            _ if !is_faulty && actors[at].0.command == Command::Import => drop(actors.remove(at)),
+            _ if actors[at].1 > event => {}
+            16..19 if is_faulty => drop(actors.remove(at)),
+            19 | 20 if is_faulty => actors[at].1 = event + prng.below(600),
+            _ => {
+                if !actors[at].0.step(&mut clusters) {
+                    actors.remove(at);
+                }
+            }
+        }
+    }
+    Err("no switch opens all groups".to_owned())
+}
+
+fn judge(clusters: &Clusters, confirmed: &[u64]) -> Result<u64, String> {
+    let mut numbers: Vec<u64> = clusters.groups.iter().flat_map(Cluster::numbers).collect();
+    numbers.sort_unstable();
+    match confirmed.iter().zip(&numbers).find(|(one, other)| one != other) {
+        None if numbers.len() == confirmed.len() => Ok(numbers.len() as u64),
+        found => Err(format!(
+            "{} numbers were confirmed, and the groups have {}. The first difference: {found:?}",
+            confirmed.len(),
+            numbers.len()
+        )),
+    }
+}

@@ -1,0 +1,215 @@
+//! One run of a command, request by request.
+
+use quorate_moving::{Act, Answer, Command, GroupStep, Move, Phase, Progress, Run};
+use quorate_raft::sabotage::is_on;
+use quorate_replica::command::{Reply, SessionKey};
+use quorate_replica::machine::moves::{MoveStep, RUN_IDLE_MS_MAX, RunName};
+
+use super::Clusters;
+
+type Failure = &'static str;
+
+/// The next request.
+enum Stage {
+    Next,
+    /// The first group has answered this act. The second one is asked, …
+    LookAtSecond(Act),
+    /// … then the first one again, …
+    LookAtFirst(Act, Option<Move>),
+    /// … and then the second one gets its step.
+    Step(Act, MoveStep),
+    /// This group gets the numbers up to this position of the old cluster; in place of all that it has, if that is true.
+    Write(Act, usize, (usize, bool)),
+}
+
+pub(super) struct Actor {
+    pub(super) command: Command,
+    run: Run,
+    stage: Stage,
+    /// For each group, with the number of its last write.
+    sessions: [(SessionKey, u64); 2],
+    /// The run that had the word in the old cluster when this one connected, and the number of this one there.
+    exit: (u64, u64),
+    /// Both groups have everything up to here, and the keys must be read again if that is true.
+    position: (usize, bool),
+    end: Option<usize>,
+}
+
+impl Actor {
+    pub(super) fn new(command: Command, number: u64, clusters: &mut Clusters) -> Self {
+        let sessions = clusters.groups.each_mut().map(|group| (group.open_session(clusters.now_ms), 0));
+        Self {
+            command,
+            run: Run::new(command, number),
+            stage: Stage::Next,
+            sessions,
+            exit: (0, number),
+            position: (0, false),
+            end: None,
+        }
+    }
+
+    /// Sends one request. Returns false if the command has ended.
+    pub(super) fn step(&mut self, clusters: &mut Clusters) -> bool {
+        let result = match std::mem::replace(&mut self.stage, Stage::Next) {
+            Stage::Next => match self.run.next_act() {
+                Ok(act) => self.begin(act, clusters),
+                Err(_) => return false,
+            },
+            Stage::LookAtSecond(act) => self.go_on(Stage::LookAtFirst(act, clusters.groups[1].state())),
+            Stage::LookAtFirst(act, own) => self.align(act, own.as_ref(), clusters),
+            Stage::Step(act, step) => match clusters.groups[1].step(clusters.now_ms, step) {
+                Reply::Data(_) => self.go_on(Stage::LookAtFirst(act, clusters.groups[1].state())),
+                Reply::Error(_) | Reply::Session(_) | Reply::Members(_) => {
+                    Err("the second group refuses the step")
+                }
+            },
+            Stage::Write(act, group, data) => self.write(act, group, data, clusters),
+        };
+        match result {
+            Ok(None) => {}
+            Ok(Some(answer)) => self.run.answered(answer),
+            Err(why) => self.run.failed(why.to_owned(), true),
+        }
+        true
+    }
+
+    #[expect(clippy::unnecessary_wraps, reason = "it is one of the results of a request")]
+    fn go_on(&mut self, stage: Stage) -> Result<Option<Answer>, Failure> {
+        self.stage = stage;
+        Ok(None)
+    }
+
+    fn name(&self, number: u64) -> RunName {
+        let by = if self.command == Command::Import { "import" } else { "switch" };
+        RunName { number, by: by.into(), source: "old".into() }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need no request here")]
+    fn begin(&mut self, act: Act, clusters: &mut Clusters) -> Result<Option<Answer>, Failure> {
+        let (session, run, length) =
+            (self.sessions[0].0, self.name(self.run.number()), clusters.old.numbers().len());
+        let (number, from) = self.run.state().map_or((0, Phase::Copying), |now| (now.number, now.phase));
+        let step = match act {
+            Act::Look => MoveStep::Look,
+            Act::Begin => MoveStep::Begin { session, run, databases: 1, replaces: false },
+            Act::Join { after } | Act::Rejoin { after } => MoveStep::Join { session, number, after, run },
+            Act::Change(next) => {
+                MoveStep::Change { number, run: run.number, from, next, databases: 0, note: None }
+            }
+            Act::Receive => return Ok(Some(Answer::HasChanges(self.receive(clusters)))),
+            Act::Copy => return self.go_on(Stage::Write(act, 0, (length, true))),
+            Act::Compare | Act::CatchUp | Act::Follow => {
+                return self.go_on(Stage::Write(act, 0, (self.end.unwrap_or(length), self.position.1)));
+            }
+            _ => {
+                self.end = self.end.or((act == Act::ReadEnd).then_some(length));
+                return self.change_old(act, clusters).map(|()| Some(Answer::Done));
+            }
+        };
+        match clusters.groups[0].step(clusters.now_ms, step) {
+            Reply::Data(_) => self.go_on(Stage::LookAtSecond(act)),
+            Reply::Error(_) | Reply::Session(_) | Reply::Members(_) => {
+                Err("the first group refuses the step")
+            }
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern servers of Redis")]
+    fn change_old(&mut self, act: Act, clusters: &mut Clusters) -> Result<(), Failure> {
+        let (own, no_run) = (self.exit.1, (u64::MAX, u64::MAX));
+        // Without a claim, each run simply takes the word.
+        let after = if is_on("old-run-connected") { clusters.exit(no_run, None).0 } else { own };
+        let (run, is_closed) = match act {
+            Act::Connect => {
+                self.exit.0 = clusters.exit(no_run, None).0;
+                return Ok(());
+            }
+            // The other servers of the old cluster go on.
+            Act::Close | Act::CheckClosed if is_on("one-server-paused") => return Ok(()),
+            Act::EndEarlierRuns => clusters.exit(self.exit, None),
+            Act::Close | Act::Open => clusters.exit((after, own), Some(act == Act::Close)),
+            Act::CheckClosed => clusters.exit(no_run, None),
+            _ => return Ok(()),
+        };
+        if run == own && (is_closed || act != Act::CheckClosed) {
+            Ok(())
+        } else {
+            Err("another run has come between")
+        }
+    }
+
+    fn align(
+        &mut self,
+        act: Act,
+        own: Option<&Move>,
+        clusters: &Clusters,
+    ) -> Result<Option<Answer>, Failure> {
+        let (first, run, session) = (clusters.groups[0].state(), self.run.number(), self.sessions[1].0);
+        let step = GroupStep::next(first.as_ref(), own, run, matches!(self.command, Command::Abort { .. }));
+        let step = match (step.map_err(|_| "the groups are out of step")?, &first, own) {
+            (Some(GroupStep::Begin), Some(first), _) => {
+                MoveStep::Begin { session, run: self.name(first.number), databases: 1, replaces: false }
+            }
+            (Some(GroupStep::Join), _, Some(own)) => {
+                MoveStep::Join { session, number: own.number, after: own.run, run: self.name(run) }
+            }
+            (Some(GroupStep::Change(next)), _, Some(own)) => MoveStep::Change {
+                number: own.number,
+                run: own.run,
+                from: own.phase,
+                next,
+                databases: 0,
+                note: None,
+            },
+            _ if act == Act::Look => {
+                let lives = first.as_ref().is_some_and(|it| clusters.now_ms < it.heard_ms + RUN_IDLE_MS_MAX);
+                return Ok(Some(Answer::Found(first, lives)));
+            }
+            _ => return Ok(Some(Answer::Changed(first))),
+        };
+        self.go_on(Stage::Step(act, step))
+    }
+
+    /// Whether both groups have a record.
+    fn receive(&mut self, clusters: &Clusters) -> bool {
+        let [Some(first), Some(second)] = clusters
+            .groups
+            .each_ref()
+            .map(|group| group.record().map(|(_, to)| Progress { to: to as u64, ahead: 0 }))
+        else {
+            return false;
+        };
+        let Progress { to, ahead } = first.and(second);
+        self.position = (to as usize, ahead > to);
+        true
+    }
+
+    fn write(
+        &mut self,
+        act: Act,
+        group: usize,
+        (end, replaces): (usize, bool),
+        clusters: &mut Clusters,
+    ) -> Result<Option<Answer>, Failure> {
+        let mut numbers = clusters.old.numbers()[if replaces { 0 } else { self.position.0 }..end].to_vec();
+        numbers.retain(|number| (number % 2) as usize == group);
+        self.sessions[group].1 += 1;
+        if !clusters.groups[group].copy(
+            clusters.now_ms,
+            self.sessions[group],
+            (replaces, &numbers),
+            Some((1, end)),
+        ) {
+            return Err("another import has taken over");
+        }
+        if group == 0 {
+            return self.go_on(Stage::Write(act, 1, (end, replaces)));
+        }
+        self.position = (end, false);
+        if act == Act::Follow {
+            return self.go_on(Stage::Write(act, 0, (clusters.old.numbers().len(), false)));
+        }
+        Ok(Some(Answer::Done))
+    }
+}

@@ -1,0 +1,90 @@
+//! Several groups, and what stands between them and their clients. Each seed runs four scenes:
+//!
+//! | module | what happens | real | model |
+//! |---|---|---|---|
+//! | `scene` | applications behind two proxies, while groups die and return | routers, the data of the groups | the servers with their relays |
+//! | `packages` | applications with sessions, while proxies die, too | their relays, routers, state machines | how a server counts commands |
+//! | `restores` | backups are restored beside living groups | what servers and proxies decide | everything else |
+//! | `import` | another cluster moves into two groups | the order of steps, state machines | the copying of data |
+//!
+//! A group is one server here that never forgets anything: the main simulation shows that its servers together are that.
+
+mod application;
+mod group;
+mod import;
+mod packages;
+mod restores;
+mod scene;
+
+use bytes::BytesMut;
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
+
+use crate::sabotage::SEEDS;
+
+/// A scene runs a seed, and returns the number of writes that have run, or the property that does not hold.
+type Scene = fn(u64) -> Result<u64, String>;
+
+const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
+const SCENES: [Scene; 4] = [ROUTING, packages::run, restores::run, import::run];
+
+/// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
+pub const BUGS: [(&str, &str, Scene); 21] = [
+    ("group-of-settings", "a restored group answers for the wrong keys", restores::run),
+    ("declared-keys-only", "a script writes a key in a group in which no client reads it", ROUTING),
+    ("next-group-at-once", "a worker finds a job without its data", ROUTING),
+    ("login-in-one-group", "a command runs with the permissions of another user", ROUTING),
+    ("database-in-one-group", "a command runs in another database", ROUTING),
+    ("transaction-without-multi", "the commands of a transaction run one by one", ROUTING),
+    ("numbers-of-one-group", "a repeated write has another number, and runs twice", packages::run),
+    ("on-after-expiry", "a later write runs, and again in the next session", packages::run),
+    ("used-session-extended", "a repeat finds no session, and the application gets an error", packages::run),
+    ("lost-watch-untold", "a transaction runs although no one has watched its keys", packages::run),
+    ("first-subscription-counts", "a subscriber misses the messages of a group", ROUTING),
+    ("returned-group-unheard", "the same for a group that was down when it subscribed", ROUTING),
+    ("first-change-counts", "a revoked user still writes in another group", ROUTING),
+    ("change-without-a-group", "the same in a group that was down", ROUTING),
+    ("any-cluster-accepted", "writes go to a group and to its restored copy", restores::run),
+    ("first-claim-counts", "the same through two proxies", restores::run),
+    ("one-position", "an import that is started again skips changes", import::run),
+    ("one-server-paused", "the old cluster confirms a write that is not copied", import::run),
+    ("old-run-connected", "a run that has slept opens the old cluster again", import::run),
+    ("group-opens-first", "a group accepts writes, and then the old cluster does again", import::run),
+    ("other-groups-left-closed", "a switch that was interrupted leaves a group closed for good", import::run),
+];
+
+/// Runs one seed. Returns the number of writes that have run in each scene.
+///
+/// # Errors
+/// The property that does not hold.
+pub fn run(seed: u64) -> Result<Vec<u64>, String> {
+    SCENES.iter().map(|scene| scene(seed)).collect()
+}
+
+/// Tries seeds until one fails with the bug and passes without it.
+pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
+    let (_, _, scene) = BUGS.iter().find(|(name, ..)| *name == bug)?;
+    (from..from + SEEDS).find(|seed| {
+        quorate_raft::sabotage::turn_on(Some(bug));
+        let with = scene(*seed);
+        quorate_raft::sabotage::turn_on(None);
+        with.is_err() && scene(*seed).is_ok()
+    })
+}
+
+fn text(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).into_owned()
+}
+
+/// The words of these commands, with their names in lower case.
+fn commands_in(bytes: &mut BytesMut) -> Vec<Vec<String>> {
+    let (mut decoder, mut commands) = (CommandDecoder::new(CommandLimits::default()), Vec::new());
+    while let Some(Incoming::Command(command)) =
+        decoder.decode(bytes).expect("routers and relays send valid commands")
+    {
+        let mut words: Vec<String> = command.arguments().iter().map(|word| text(word)).collect();
+        let names = if words[0].eq_ignore_ascii_case("session") { 2 } else { 1 };
+        words[..names].iter_mut().for_each(|word| word.make_ascii_lowercase());
+        commands.push(words);
+    }
+    commands
+}

@@ -1,0 +1,281 @@
+//! Applications that number their commands, as the packages do. Each has a relay, which continues through another proxy when its own one dies.
+//!
+//! Checks that each write runs once and in its order, and that an application gets an error only if a group was down or has lost its session.
+
+mod line;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::{Bytes, BytesMut};
+use quorate_client::relay::{self, Answer, Relay};
+use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToLines};
+
+use super::commands_in;
+use crate::world::prng::Prng;
+use line::{Group, Line, Ran};
+
+const BEGIN_MS: u64 = 1_800_000_000_000;
+/// Together, they last several times as long as a session lives.
+const FAULTY_EVENTS: u64 = 5_000;
+const EVENT_MS_MAX: u64 = 800;
+const LAST_EVENTS_MAX: u64 = 50_000;
+/// One in each group.
+const KEYS: [&str; 2] = ["b", "a"];
+/// Answers that an application waits for.
+const AHEAD_MAX: usize = 6;
+
+/// A connection to a proxy.
+struct Connection {
+    router: Router,
+    out: Output,
+    commands: VecDeque<Vec<String>>,
+    lines: [Line; 2],
+    extended_ms: u64,
+}
+
+struct Application {
+    relay: Relay,
+    out: relay::Output<Frame>,
+    connection: Option<Connection>,
+    /// For each missing answer, the write that it confirms.
+    expected: VecDeque<Option<u64>>,
+    /// The group that gets most of its writes.
+    usual: usize,
+    /// Its writes in transactions that watch a key.
+    watching: BTreeSet<u64>,
+    /// Its writes that have run, and those that it has heard never will.
+    written: BTreeSet<u64>,
+    refused: BTreeSet<u64>,
+}
+
+struct Scene {
+    prng: Prng,
+    now_ms: u64,
+    events: u64,
+    groups: [Group; 2],
+    /// What the proxies believe.
+    serving: GroupSet,
+    application: Application,
+    /// Lines of proxies that have died, with their groups. Their commands can still arrive.
+    orphans: Vec<(usize, Line)>,
+    /// Groups die and lose sessions, too.
+    is_rough: bool,
+}
+
+pub(super) fn run(seed: u64) -> Result<u64, String> {
+    let mut prng = Prng::new(seed);
+    let application = Application {
+        relay: Relay::new(prng.between(3, 100)),
+        out: relay::Output::default(),
+        connection: None,
+        expected: VecDeque::new(),
+        usual: 0,
+        watching: BTreeSet::new(),
+        written: BTreeSet::new(),
+        refused: BTreeSet::new(),
+    };
+    let (is_rough, groups) = (prng.chance(0.5), [(); 2].map(|()| Group::new(BEGIN_MS)));
+    let mut scene = Scene {
+        prng,
+        now_ms: BEGIN_MS,
+        events: 0,
+        groups,
+        serving: (1..=2).collect(),
+        application,
+        orphans: Vec::new(),
+        is_rough,
+    };
+    while scene.events < FAULTY_EVENTS || !scene.application.expected.is_empty() {
+        if scene.events > LAST_EVENTS_MAX {
+            return Err("an answer never comes".to_owned());
+        }
+        scene.step()?;
+    }
+    Ok(scene.application.written.len() as u64)
+}
+
+impl Scene {
+    fn step(&mut self) -> Result<(), String> {
+        self.events += 1;
+        self.now_ms += self.prng.below(EVENT_MS_MAX);
+        let (group, is_faulty) = (self.prng.below(2) as usize, self.events < FAULTY_EVENTS);
+        match self.prng.below(1_000) {
+            0..12 if is_faulty => self.disconnect(),
+            12..18 if is_faulty => self.end_line(group),
+            18..21 if is_faulty && self.is_rough => {
+                self.groups[group].is_up = false;
+                self.end_line(group);
+            }
+            21..26 if is_faulty && self.is_rough => self.groups[group].close_sessions(self.now_ms),
+            26..46 => self.groups[group].is_up = true,
+            46..80 => {
+                self.serving =
+                    (1..).zip(&self.groups).filter(|(_, it)| it.is_up).map(|(number, _)| number).collect();
+            }
+            80..180 if is_faulty => self.application.act(&mut self.prng, self.events),
+            180..220 if !self.orphans.is_empty() => {
+                let at = self.prng.below(self.orphans.len() as u64) as usize;
+                let (group, line) = &mut self.orphans[at];
+                let ran = self.groups[*group].run_next(line, self.now_ms);
+                self.orphans.retain(|(_, line)| !line.commands.is_empty());
+                self.application.has_run(ran)?;
+            }
+            _ => self.pass_on(group)?,
+        }
+        self.application.hear().or_else(|error| {
+            if self.is_rough && error.starts_with("SESSIONEXPIRED") { Ok(()) } else { Err(error) }
+        })
+    }
+
+    fn disconnect(&mut self) {
+        let Application { relay, out, connection, .. } = &mut self.application;
+        let Some(Connection { lines, .. }) = connection.take() else { return };
+        self.orphans.extend(lines.into_iter().enumerate().filter(|(_, line)| !line.commands.is_empty()));
+        out.server.clear();
+        relay.lost(false, out);
+    }
+
+    /// A server of this group dies. The relay of a line hides that unless the client counts by itself.
+    fn end_line(&mut self, group: usize) {
+        let Some(Connection { router, lines, .. }) = &mut self.application.connection else { return };
+        if lines[group].is_numbered() {
+            self.orphans.push((group, std::mem::take(&mut lines[group])));
+            router.lost(group as u8 + 1);
+        }
+    }
+
+    /// Moves one command or answer on.
+    fn pass_on(&mut self, group: usize) -> Result<(), String> {
+        let Application { relay, out, connection, .. } = &mut self.application;
+        if relay.needs_connection() {
+            let (router, lines) = (Router::new(2, self.serving, "", None), Default::default());
+            *connection = Some(Connection {
+                router,
+                out: Output::default(),
+                commands: VecDeque::new(),
+                lines,
+                extended_ms: self.now_ms,
+            });
+            relay.connected(&[], out);
+        }
+        let Some(Connection { router, out: routed, commands, lines, extended_ms }) = connection else {
+            return Ok(());
+        };
+        commands.extend(commands_in(&mut out.server));
+        let (mut ran, mut leaves) = (None, false);
+        match self.prng.below(8) {
+            0 if self.now_ms >= *extended_ms + EXTEND_EVERY_MS => {
+                *extended_ms = self.now_ms;
+                router.extend_session(routed);
+            }
+            0 => router.serving(self.serving, routed),
+            1 => commands
+                .drain(..)
+                .for_each(|words| router.command(Ok(words.into_iter().map(Bytes::from).collect()), routed)),
+            2..5 => ran = self.groups[group].run_next(&mut lines[group], self.now_ms),
+            5 | 6 => lines[group]
+                .replies
+                .pop_front()
+                .into_iter()
+                .for_each(|reply| router.received(group as u8 + 1, reply, routed)),
+            _ => {
+                let mut decoder = ReplyDecoder::new(ReplyLimits::default());
+                while !leaves
+                    && let Some(frame) =
+                        decoder.decode(&mut routed.client).map_err(|error| error.to_string())?
+                {
+                    leaves = relay.received(frame, out).is_err();
+                }
+                leaves |= router.is_over();
+            }
+        }
+        for order in routed.lines.drain(..) {
+            match order {
+                ToLines::Send(group, command) => {
+                    lines[usize::from(group - 1)].commands.extend(commands_in(&mut command.into()));
+                }
+                ToLines::Close(group) => lines[usize::from(group - 1)] = Line::default(),
+            }
+        }
+        if leaves {
+            self.disconnect();
+        }
+        self.application.has_run(ran)
+    }
+}
+
+impl Application {
+    fn say(&mut self, confirms: Option<u64>, words: &[&str]) {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, words);
+        self.expected.push_back(confirms);
+        self.relay.command(bytes.freeze(), &mut self.out);
+    }
+
+    /// Sends something. Later calls have higher numbers.
+    fn act(&mut self, prng: &mut Prng, number: u64) {
+        if self.expected.len() >= AHEAD_MAX {
+            return;
+        }
+        // For more than the lifetime of a session, it uses only one group.
+        let is_calm = number % 2_500 < 1_900;
+        self.usual = if is_calm { self.usual } else { prng.below(2) as usize };
+        let (key, text) = (KEYS[self.usual], number.to_string());
+        match prng.below(10) {
+            0 => self.say(None, &["ping"]),
+            kind @ (1 | 2) => {
+                if kind == 1 {
+                    self.watching.insert(number);
+                    self.say(None, &["watch", key]);
+                }
+                self.say(None, &["multi"]);
+                self.say(None, &["rpush", key, &text]);
+                self.say(Some(number), &["exec"]);
+            }
+            _ => self.say(Some(number), &["rpush", key, &text]),
+        }
+    }
+
+    fn has_run(&mut self, ran: Option<Ran>) -> Result<(), String> {
+        let Some(Ran { number, was_watched }) = ran else { return Ok(()) };
+        match self.written.last() {
+            _ if self.written.contains(&number) => Err(format!("write {number} runs twice")),
+            _ if self.refused.contains(&number) => {
+                Err(format!("write {number} runs although it was answered with nil"))
+            }
+            _ if self.watching.contains(&number) && !was_watched => {
+                Err(format!("write {number} runs although its key is not watched"))
+            }
+            Some(last) if *last > number && self.expected.contains(&Some(number)) => {
+                Err(format!("write {number} runs after a later one"))
+            }
+            Some(_) | None => {
+                self.written.insert(number);
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks its answers. An error among them is the result.
+    fn hear(&mut self) -> Result<(), String> {
+        let mut result = Ok(());
+        for answer in self.out.client.drain(..) {
+            match (self.expected.pop_front().ok_or("an answer without a command")?, answer) {
+                (_, Answer::Reply(Frame::Error(text))) if text.starts_with(b"SESSIONEXPIRED") => {
+                    result = Err(super::text(&text));
+                }
+                (Some(number), Answer::Reply(Frame::Integer(_) | Frame::Array(_)))
+                    if self.written.contains(&number) => {}
+                (Some(number), Answer::Reply(Frame::Null))
+                    if self.watching.contains(&number) && !self.written.contains(&number) =>
+                {
+                    self.refused.insert(number);
+                }
+                (None, Answer::Reply(Frame::Simple(_))) => {}
+                (expected, answer) => return Err(format!("{expected:?} is answered with {answer:?}")),
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,138 @@
+//! A group with its real state machine, and a connection to it, whose server counts the commands.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_keyspace::{Command, Reply as Data, Transaction};
+use quorate_replica::command::{Reply, Seq, SessionKey};
+use quorate_replica::machine::entry::LoggedWrite;
+
+use crate::moves::cluster::{Cluster, push};
+
+const OK: &str = "+OK\r\n";
+
+pub(super) struct Group {
+    cluster: Cluster,
+    pub(super) is_up: bool,
+    /// The id of a session is its place here.
+    sessions: Vec<SessionKey>,
+    /// How many writes have run.
+    length: i64,
+}
+
+/// A write that has run, and whether its connection has watched a key.
+#[derive(Clone, Copy)]
+pub(super) struct Ran {
+    pub(super) number: u64,
+    pub(super) was_watched: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Line {
+    pub(super) commands: VecDeque<Vec<String>>,
+    pub(super) replies: VecDeque<Bytes>,
+    /// The session, the number before the first one, and the next one.
+    numbering: Option<(SessionKey, u64, u64)>,
+    /// After `MULTI`, its write.
+    transaction: Option<Vec<u64>>,
+    watches: bool,
+    has_lost_watch: bool,
+}
+
+impl Line {
+    pub(super) fn is_numbered(&self) -> bool {
+        self.numbering.is_some()
+    }
+}
+
+impl Group {
+    pub(super) fn new(now_ms: u64) -> Self {
+        Self { cluster: Cluster::new(now_ms), is_up: true, sessions: Vec::new(), length: 0 }
+    }
+
+    /// As if they had expired.
+    pub(super) fn close_sessions(&mut self, now_ms: u64) {
+        for session in self.sessions.iter().rev().take(2).copied() {
+            self.cluster.write(now_ms, &LoggedWrite::CloseSession { session });
+        }
+    }
+
+    /// Runs the next command of this line, if the group is up.
+    pub(super) fn run_next(&mut self, line: &mut Line, now_ms: u64) -> Option<Ran> {
+        let words = line.commands.pop_front_if(|_| self.is_up)?;
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let (before, was_watched, mut written) = (self.length, line.watches, None);
+        let number = |word: &str| word.parse::<u64>().expect("a number");
+        let mut reply = OK.to_owned();
+        match words[..] {
+            ["session", "open", _, ttl] => {
+                let Reply::Session(opened) =
+                    self.cluster.write(now_ms, &LoggedWrite::OpenSession { ttl_ms: Some(number(ttl)) })
+                else {
+                    unreachable!("there is room for sessions")
+                };
+                reply = format!("$4\r\n{:04}\r\n", self.sessions.len());
+                self.sessions.push(opened.key);
+            }
+            ["session", "extend", id] => {
+                drop(self.cluster.write(
+                    now_ms,
+                    &LoggedWrite::ExtendSession { session: self.sessions[number(id) as usize] },
+                ));
+            }
+            ["session", "use", id, first, _, ref rest @ ..] => {
+                line.numbering =
+                    Some((self.sessions[number(id) as usize], number(first) - 1, number(first) - 1));
+                line.has_lost_watch |= !rest.is_empty();
+            }
+            ["session", "at", next] => {
+                line.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
+            }
+            ["watch", _] => line.watches = true,
+            ["multi"] => line.transaction = Some(Vec::new()),
+            ["rpush", _, value] if let Some(queued) = &mut line.transaction => {
+                queued.push(number(value));
+                "+QUEUED\r\n".clone_into(&mut reply);
+            }
+            ["rpush", _, value] => {
+                written = Some(number(value));
+                reply = self.write(line, written.map(|value| Command::Single(push(value))), now_ms);
+            }
+            ["exec"] => {
+                written = line.transaction.take().and_then(|queued| queued.first().copied());
+                let transaction =
+                    Transaction { watched: Vec::new(), commands: written.map(push).into_iter().collect() };
+                let command =
+                    Some(Command::Transaction(Box::new(transaction))).filter(|_| !line.has_lost_watch);
+                reply = self.write(line, command, now_ms);
+                (line.watches, line.has_lost_watch) = (false, false);
+            }
+            ["unwatch"] => (line.watches, line.has_lost_watch) = (false, false),
+            ["ping" | "dbsize"] => {}
+            _ => reply = format!("-ERR {words:?}\r\n"),
+        }
+        line.numbering.iter_mut().for_each(|(_, _, next)| *next += 1);
+        line.replies.push_back(reply.into());
+        written.filter(|_| self.length > before).map(|number| Ran { number, was_watched })
+    }
+
+    /// Runs a command under its number, or makes sure that none with this number does. Returns the reply.
+    fn write(&mut self, line: &Line, command: Option<Command>, now_ms: u64) -> String {
+        let Some((session, acknowledged, seq)) = line.numbering else {
+            return "-ERR a write without a number\r\n".to_owned();
+        };
+        let (seq, acknowledged, is_counted) = (Seq(seq), Seq(acknowledged), true);
+        let write = match command {
+            Some(command) => LoggedWrite::Once { session, seq, acknowledged, is_counted, command },
+            None => LoggedWrite::DiscardOnce { session, seq, acknowledged, is_counted },
+        };
+        let length = match self.cluster.write(now_ms, &write) {
+            Reply::Data(Data::Integer(length)) => length,
+            Reply::Data(Data::Array(replies)) if let [Data::Integer(length)] = replies[..] => length,
+            Reply::Error(error) => return format!("-{error}\r\n"),
+            Reply::Data(_) | Reply::Session(_) | Reply::Members(_) => return "*-1\r\n".to_owned(),
+        };
+        self.length = self.length.max(length);
+        format!(":{length}\r\n")
+    }
+}

@@ -1,0 +1,190 @@
+//! One run: chooses what happens next, and checks what the groups do.
+
+use bytes::Bytes;
+use quorate_keyspace::{Call, DATABASES, Home, Placement};
+use quorate_resp::{ReplyDecoder, ReplyLimits};
+use quorate_routing::{GroupSet, ToLines};
+
+use super::application::{Application, OF_TRANSACTIONS};
+use super::group::{Group, Line};
+use super::{commands_in, text};
+use crate::world::prng::Prng;
+
+const APPLICATIONS: usize = 6;
+const PROXIES: usize = 2;
+/// Events while groups die, and at most afterwards.
+const FAULTY_EVENTS: u64 = 6_000;
+const LAST_EVENTS_MAX: u64 = 100_000;
+
+pub(super) struct Scene {
+    prng: Prng,
+    groups: Vec<Group>,
+    /// What each proxy believes.
+    serving: [GroupSet; PROXIES],
+    /// The proxies take them in turn.
+    applications: Vec<Application>,
+    events: u64,
+    writes: u64,
+}
+
+impl Scene {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut prng = Prng::new(seed);
+        let count = prng.between(2, 4) as u8;
+        let groups = (1..=count).filter_map(|group| Placement::new(group, count)).map(Group::new).collect();
+        let serving = (1..=count).collect();
+        let applications =
+            (0..APPLICATIONS).map(|at| Application::new(count, serving, at < PROXIES)).collect();
+        Self { prng, groups, serving: [serving; PROXIES], applications, events: 0, writes: 0 }
+    }
+
+    pub(super) fn run(mut self) -> Result<u64, String> {
+        while self.events < FAULTY_EVENTS {
+            self.step(true)?;
+        }
+        self.groups.iter_mut().for_each(|group| group.is_up = true);
+        (0..PROXIES).try_for_each(|proxy| self.look(proxy))?;
+        while !self.applications.iter().all(|it| it.is_idle() && it.owed.is_empty()) {
+            if self.events > LAST_EVENTS_MAX {
+                return Err("an answer or a message never comes".to_owned());
+            }
+            self.step(false)?;
+        }
+        for Group { keyspace, .. } in &self.groups {
+            let placement = keyspace.placement();
+            let mut keys = (0..DATABASES as u8)
+                .flat_map(|database| keyspace.iter(database).map(move |(key, _)| (database, key)));
+            if let Some((_, key)) = keys.find(|(database, key)| {
+                Home::of(*database, key).group(placement.groups()) != placement.group()
+            }) {
+                return Err(format!("{placement} has the key {} of another group", text(key)));
+            }
+        }
+        Ok(self.writes)
+    }
+
+    fn step(&mut self, is_faulty: bool) -> Result<(), String> {
+        self.events += 1;
+        let (at, group) = (
+            self.prng.below(APPLICATIONS as u64) as usize,
+            self.prng.below(self.groups.len() as u64) as usize,
+        );
+        match self.prng.below(1_000) {
+            0..2 if is_faulty => self.kill(group)?,
+            2..12 => self.groups[group].is_up = true,
+            12..30 => self.look(at % PROXIES)?,
+            30..130 if is_faulty => self.applications[at].act(&mut self.prng, self.events),
+            130..560 => self.deliver_command(at, group, is_faulty)?,
+            _ => {
+                let Application { router, out, lines, .. } = &mut self.applications[at];
+                match lines[group].replies.pop_front() {
+                    Some(Some(reply)) => router.received(group as u8 + 1, reply, out),
+                    Some(None) => router.lost(group as u8 + 1),
+                    None => {}
+                }
+            }
+        }
+        self.follow(at)
+    }
+
+    fn kill(&mut self, group: usize) -> Result<(), String> {
+        // A group that has returned serves for longer than proxies need to notice it.
+        (0..PROXIES).try_for_each(|proxy| self.look(proxy))?;
+        self.groups[group].is_up = false;
+        for line in self.applications.iter_mut().map(|it| &mut it.lines[group]).filter(|line| line.listens) {
+            line.listens = false;
+            line.replies.push_back(None);
+        }
+        Ok(())
+    }
+
+    /// A proxy finds out which groups serve.
+    fn look(&mut self, proxy: usize) -> Result<(), String> {
+        self.serving[proxy] =
+            (1..).zip(&self.groups).filter(|(_, group)| group.is_up).map(|(number, _)| number).collect();
+        (proxy..APPLICATIONS).step_by(PROXIES).try_for_each(|at| {
+            let Application { router, out, .. } = &mut self.applications[at];
+            router.serving(self.serving[proxy], out);
+            self.follow(at)
+        })
+    }
+
+    fn deliver_command(&mut self, at: usize, group: usize, is_faulty: bool) -> Result<(), String> {
+        let (line, is_up) = (&mut self.applications[at].lines[group], self.groups[group].is_up);
+        if !is_up && self.prng.chance(0.9) {
+            return Ok(());
+        }
+        let Some(words) = line.commands.pop_front() else { return Ok(()) };
+        let (reply, calls) = match line.own_answer(&words[0]) {
+            Some(answer) => (answer, Vec::new()),
+            None if !is_up => (line.give_up(&words[0]), Vec::new()),
+            None => self.groups[group].run(line, &words, is_faulty && self.prng.chance(0.05)),
+        };
+        line.replies.push_back(Some(reply));
+        calls.iter().try_for_each(|call| self.has_run(at, group, call, words[0] == "exec"))
+    }
+
+    fn has_run(
+        &mut self,
+        at: usize,
+        group: usize,
+        call: &Call,
+        is_in_transaction: bool,
+    ) -> Result<(), String> {
+        let (application, arguments) = (&mut self.applications[at], call.arguments());
+        let line = &application.lines[group];
+        if (line.database, &line.user) != (application.database, &application.user) {
+            return Err(format!("{call:?} runs in database {} for user '{}'", line.database, line.user));
+        }
+        if call.spec.name == "publish" {
+            self.publish(group, &Bytes::copy_from_slice(arguments[1]));
+        } else if call.spec.name == "set" {
+            let number = text(arguments[1]).parse().expect("a number");
+            if application.written.last().is_some_and(|last| *last >= number) {
+                return Err(format!("write {number} runs after a later one"));
+            }
+            if arguments[0].starts_with(OF_TRANSACTIONS.as_bytes()) != is_in_transaction {
+                return Err(format!("write {number} runs outside of its transaction, or inside another one"));
+            }
+            application.written.insert(number);
+            self.writes += 1;
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, group: usize, message: &Bytes) {
+        let encoded =
+            format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${}\r\n{}\r\n", message.len(), text(message));
+        for application in &mut self.applications {
+            application.published(message);
+            if application.lines[group].listens {
+                application.lines[group].replies.push_back(Some(encoded.clone().into()));
+            }
+        }
+    }
+
+    /// Does what the router of an application wants. If that is disconnected, it connects again.
+    fn follow(&mut self, at: usize) -> Result<(), String> {
+        let application = &mut self.applications[at];
+        for order in std::mem::take(&mut application.out.lines) {
+            match order {
+                ToLines::Send(group, command) => application.lines[usize::from(group - 1)]
+                    .commands
+                    .extend(commands_in(&mut command.into())),
+                ToLines::Close(group) => application.lines[usize::from(group - 1)] = Line::default(),
+            }
+        }
+        let (mut bytes, mut decoder) =
+            (std::mem::take(&mut application.out.client), ReplyDecoder::new(ReplyLimits::default()));
+        while let Some(frame) = decoder.decode(&mut bytes).map_err(|error| error.to_string())? {
+            application.reads(&frame, &self.groups)?;
+        }
+        if application.router.is_over() {
+            if !application.is_subscriber() {
+                return Err("a client without subscriptions is disconnected".to_owned());
+            }
+            *application = Application::new(self.groups.len() as u8, self.serving[at % PROXIES], true);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,22 @@
+//! Several groups look like one server, and the simulator would notice if they did not.
+
+use quorate_sim::groups::{BUGS, hunt, run};
+
+#[test]
+fn applications_notice_nothing_of_the_groups() {
+    let seeds: Vec<Vec<u64>> = (1..=200)
+        .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
+        .collect();
+    for scene in 0..seeds[0].len() {
+        assert!(
+            seeds.iter().map(|writes| writes[scene]).sum::<u64>() > 2_000,
+            "scene {scene} gets nothing done"
+        );
+    }
+}
+
+#[test]
+fn every_rule_prevents_harm() {
+    let missed: Vec<&str> = BUGS.iter().map(|(bug, ..)| *bug).filter(|bug| hunt(bug, 1).is_none()).collect();
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
