@@ -5,6 +5,7 @@ should die. No call may fail, and no result may be wrong.
 """
 
 import asyncio
+import os
 import sys
 import uuid
 
@@ -20,6 +21,7 @@ ROUNDS = 30
 
 
 def url(database):
+    database = database or os.environ.get("FIRST_DATABASE", "0")
     if CA:
         return f"rediss://shop:secret@127.0.0.1:{PORT}/{database}?ssl_ca_certs={CA[0]}"
     return f"redis://127.0.0.1:{PORT}/{database}"

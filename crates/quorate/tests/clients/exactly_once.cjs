@@ -23,7 +23,7 @@ async function watched(db) {
 }
 
 async function main() {
-  const db = new Redis(servers);
+  const db = new Redis(servers, { db: Number(process.env.FIRST_DATABASE ?? 0) });
   await db.set("stock", ORDERS);
   // Each watches on its own connection.
   const watchers = Array.from({ length: WORKERS }, () => db.duplicate());

@@ -4,6 +4,7 @@ Arguments: the number of orders, and the addresses of the servers.
 """
 
 import asyncio
+import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +13,7 @@ from quorate import Redis
 from redis import WatchError
 
 WORKERS = 8
+DATABASE = int(os.environ.get("FIRST_DATABASE", "0"))
 
 
 def order(db, name):
@@ -82,7 +84,7 @@ def lose_session_in_a_pipeline(db):
 
 async def concurrently(servers):
     """The client for asyncio."""
-    db = quorate.asyncio.Redis(servers, decode_responses=True)
+    db = quorate.asyncio.Redis(servers, db=DATABASE, decode_responses=True)
 
     async def count(pipeline):
         value = int(await pipeline.get("count") or 0)
@@ -122,7 +124,7 @@ def stop_a_command(db):
 
 def main():
     orders, servers = int(sys.argv[1]), sys.argv[2]
-    db = Redis(servers, decode_responses=True)
+    db = Redis(servers, db=DATABASE, decode_responses=True)
     db.set("stock", orders)
     shares = [[str(name) for name in range(worker, orders, WORKERS)] for worker in range(WORKERS)]
     with ThreadPoolExecutor(WORKERS) as workers:

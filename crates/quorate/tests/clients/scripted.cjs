@@ -10,7 +10,8 @@ const { RateLimiterRedis } = require("rate-limiter-flexible");
 
 const ROUNDS = 12;
 const port = Number(process.argv[2]);
-const client = new Redis(port);
+const db = Number(process.env.FIRST_DATABASE ?? 0);
+const client = new Redis(port, { db });
 
 async function redlock() {
   const locks = new Redlock([client], { retryCount: 500, retryDelay: 10 });
@@ -35,7 +36,7 @@ async function rateLimiter(round) {
   assert.deepStrictEqual(results, [true, true, true, true, true, false, false, false]);
 }
 
-const queue = new Bull("squares", { redis: { port } });
+const queue = new Bull("squares", { redis: { port, db } });
 queue.process(4, async (job) => job.data.number ** 2);
 
 async function bull(round) {

@@ -3,6 +3,7 @@
 Argument: the port. Prints "now" when the leader should die. No call may fail, and no result may be wrong.
 """
 
+import os
 import subprocess
 import sys
 import threading
@@ -19,6 +20,7 @@ from django.conf import settings
 
 PORT = sys.argv[1]
 URL = f"redis://127.0.0.1:{PORT}"
+FIRST = f"{URL}/{os.environ.get('FIRST_DATABASE', '0')}"
 ROUNDS = 12
 
 settings.configure(
@@ -27,7 +29,7 @@ settings.configure(
 django.setup()
 from django.core.cache import cache
 
-client = redis.Redis.from_url(URL)
+client = redis.Redis.from_url(FIRST)
 
 # --- locks ---
 
@@ -64,7 +66,7 @@ def python_redis_lock(_):
 
 
 def rate_limits(round):
-    storage = limits.storage.RedisStorage(URL)
+    storage = limits.storage.RedisStorage(FIRST)
     five = limits.parse("5/minute")
     for limiter in (
         limits.strategies.FixedWindowRateLimiter(storage),

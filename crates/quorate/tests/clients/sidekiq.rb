@@ -5,7 +5,7 @@ PORT = ENV["SIDEKIQ_TEST_PORT"] || ARGV.fetch(0)
 ROUNDS = 60
 JOBS = 20
 # The proxy sends commands again itself.
-OPTIONS = { url: "redis://127.0.0.1:#{PORT}", timeout: 60, reconnect_attempts: 0 }.freeze
+OPTIONS = { url: "redis://127.0.0.1:#{PORT}/#{ENV.fetch("FIRST_DATABASE", 0)}", timeout: 60, reconnect_attempts: 0 }.freeze
 
 # Sidekiq knows what it returns.
 Redis.sadd_returns_boolean = false

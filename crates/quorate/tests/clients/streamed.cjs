@@ -10,8 +10,9 @@ const ROUNDS = 10;
 const JOBS = 20;
 const CONSUMERS = 3;
 const port = Number(process.argv[2]);
-const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null };
-const clients = Array.from({ length: CONSUMERS + 1 }, () => new Redis(port));
+const db = Number(process.env.FIRST_DATABASE ?? 0);
+const connection = { host: "127.0.0.1", port, db, maxRetriesPerRequest: null };
+const clients = Array.from({ length: CONSUMERS + 1 }, () => new Redis(port, { db }));
 
 async function consume(client, name, done) {
   // Until all jobs are done. While there is no leader, none arrive.

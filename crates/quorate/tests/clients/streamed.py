@@ -5,6 +5,7 @@ Argument: the port. Prints "now" when the leader should die. No call may fail, a
 """
 
 import operator
+import os
 import sys
 import threading
 import time
@@ -15,7 +16,8 @@ import rq
 ROUNDS = 12
 JOBS = 20
 
-client = redis.Redis(port=int(sys.argv[1]), decode_responses=True)
+DATABASE = int(os.environ.get("FIRST_DATABASE", "0"))
+client = redis.Redis(port=int(sys.argv[1]), db=DATABASE, decode_responses=True)
 
 
 def consume(name, done):
@@ -41,7 +43,7 @@ def group(round):
     assert client.xpending("jobs", "group")["pending"] == 0
 
 
-connection = redis.Redis(port=int(sys.argv[1]))
+connection = redis.Redis(port=int(sys.argv[1]), db=DATABASE)
 queue = rq.Queue(connection=connection)
 worker = rq.SimpleWorker([queue], connection=connection)
 

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::ports::{free_port, free_ports};
 use crate::support::{Client, QUORATE, bulk, quorate, run, wait_for};
 
 struct Demo {
@@ -18,8 +18,13 @@ struct Demo {
 
 impl Demo {
     fn start(folder: &Path, port: u16) -> Self {
+        Self::start_with(folder, port, &[])
+    }
+
+    fn start_with(folder: &Path, port: u16, flags: &[&str]) -> Self {
         let mut child = quorate()
             .args(["demo", "--port", &port.to_string()])
+            .args(flags)
             .current_dir(folder)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -112,6 +117,29 @@ fn the_printed_commands_work_and_the_data_is_kept() {
     // Even if the demo is killed.
     again.child.kill().unwrap();
     again.wait_until_no_server_is_left();
+}
+
+#[test]
+fn the_same_commands_work_with_two_groups() {
+    let folder = TempDir::new().unwrap();
+    let row = [0, 1, 2, 10, 11, 12, 20, 21, 22].into_iter();
+    let port = free_ports(row.flat_map(|at| [at, at + 10_000, at + 11_000]));
+    let mut demo = Demo::start_with(folder.path(), port, &["--groups", "2"]);
+    let outputs: Vec<String> = demo.commands().iter().map(|command| shell(command)).collect();
+    let (status, others) = outputs.split_last().unwrap();
+    assert!(
+        !others.is_empty() && others.chunks(3).all(|it| it == ["OK\n", "11\n", "hello world\n"]),
+        "{others:?}"
+    );
+    assert!(status.contains("\nGroup 2: ") && status.matches("leader").count() >= 2, "{status}");
+    let mut input = demo.child.stdin.take().unwrap();
+    input.write_all(b"2\n").unwrap();
+    wait_for("the end of machine 2", || {
+        [1, 11, 21].iter().all(|at| Client::try_connect(port + at).is_none()).then_some(())
+    });
+    assert_eq!(Client::connect(port).call(&["GET", "greeting"]), bulk("hello world"));
+    demo.child.kill().unwrap();
+    demo.wait_until_no_server_is_left();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The commands and settings in `docs/install.md`, as they are.
+//! The commands and settings in `docs/install.md` and `docs/groups.md`, as they are.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,11 @@ const HEALTHY: &str = "Healthy: 3 of 3 servers are up, 1 may fail.";
 
 /// The blocks in this language in a section of the page.
 fn blocks(section: &str, language: &str) -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/install.md");
+    blocks_of("install.md", section, language)
+}
+
+fn blocks_of(page: &str, section: &str, language: &str) -> Vec<String> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
     let page = std::fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once(&format!("\n## {section}\n")).expect("the section");
     let section = section.split("\n## ").next().unwrap();
@@ -38,6 +42,27 @@ fn release(folder: &Path, program: &str) {
 
 #[test]
 fn the_manual_works_word_for_word_on_bare_machines() {
+    follow_on_bare_machines(&[], HEALTHY);
+}
+
+#[test]
+fn the_page_about_groups_works_word_for_word_on_bare_machines() {
+    let blocks = |language| blocks_of("groups.md", "Three machines in five minutes", language);
+    let ([settings], [proxy]) = (&blocks("toml")[..], &blocks("text")[..]) else { panic!("one block each") };
+    let [check, _, serve, connect] = &blocks("sh")[..] else { panic!("four blocks") };
+    let own = [
+        ("more-settings", &**settings),
+        ("proxy", proxy),
+        ("check", check),
+        ("serve", serve),
+        ("connect", connect),
+    ];
+    follow_on_bare_machines(&own, "Healthy: all 4 groups.");
+}
+
+/// `own` are blocks besides or in place of those of the page.
+#[expect(clippy::print_stdout, reason = "it is part of a test")]
+fn follow_on_bare_machines(own: &[(&str, &str)], verdict: &str) {
     if !rustix::process::geteuid().is_root() {
         return println!("only root can create such machines; nothing was tried");
     }
@@ -72,12 +97,15 @@ fn the_manual_works_word_for_word_on_bare_machines() {
     ] {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
+    for (name, text) in own {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/installed.sh");
     let mut machines = Command::new("unshare");
     machines.args(["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
     let output = machines.args([&script, &debian, folder.path()]).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success() && said.contains(HEALTHY), "{said}");
+    assert!(output.status.success() && said.contains(verdict), "{said}");
 }
 
 #[test]

@@ -29,10 +29,15 @@ done
 on 1 create
 for machine in 1 2 3; do
     root=/mnt/$machine/root
-    if [ "$machine" != 1 ]; then cp /mnt/1/root/etc/quorate/* "$root/etc/quorate"; fi
+    if [ "$machine" != 1 ]; then cp /mnt/1/root/etc/quorate/{cluster.key,ca.crt,admin-password} "$root/etc/quorate"; fi
     on "$machine" owner
     sed "s/^id = 1/id = $machine/; s/^listen = \"host1/listen = \"host$machine/; s/127.0.0.1:8080/127.0.1.$machine:8080/" \
         "$folder/settings" >"$root/etc/quorate/quorate.toml"
+    if [ -f "$folder/proxy" ]; then
+        cat "$folder/more-settings" >>"$root/etc/quorate/quorate.toml"
+        sed "s/LISTEN=host1/LISTEN=host$machine/; s/127.0.0.1:8080/127.0.1.$machine:8080/" "$folder/proxy" >"$root/etc/quorate/proxy.env"
+        chroot "$root" systemd-analyze verify --man=no quorate@1.service quorate-proxy.service
+    fi
     on "$machine" check
     # What `systemctl enable --now quorate` would start.
     chroot "$root" systemd-analyze verify --man=no quorate.service

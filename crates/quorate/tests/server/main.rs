@@ -21,6 +21,7 @@ mod failures;
 mod folders;
 mod following;
 mod greetings;
+mod groups;
 mod http;
 mod importing;
 mod impostors;

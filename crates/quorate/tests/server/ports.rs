@@ -10,18 +10,27 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// It is below the range that the system uses for outgoing connections. A lock on a file for each port keeps
 /// it from other processes as long as this one runs.
 pub(crate) fn free_port() -> u16 {
+    free_ports([0])
+}
+
+/// The same if the ports at these distances above it must be free, too.
+pub(crate) fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 21_000;
     const COUNT: u16 = 9_000;
+    let distances = Vec::from_iter(distances);
     let folder = std::env::temp_dir().join("quorate-test-ports");
     std::fs::create_dir_all(&folder).unwrap();
     let seed = u16::try_from(std::process::id() * 37 % u32::from(COUNT)).unwrap();
+    let lock = |port: u16| {
+        let file = File::options().create(true).append(true).open(folder.join(port.to_string())).unwrap();
+        (file.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok()).then_some(file)
+    };
     for _ in 0..COUNT {
         let port = FIRST + (seed + NEXT.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        let file = File::options().create(true).append(true).open(folder.join(port.to_string())).unwrap();
-        if file.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            // Leaked on purpose, to keep the lock until the process ends.
-            std::mem::forget(file);
+        if let Some(files) = distances.iter().map(|more| lock(port + more)).collect::<Option<Vec<_>>>() {
+            // Leaked on purpose, to keep the locks until the process ends.
+            std::mem::forget(files);
             return port;
         }
     }

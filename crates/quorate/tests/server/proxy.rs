@@ -116,13 +116,13 @@ fn run_unchanged(mut program: Command) {
     });
 }
 
-fn python(name: &str, packages: &[&str], file: &str) -> Command {
+pub(crate) fn python(name: &str, packages: &[&str], file: &str) -> Command {
     let mut python = Command::new("python3");
     python.env("PYTHONPATH", python_packages(name, packages)).arg(script(file));
     python
 }
 
-fn node(name: &str, packages: &[&str], file: &str) -> Command {
+pub(crate) fn node(name: &str, packages: &[&str], file: &str) -> Command {
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_packages(name, packages)).arg(script(file));
     node
