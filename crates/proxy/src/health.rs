@@ -179,7 +179,7 @@ impl Health {
             let now = *self.choice.borrow();
             let server = self.server(now.server);
             match (before.is_well, now.is_well) {
-                (_, true) if before.server != now.server => {
+                (_, true) if before.server != now.server && !reason.is_empty() => {
                     shared.metrics.server_changes.inc();
                     warn!("continuing on {server}: {reason}");
                 }
@@ -200,12 +200,17 @@ impl Health {
     /// Chooses a server that answers. Returns why the others were not chosen.
     async fn ask(&self) -> String {
         let question = self.begun.fetch_add(1, Ordering::Relaxed) + 1;
-        let before = *self.choice.borrow();
         let mut reason = String::new();
-        let mut choice = Choice { is_well: true, ..before };
-        let checked = match &self.claim {
-            Some(claim) if let Err(unknown) = claim.learn(&self.upstream()).await => Err(unknown),
-            Some(_) | None => Ok(self.check(before.server, PATIENCE).await),
+        let mut choice = Choice { is_well: true, ..*self.choice.borrow() };
+        let leader = match &self.claim {
+            Some(claim) => claim.learn(&self.upstream()).await,
+            None => Ok(None),
+        };
+        let server = leader.as_ref().ok().copied().flatten().unwrap_or(choice.server);
+        choice.server = server;
+        let checked = match leader {
+            Ok(_) => Ok(self.check(server, PATIENCE).await),
+            Err(unknown) => Err(unknown),
         };
         let refusal = match checked {
             Ok(Ok(refusal)) => refusal,
@@ -214,9 +219,9 @@ impl Health {
                 None
             }
             Ok(Err(error)) => {
-                reason = self.explain(before.server, &error);
+                reason = self.explain(server, &error);
                 let refusal;
-                (choice, refusal) = self.find_another(before.server, &mut reason).await;
+                (choice, refusal) = self.find_another(server, &mut reason).await;
                 refusal
             }
         };
@@ -241,14 +246,23 @@ impl Health {
     }
 
     /// Asks all servers at once. The second result is the refusal of the login.
+    ///
+    /// One of several groups prefers its leader, which saves a hop: a pipeline waits for an answer whenever the group changes. That is no
+    /// reason to leave a server that is well, because subscribers would be disconnected.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
         for server in 0..self.servers.len() {
-            let check = self.check(server, SILENCE);
+            let (check, claim) = (self.check(server, SILENCE), self.claim.clone());
+            let (upstream, name) = (self.upstream(), self.server(server).clone());
             questions.spawn(async move {
                 let answer = check.await;
                 if server != silent {
                     sleep(LEAD).await;
+                    if let (Some(claim), Ok(_)) = (claim, &answer)
+                        && !claim.leads(&upstream, &name).await
+                    {
+                        sleep(LEAD).await;
+                    }
                 }
                 (server, answer)
             });

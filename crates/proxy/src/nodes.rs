@@ -42,7 +42,7 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
         let machines = Upstream { tls, ..first.settings.upstream.clone() };
         let answers = questions::ask_all(&machines, [0, groups.count()]).await;
-        let proxies = answers.iter().map(|(machine, answer)| parse(machine, answer.as_ref().ok()?));
+        let proxies = answers.iter().map(|(machine, answer)| parse(machine, &answer.as_ref().ok()?.name));
         groups.tell_proxies(&proxies.collect());
         sleep(ASK_EVERY).await;
     }

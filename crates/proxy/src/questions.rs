@@ -15,6 +15,13 @@ use tokio::time::timeout;
 /// No answer is longer.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
+/// The answer to `GROUP`.
+pub(crate) struct Said {
+    /// The id of a server's cluster, or what a proxy says about itself.
+    pub(crate) name: Bytes,
+    leads: bool,
+}
+
 /// One of several groups, and the cluster that it is.
 #[derive(Debug)]
 pub(crate) struct KnownGroup {
@@ -28,27 +35,34 @@ impl KnownGroup {
         Self { numbers: [group, groups], claim: Claim::default() }
     }
 
-    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree.
-    pub(crate) async fn learn(&self, upstream: &Upstream) -> Result<(), String> {
+    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree. Returns the place of the leader, if it has answered.
+    pub(crate) async fn learn(&self, upstream: &Upstream) -> Result<Option<usize>, String> {
         if self.claim.is_known() {
-            return Ok(());
+            return Ok(None);
         }
+        let answers = ask_all(upstream, self.numbers).await;
+        let leader = answers.iter().position(|(_, answer)| answer.as_ref().is_ok_and(|said| said.leads));
         let (mut clusters, mut reasons) = (Vec::new(), Vec::new());
-        for (server, answer) in ask_all(upstream, self.numbers).await {
+        for (server, answer) in answers {
             match answer {
-                Ok(cluster) => clusters.push((server, cluster)),
+                Ok(said) => clusters.push((server, said.name)),
                 Err(error) => reasons.push(format!("{server}: {error}")),
             }
         }
         self.claim.learn(&clusters).map_err(|[first, second]| {
             format!("{first} and {second} belong to different clusters, and both claim to be group {}: stop one of them", self.numbers[0])
         })?;
-        if self.claim.is_known() { Ok(()) } else { Err(reasons.join("; ")) }
+        if self.claim.is_known() { Ok(leader) } else { Err(reasons.join("; ")) }
+    }
+
+    /// Whether this server leads the group.
+    pub(crate) async fn leads(&self, upstream: &Upstream, server: &Arc<str>) -> bool {
+        ask_one(upstream, server, self.numbers).await.is_ok_and(|said| said.leads)
     }
 
     /// Fails unless the server of this connection belongs to the known cluster.
     pub(crate) async fn verify(&self, socket: &mut Box<dyn Socket>) -> io::Result<()> {
-        if self.claim.accepts(&name_of(socket, self.numbers).await?) {
+        if self.claim.accepts(&said_by(socket, self.numbers).await?.name) {
             return Ok(());
         }
         Err(io::Error::other(
@@ -63,16 +77,18 @@ pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Resul
     stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
 }
 
-/// [`name_of`] for all these servers, in their order.
-pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, io::Result<Bytes>)> {
+async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
+    timeout(SILENCE, async { said_by(&mut connect(upstream, server).await?, numbers).await }).await?
+}
+
+/// [`said_by`] for all these servers, in their order.
+pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, io::Result<Said>)> {
     let mut questions = JoinSet::new();
     for (place, server) in upstream.servers.iter().cloned().enumerate() {
         let upstream = upstream.clone();
         questions.spawn(async move {
-            let answer =
-                timeout(SILENCE, async { name_of(&mut connect(&upstream, &server).await?, numbers).await })
-                    .await;
-            (place, (server, answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))))
+            let answer = ask_one(&upstream, &server, numbers).await;
+            (place, (server, answer))
         });
     }
     let mut answers = questions.join_all().await;
@@ -80,13 +96,13 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
 
-/// The id of the server's cluster, if its group and the number of groups are these. A proxy is group 0.
-async fn name_of(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::Result<Bytes> {
+/// Fails unless the group of the server and the number of groups are these. A proxy is group 0.
+async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::Result<Said> {
     match &ask(socket, &["GROUP"]).await?[..] {
-        [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), ..]
+        [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), rest @ ..]
             if [*own, *all] == [group, groups].map(i64::from) =>
         {
-            Ok(Bytes::copy_from_slice(name))
+            Ok(Said { name: Bytes::copy_from_slice(name), leads: rest.first() == Some(&Frame::Integer(1)) })
         }
         [Frame::Integer(own), Frame::Integer(all), ..] => Err(io::Error::other(format!(
             "it is group {own} of {all}, not {group} of {groups}: check --groups and --servers"

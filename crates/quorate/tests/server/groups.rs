@@ -157,6 +157,22 @@ fn items(frame: Frame) -> Vec<Frame> {
 }
 
 #[test]
+fn a_proxy_begins_with_the_leaders() {
+    let machines = Machines::start(3, 3, &[]);
+    let terms =
+        || machines.groups.iter().flatten().map(|server| server.info("raft_term")).collect::<Vec<_>>();
+    let before = terms();
+    let proxy = machines.proxy(&[]);
+    // Databases of the three groups.
+    let roles = ["2", "1", "3"].map(|database| {
+        let mut client = proxy.client();
+        assert_eq!(client.call(&["SELECT", database]), ok());
+        text(&client.call(&["INFO"])).contains("raft_role:leader")
+    });
+    assert!(roles == [true; 3] || terms() != before, "{roles:?}");
+}
+
+#[test]
 fn one_connection_reaches_all_keys() {
     let machines = Machines::start(1, 2, &[]);
     let proxy = machines.proxy(&[]);

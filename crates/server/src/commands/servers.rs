@@ -74,10 +74,11 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     };
     let (placement, status) = (machine.keyspace().placement(), server.replica.status());
     let mut reply = call.reply();
-    reply.array(3);
+    reply.array(4);
     reply.integer(placement.group().into());
     reply.integer(placement.groups().into());
     reply.bulk(status.cluster.unwrap_or_default().as_bytes());
+    reply.integer((status.leader == Some(status.id)).into());
     Ok(Outcome::Answered)
 }
 
