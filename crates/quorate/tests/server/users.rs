@@ -1,6 +1,7 @@
 //! Users, passwords and permissions.
 
 use std::net::{TcpStream, UdpSocket};
+use std::sync::mpsc;
 use std::time::Instant;
 
 use quorate_resp::Frame;
@@ -140,10 +141,21 @@ fn guessing_is_slow_even_if_the_password_is_remembered() {
     for (number, guesser) in guessers.iter_mut().enumerate() {
         guesser.send(&["AUTH", "bob", &format!("guess {number}")]);
     }
-    let last = guessers.last_mut().unwrap();
-    let refusal = text(&last.receive().unwrap());
-    assert!(refusal.starts_with("TRYAGAIN"), "{refusal}");
-    assert_eq!(last.receive(), None, "a client that logs in only once must connect again");
+    // Connections have no order among each other, so any of them may be refused.
+    let (sender, refusals) = mpsc::channel();
+    for mut guesser in guessers {
+        let sender = sender.clone();
+        std::thread::spawn(move || {
+            if guesser.receive().is_some_and(|answer| text(&answer).starts_with("TRYAGAIN")) {
+                // The receiver is gone when the test has seen enough.
+                let _ = sender.send(guesser.receive());
+            }
+        });
+    }
+    drop(sender);
+    // Ten guesses are free, and ten more may wait.
+    let after_refusals: Vec<_> = refusals.iter().take(15).collect();
+    assert_eq!(after_refusals, vec![None; 15], "a client that logs in only once must connect again");
     let begun = Instant::now();
     let answer = server.client().call(&["AUTH", "bob", "secret"]);
     assert!(answer != ok() || begun.elapsed().as_millis() > 500, "{answer:?} after {:?}", begun.elapsed());
