@@ -6,8 +6,8 @@ const { Role, REFUSALS, roleOf, isRead, settingName, endsSubscription, unknownSt
 const { Queue } = require("./queue.js");
 const replies = require("./reply.js");
 
-const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, TEMPORARY, REFUSED_LOGIN } = replies;
-const { Link, endsListening, errorOf, isNil, isTemporary, line } = replies;
+const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, REFUSED_LOGIN } = replies;
+const { Link, endsListening, errorOf, isNil, isSentAgain, isTemporary, line } = replies;
 
 /** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
 const SESSION_TTL_MS = 600_000;
@@ -400,7 +400,7 @@ class Relay {
       return undefined;
     }
     const error = errorOf(reply);
-    if (error && TEMPORARY.test(error) && !this.getsMessages) return error;
+    if (error && isSentAgain(error, this.link) && !this.getsMessages) return error;
     const reason = this.handle(reply, error);
     if (reason) return reason;
     if (this.sent < this.commands.length || this.isBeginning) this.send();

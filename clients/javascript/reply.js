@@ -4,6 +4,8 @@ const { Slice, texts } = require("./frames.js");
 
 /** The first words of errors after which commands are sent again. */
 const TEMPORARY = /^(TRYAGAIN|CLUSTERDOWN|LOADING|INDOUBT)/;
+/** A proxy has given up a command before it was sent. */
+const NOT_SENT = /^ERR the command was not sent/;
 /** These answer a login that failed, or is missing. */
 const REFUSED_LOGIN = /^(WRONGPASS|NOAUTH|NOPERM)/;
 
@@ -51,6 +53,12 @@ function errorOf(reply) {
 /** Whether another server, or this one later, may answer instead. */
 const isTemporary = (reply) => TEMPORARY.test(errorOf(reply));
 
+/** A proxy's refusal is an answer only for the client: the relay cannot go on without its own commands. */
+function isSentAgain(error, link) {
+  const isOwn = link !== Link.TALKING && link !== Link.LISTENING;
+  return TEMPORARY.test(error) || (isOwn && NOT_SENT.test(error));
+}
+
 const isNil = (reply) => reply.end - reply.start <= 5 && ["$-1\r\n", "*-1\r\n", "_\r\n"].includes(String(reply));
 
 /** Whether this message says that the client has no subscriptions left. */
@@ -68,11 +76,11 @@ module.exports = {
   UNKNOWN,
   UNSENT,
   PUSH,
-  TEMPORARY,
   REFUSED_LOGIN,
   endsListening,
   errorOf,
   isNil,
+  isSentAgain,
   isTemporary,
   line,
 };

@@ -36,6 +36,9 @@ const MARK: &[u8] = b"no more messages";
 /// The first words of errors after which commands are sent again.
 const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
 
+/// How a proxy begins the error for a command that it has given up before it was sent.
+pub const UNSENT: &str = "ERR the command was not sent";
+
 /// What the client gets.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer<R> {
@@ -313,6 +316,13 @@ impl Relay {
     #[must_use]
     pub fn is_temporary(error: &[u8]) -> bool {
         TEMPORARY.iter().any(|word| error.starts_with(word))
+    }
+
+    /// Whether the command that gets this error is sent again. A proxy's refusal is an answer only for the client: the relay cannot go on without
+    /// its own commands.
+    fn tries_again(&self, error: &[u8]) -> bool {
+        let is_own = !matches!(self.link, Link::Talking | Link::Listening { .. });
+        !self.is_listening() && (Self::is_temporary(error) || is_own && error.starts_with(UNSENT.as_bytes()))
     }
 
     /// Whether the client gets messages.

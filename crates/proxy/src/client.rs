@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::relay::{Answer, Leave, NotRedis, Output, RawReplies, RawReply, Relay};
+use quorate_client::relay::{Answer, Leave, NotRedis, Output, RawReplies, RawReply, Relay, UNSENT};
 use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
@@ -267,8 +267,7 @@ impl Client {
                     self.shared.metrics.unanswered.inc();
                 }
                 Answer::Unsent => {
-                    let refusal = "ERR the command was not sent";
-                    self.answers.extend_from_slice(no_answer(refusal, wait, &self.reason).as_bytes());
+                    self.answers.extend_from_slice(no_answer(UNSENT, wait, &self.reason).as_bytes());
                     self.shared.metrics.unanswered.inc();
                 }
             }

@@ -60,6 +60,11 @@ pub(crate) fn has_lost_watch() -> Option<bool> {
     is_on("lost-watch-untold").then_some(false)
 }
 
+/// A command that may have run through another connection is reported as not sent.
+pub(crate) fn repeats() -> Option<bool> {
+    is_on("repeat-called-unsent").then_some(false)
+}
+
 /// A proxy takes any server that answers for a group.
 pub(crate) fn accepts() -> Option<bool> {
     is_on("any-cluster-accepted").then_some(true)

@@ -56,6 +56,7 @@ impl Session {
 
     /// Whether the next command was perhaps sent on another connection.
     pub(crate) fn repeats(&self) -> bool {
+        sabotage!(repeats());
         self.next <= self.latest
     }
 

@@ -21,11 +21,11 @@ from .reply import (
     FORGET,
     MARK,
     REFUSED_LOGIN,
-    TEMPORARY,
     Link,
     NoReply,
     ends_listening,
     error_of,
+    is_sent_again,
 )
 from .state import State
 
@@ -356,7 +356,7 @@ class Relay(State):
             self.to_client.append(reply)
             return None
         error = error_of(reply) if kind in b"-!" else None
-        if error is not None and error.startswith(TEMPORARY) and not self._gets_messages:
+        if error is not None and is_sent_again(error, self.link) and not self._gets_messages:
             return error
         while count > 1 and self.link is not Link.TALKING:
             first, reply = split_replies(reply, 1)

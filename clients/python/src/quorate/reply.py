@@ -9,6 +9,8 @@ from .frames import texts
 
 # The first words of errors after which commands are sent again.
 TEMPORARY = (b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT")
+# A proxy has given up a command before it was sent.
+NOT_SENT = b"ERR the command was not sent"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
 # The client caches keys, and may have missed changes: it must forget all of them.
 FORGET = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
@@ -55,6 +57,12 @@ class Link(Enum):
 def error_of(reply: bytes) -> bytes:
     """The text of an error."""
     return reply[1:-2] if reply[:1] == b"-" else next(texts(reply))
+
+
+def is_sent_again(error: bytes, link: Link) -> bool:
+    """A proxy's refusal is an answer only for the client: the relay cannot go on without its own commands."""
+    is_own = link not in (Link.TALKING, Link.LISTENING)
+    return error.startswith(TEMPORARY) or (is_own and error.startswith(NOT_SENT))
 
 
 def ends_listening(reply: bytes) -> bool:

@@ -21,7 +21,7 @@ impl Relay {
             }
             return Ok(());
         }
-        if let Some(error) = reply.error().filter(|error| Self::is_temporary(error) && !self.is_listening()) {
+        if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
         match self.link {

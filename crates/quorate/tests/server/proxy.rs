@@ -4,7 +4,10 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_resp::Frame;
+use bytes::BytesMut;
+use quorate_client::Config;
+use quorate_client::pipeline::{Pipeline, Unanswered};
+use quorate_resp::{Frame, encode_command};
 use rustix::process::Signal;
 
 use crate::ports::free_port;
@@ -12,7 +15,7 @@ use crate::redis_clients::{
     IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
     cluster_for_applications, node_packages, python_packages, run_application, script,
 };
-use crate::support::{Client, Cluster, Plan, Server, bulk, ok, pause, quorate, run, text, wait_for};
+use crate::support::{Client, Cluster, Plan, SOON, Server, bulk, ok, pause, quorate, run, text, wait_for};
 
 /// A proxy of a cluster.
 pub(crate) fn start(servers: &str, flags: &[&str]) -> Server {
@@ -192,6 +195,29 @@ fn a_waiting_command_leaves_a_server_that_hangs() {
     assert_eq!(worker.receive(), Some(Frame::Array(vec![bulk("jobs"), bulk("first")])));
     cluster.server(address).signal(Signal::CONT);
     assert_eq!(worker.call(&["GET", "a"]), bulk("1"));
+}
+
+/// It took the proxy's refusal of its `SELECT` for an answer, and went on in database 0.
+#[test]
+fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
+    let mut cluster = Cluster::start(1);
+    let proxy = start(&cluster.addresses(), &["--wait", "200ms"]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _inside = runtime.enter();
+    let db = Pipeline::new(Config::new([format!("127.0.0.1:{}", proxy.port)])).unwrap();
+    let call = |words: &[&str], patience: Duration| {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, words);
+        runtime.block_on(db.clone().retry_for(patience).request(bytes)).map(|mut answers| answers.remove(0))
+    };
+    assert_eq!(call(&["SELECT", "1"], SOON), Ok(ok()));
+    assert_eq!(call(&["INCR", "n"], SOON), Ok(Frame::Integer(1)));
+    cluster.take(0).kill();
+    let answer = call(&["GET", "n"], Duration::from_secs(2));
+    cluster.restart(0);
+    proxy.has_logged("answers again");
+    assert_eq!(call(&["INCR", "n"], SOON), Ok(Frame::Integer(2)));
+    assert!(matches!(answer, Err(Unanswered::Late { .. })), "{answer:?}");
 }
 
 #[test]

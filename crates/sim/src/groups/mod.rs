@@ -28,7 +28,7 @@ const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
 const SCENES: [Scene; 4] = [ROUTING, packages::run, restores::run, import::run];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 21] = [
+pub const BUGS: [(&str, &str, Scene); 23] = [
     ("group-of-settings", "a restored group answers for the wrong keys", restores::run),
     ("declared-keys-only", "a script writes a key in a group in which no client reads it", ROUTING),
     ("next-group-at-once", "a worker finds a job without its data", ROUTING),
@@ -39,6 +39,8 @@ pub const BUGS: [(&str, &str, Scene); 21] = [
     ("on-after-expiry", "a later write runs, and again in the next session", packages::run),
     ("used-session-extended", "a repeat finds no session, and the application gets an error", packages::run),
     ("lost-watch-untold", "a transaction runs although no one has watched its keys", packages::run),
+    ("unsent-is-an-answer", "a write runs on a connection that has missed its login", packages::run),
+    ("repeat-called-unsent", "a write that has run is reported as not sent", packages::run),
     ("first-subscription-counts", "a subscriber misses the messages of a group", ROUTING),
     ("returned-group-unheard", "the same for a group that was down when it subscribed", ROUTING),
     ("first-change-counts", "a revoked user still writes in another group", ROUTING),

@@ -1,13 +1,15 @@
 //! Applications that number their commands, as the packages do. Each has a relay, which continues through another proxy when its own one dies.
 //!
-//! Checks that each write runs once and in its order, and that an application gets an error only if a group was down or has lost its session.
+//! Checks that each write runs once, in its order and after the login, and that an application gets an error only if a group was down or has lost
+//! its session. A write that was reported as not sent never runs.
 
 mod line;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::relay::{self, Answer, Relay};
+use quorate_client::relay::{self, Answer, Relay, UNSENT};
+use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToLines};
 
@@ -24,6 +26,8 @@ const LAST_EVENTS_MAX: u64 = 50_000;
 const KEYS: [&str; 2] = ["b", "a"];
 /// Answers that an application waits for.
 const AHEAD_MAX: usize = 6;
+/// Each connection begins with it.
+const LOGIN: Bytes = Bytes::from_static(b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
 
 /// A connection to a proxy.
 struct Connection {
@@ -61,6 +65,8 @@ struct Scene {
     orphans: Vec<(usize, Line)>,
     /// Groups die and lose sessions, too.
     is_rough: bool,
+    /// Proxies do not wait until a group is back. Nothing is watched then: as in Redis, a transaction behind a refused `WATCH` would run.
+    gives_up: bool,
 }
 
 pub(super) fn run(seed: u64) -> Result<u64, String> {
@@ -76,6 +82,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         refused: BTreeSet::new(),
     };
     let (is_rough, groups) = (prng.chance(0.5), [(); 2].map(|()| Group::new(BEGIN_MS)));
+    let gives_up = is_rough && prng.chance(0.5);
     let mut scene = Scene {
         prng,
         now_ms: BEGIN_MS,
@@ -85,6 +92,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         application,
         orphans: Vec::new(),
         is_rough,
+        gives_up,
     };
     while scene.events < FAULTY_EVENTS || !scene.application.expected.is_empty() {
         if scene.events > LAST_EVENTS_MAX {
@@ -113,13 +121,16 @@ impl Scene {
                 self.serving =
                     (1..).zip(&self.groups).filter(|(_, it)| it.is_up).map(|(number, _)| number).collect();
             }
-            80..180 if is_faulty => self.application.act(&mut self.prng, self.events),
+            80..180 if is_faulty => self.application.act(&mut self.prng, self.events, !self.gives_up),
             180..220 if !self.orphans.is_empty() => {
                 let at = self.prng.below(self.orphans.len() as u64) as usize;
                 let (group, line) = &mut self.orphans[at];
                 let ran = self.groups[*group].run_next(line, self.now_ms);
                 self.orphans.retain(|(_, line)| !line.commands.is_empty());
                 self.application.has_run(ran)?;
+            }
+            220..280 if self.gives_up && !self.groups[group].is_up => {
+                self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
             }
             _ => self.pass_on(group)?,
         }
@@ -157,7 +168,7 @@ impl Scene {
                 lines,
                 extended_ms: self.now_ms,
             });
-            relay.connected(&[], out);
+            relay.connected(&[LOGIN], out);
         }
         let Some(Connection { router, out: routed, commands, lines, extended_ms }) = connection else {
             return Ok(());
@@ -185,7 +196,7 @@ impl Scene {
                     && let Some(frame) =
                         decoder.decode(&mut routed.client).map_err(|error| error.to_string())?
                 {
-                    leaves = relay.received(frame, out).is_err();
+                    leaves = relay.received(as_read(frame), out).is_err();
                 }
                 leaves |= router.is_over();
             }
@@ -205,6 +216,16 @@ impl Scene {
     }
 }
 
+/// What a relay makes of a reply.
+fn as_read(frame: Frame) -> Frame {
+    match frame {
+        Frame::Error(text) if is_on("unsent-is-an-answer") && text.starts_with(UNSENT.as_bytes()) => {
+            Frame::Error(format!("ERR {UNSENT}").into())
+        }
+        frame => frame,
+    }
+}
+
 impl Application {
     fn say(&mut self, confirms: Option<u64>, words: &[&str]) {
         let mut bytes = BytesMut::new();
@@ -214,7 +235,7 @@ impl Application {
     }
 
     /// Sends something. Later calls have higher numbers.
-    fn act(&mut self, prng: &mut Prng, number: u64) {
+    fn act(&mut self, prng: &mut Prng, number: u64, may_watch: bool) {
         if self.expected.len() >= AHEAD_MAX {
             return;
         }
@@ -225,7 +246,7 @@ impl Application {
         match prng.below(10) {
             0 => self.say(None, &["ping"]),
             kind @ (1 | 2) => {
-                if kind == 1 {
+                if kind == 1 && may_watch {
                     self.watching.insert(number);
                     self.say(None, &["watch", key]);
                 }
@@ -238,12 +259,13 @@ impl Application {
     }
 
     fn has_run(&mut self, ran: Option<Ran>) -> Result<(), String> {
-        let Some(Ran { number, was_watched }) = ran else { return Ok(()) };
+        let Some(Ran { number, was_watched, has_login }) = ran else { return Ok(()) };
         match self.written.last() {
             _ if self.written.contains(&number) => Err(format!("write {number} runs twice")),
             _ if self.refused.contains(&number) => {
-                Err(format!("write {number} runs although it was answered with nil"))
+                Err(format!("write {number} runs although it was refused"))
             }
+            _ if !has_login => Err(format!("write {number} runs without the login")),
             _ if self.watching.contains(&number) && !was_watched => {
                 Err(format!("write {number} runs although its key is not watched"))
             }
@@ -259,6 +281,7 @@ impl Application {
 
     /// Checks its answers. An error among them is the result.
     fn hear(&mut self) -> Result<(), String> {
+        let is_unsent = |text: &[u8]| super::text(text).contains(UNSENT);
         let mut result = Ok(());
         for answer in self.out.client.drain(..) {
             match (self.expected.pop_front().ok_or("an answer without a command")?, answer) {
@@ -271,6 +294,11 @@ impl Application {
                     if self.watching.contains(&number) && !self.written.contains(&number) =>
                 {
                     self.refused.insert(number);
+                }
+                (number, Answer::Reply(Frame::Error(text)))
+                    if is_unsent(&text) && !number.is_some_and(|number| self.written.contains(&number)) =>
+                {
+                    self.refused.extend(number);
                 }
                 (None, Answer::Reply(Frame::Simple(_))) => {}
                 (expected, answer) => return Err(format!("{expected:?} is answered with {answer:?}")),

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_client::relay::UNSENT;
 use quorate_keyspace::{Command, Reply as Data, Transaction};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::LoggedWrite;
@@ -20,11 +21,12 @@ pub(super) struct Group {
     length: i64,
 }
 
-/// A write that has run, and whether its connection has watched a key.
+/// A write that has run, and what its connection has done before.
 #[derive(Clone, Copy)]
 pub(super) struct Ran {
     pub(super) number: u64,
     pub(super) was_watched: bool,
+    pub(super) has_login: bool,
 }
 
 #[derive(Default)]
@@ -37,11 +39,19 @@ pub(super) struct Line {
     transaction: Option<Vec<u64>>,
     watches: bool,
     has_lost_watch: bool,
+    has_login: bool,
 }
 
 impl Line {
     pub(super) fn is_numbered(&self) -> bool {
         self.numbering.is_some()
+    }
+
+    /// The group has been down for too long. The relay of the line gives up, unless the client counts by itself.
+    pub(super) fn give_up(&mut self) {
+        if !self.is_numbered() {
+            self.replies.extend(self.commands.drain(..).map(|_| format!("-{UNSENT}\r\n").into()));
+        }
     }
 }
 
@@ -88,6 +98,7 @@ impl Group {
             ["session", "at", next] => {
                 line.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
             }
+            ["auth", _] => line.has_login = true,
             ["watch", _] => line.watches = true,
             ["multi"] => line.transaction = Some(Vec::new()),
             ["rpush", _, value] if let Some(queued) = &mut line.transaction => {
@@ -113,7 +124,11 @@ impl Group {
         }
         line.numbering.iter_mut().for_each(|(_, _, next)| *next += 1);
         line.replies.push_back(reply.into());
-        written.filter(|_| self.length > before).map(|number| Ran { number, was_watched })
+        written.filter(|_| self.length > before).map(|number| Ran {
+            number,
+            was_watched,
+            has_login: line.has_login,
+        })
     }
 
     /// Runs a command under its number, or makes sure that none with this number does. Returns the reply.
