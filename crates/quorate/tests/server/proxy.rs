@@ -112,7 +112,8 @@ fn run_unchanged(mut program: Command) {
     let mut cluster = cluster_for_applications();
     let proxy = start(&cluster.addresses(), &[]);
     run_application(program.arg(proxy.port.to_string()), || {
-        for server in 0..3 {
+        // The server that the proxy uses dies last: it refuses a command during which two servers crash within a second.
+        for server in (0..3).rev() {
             cluster.take(server).kill();
             cluster.restart(server);
         }
