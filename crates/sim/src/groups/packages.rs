@@ -218,11 +218,11 @@ impl Scene {
 
 /// What a relay makes of a reply.
 fn as_read(frame: Frame) -> Frame {
-    match frame {
-        Frame::Error(text) if is_on("unsent-is-an-answer") && text.starts_with(UNSENT.as_bytes()) => {
-            Frame::Error(format!("ERR {UNSENT}").into())
-        }
-        frame => frame,
+    let is_unsent = matches!(&frame, Frame::Error(text) if text.starts_with(UNSENT.as_bytes()));
+    if is_unsent && is_on("unsent-is-an-answer") {
+        Frame::Error(format!("ERR {UNSENT}").into())
+    } else {
+        frame
     }
 }
 
