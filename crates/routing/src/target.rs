@@ -18,7 +18,7 @@ const OWN_CHANGES: &str =
     "ERR each group has its own changes of database 0: read them at the ports of the groups";
 const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single commands that have a key";
 const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS";
-const OWN_NUMBERS: &str = "ERR SESSION AT is for proxies";
+const OWN_NUMBERS: &str = "ERR SESSION AT and SESSION EXTEND are for proxies";
 const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with several groups: use RESP3";
 
 /// See the module.

@@ -103,6 +103,11 @@ impl Order {
         self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
     }
 
+    /// Whether it runs in a session that the client has opened, and not in that of the relay.
+    pub(crate) fn names_session(&self) -> bool {
+        words(&self.bytes).next().is_some_and(|name| name.eq_ignore_ascii_case(b"once"))
+    }
+
     /// Whether it can wait for hours, so that servers crash meanwhile for other reasons.
     pub(crate) fn waits(&self) -> bool {
         let name = words(&self.bytes).next().unwrap_or_default().to_ascii_lowercase();

@@ -107,6 +107,7 @@ impl Relay {
         let command = &mut self.commands[self.answered];
         let is_failed = reply.error().is_some();
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
+            && !command.order.names_session()
             && (command.sends == 1 || self.is_collecting && command.order.role != Role::Exec)
         {
             // The session had ended before this command was sent, or nothing of its transaction has run.

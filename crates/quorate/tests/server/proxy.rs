@@ -221,6 +221,19 @@ fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
     assert!(matches!(answer, Err(Unanswered::Late { .. })), "{answer:?}");
 }
 
+/// The proxy took the error for one about its own session. The client never heard of it, and so opened no other one.
+#[test]
+fn a_client_hears_that_the_session_of_its_command_has_ended() {
+    let cluster = Cluster::start(1);
+    let proxy = start(&cluster.addresses(), &["--wait", "1s"]);
+    let mut client = proxy.client();
+    let session = text(&client.call(&["SESSION", "OPEN"]));
+    assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
+    let refusal = text(&client.call(&["ONCE", &session, "1", "0", "INCR", "n"]));
+    assert!(refusal.starts_with("SESSIONEXPIRED"), "{refusal}");
+    assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
+}
+
 #[test]
 fn without_a_majority_a_write_is_in_doubt_and_the_connection_stays() {
     let mut cluster = Cluster::start(3);
