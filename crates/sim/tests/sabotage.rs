@@ -224,7 +224,7 @@ fn a_relay_that_breaks_a_rule_is_found() {
 
 #[test]
 fn subscribers_of_an_earlier_process_are_found() {
-    is_found("restart-unnoticed", 1, 5);
+    is_found("restart-unnoticed", 1, 40);
 }
 
 #[test]
