@@ -165,7 +165,10 @@ impl Round {
             self.replies.into_iter().partition(|(_, reply)| is_error(reply));
         let replies = || good.iter().map(|(_, reply)| reply);
         match (self.merge, errors.first()) {
-            (_, Some((_, first))) if done.is_empty() => first.clone(),
+            // Every other error says that nothing has run.
+            (_, Some(first)) if done.is_empty() => {
+                errors.iter().find(|(_, reply)| reply.starts_with(b"-INDOUBT")).unwrap_or(first).1.clone()
+            }
             (Merge::Settled, _) => replies()
                 .find(|reply| **reply != OK)
                 .or(errors.first().map(|(_, first)| first))
@@ -218,4 +221,22 @@ fn known_to_all<'a>(replies: impl Iterator<Item = &'a Bytes>) -> Bytes {
         encoder.array(known.len());
         known.iter().for_each(|known| encoder.integer(i64::from(*known)));
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_may_have_run_in_one_group_is_in_doubt() {
+        let [unsent, doubt] = ["ERR the command was not sent", "INDOUBT the command may have run"].map(error);
+        for replies in [[&unsent, &doubt], [&doubt, &unsent]] {
+            let mut round =
+                Round::new(Merge::Written, vec!["FLUSHALL".into()], (false, 0), (1..=2).collect());
+            for (group, reply) in (1..).zip(replies) {
+                round.answered(group, reply.clone());
+            }
+            assert_eq!(round.finish(2, 0), doubt);
+        }
+    }
 }
