@@ -97,7 +97,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: quorate }
       containers:
         - name: quorate
-          image: quorate:0.2.0
+          image: quorate:0.3.0
           args: [serve]
           env:
             - name: POD
@@ -167,7 +167,7 @@ spec:
 #
 #      initContainers:
 #        - name: quorate-proxy
-#          image: quorate:0.2.0
+#          image: quorate:0.3.0
 #          args: [proxy]
 #          # It starts before the application, and ends after it (Kubernetes 1.29 or later).
 #          restartPolicy: Always

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-/// The newest level that this program supports. Four were ever in use: 1, that of version 0.1.0 ([`LEVEL_OF_RELEASE`]), 10, and this one.
-pub const LEVEL_MAX: u16 = 11;
+/// The newest level that this program supports. Five were ever in use: 1, that of version 0.1.0 ([`LEVEL_OF_RELEASE`]), 10, 11, and this one.
+/// A new level needs a new version of the program, which a test in `tidy` enforces.
+pub const LEVEL_MAX: u16 = 12;
 /// The oldest level that this program supports.
 pub const LEVEL_MIN: u16 = 1;
 
