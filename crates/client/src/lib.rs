@@ -89,6 +89,7 @@ mod session;
 #[cfg(feature = "redis")]
 mod subscription;
 pub mod tcp;
+pub mod time_limit;
 mod tls;
 pub mod upstream;
 mod wire;

@@ -1,0 +1,155 @@
+//! Decides when commands without an answer are given up: `--wait` of the proxy, and `retry_for` of the Rust client. It uses no clock and no
+//! sockets, so the simulator runs it, too. The packages for Python and JavaScript follow the same rule.
+//!
+//! A command may take as long as it needs while its server is well, because it may wait for an element. So the limit is not the age of a
+//! command. It is the time since the first failure that no answer has followed. A server that fails its health check is such a failure,
+//! even if the connection to it stays open.
+
+use std::time::Duration;
+
+/// A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer has accepted it.
+pub const ACCEPTED_AFTER_MS: u64 = 5_000;
+
+/// A duration in the unit of [`TimeLimit`]. One that is too long for it never ends.
+#[must_use]
+pub fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// What is known about the server that should answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Prospect {
+    /// There is no connection, or its server has failed the last health check.
+    Failing,
+    /// There is a new connection. The attempt may finish, even if the time is over meanwhile.
+    Trying,
+    /// The server of the connection has passed the last health check.
+    Well,
+}
+
+/// The time limit of the commands of one connection. All times are milliseconds of any clock that does not go back.
+///
+/// The caller reports what happens while a command waits. When [`Self::is_over`] is true, it closes the connection, gives up the commands
+/// ([`Relay::give_up`](crate::relay::Relay::give_up)) and calls [`Self::restart`].
+#[derive(Debug, Clone)]
+pub struct TimeLimit {
+    limit_ms: u64,
+    failing_since_ms: Option<u64>,
+    connected_at_ms: u64,
+    prospect: Prospect,
+}
+
+impl TimeLimit {
+    /// Commands are given up when no server could answer them for this long.
+    #[must_use]
+    pub fn new(limit_ms: u64) -> Self {
+        Self { limit_ms, failing_since_ms: None, connected_at_ms: 0, prospect: Prospect::Trying }
+    }
+
+    /// Changes the limit, also for the commands that are waiting.
+    pub fn set_limit_ms(&mut self, limit_ms: u64) {
+        self.limit_ms = limit_ms;
+    }
+
+    /// A command has got its answer, or none is waiting. The next command gets the whole time.
+    pub fn restart(&mut self) {
+        self.failing_since_ms = None;
+    }
+
+    /// A connection to a server has begun.
+    pub fn connected(&mut self, now_ms: u64) {
+        (self.connected_at_ms, self.prospect) = (now_ms, Prospect::Trying);
+    }
+
+    /// The server of the connection has passed a health check while a command was waiting.
+    pub fn server_is_well(&mut self) {
+        self.prospect = Prospect::Well;
+    }
+
+    /// The server cannot be reached, has crashed, or has failed a health check. `since_ms` is the current time, or an earlier one if the
+    /// caller knows that no server has served since then.
+    pub fn server_failed(&mut self, since_ms: u64) {
+        let earlier_ms = self.failing_since_ms.filter(|_| self.prospect != Prospect::Well);
+        self.failing_since_ms = Some(earlier_ms.map_or(since_ms, |earlier_ms| earlier_ms.min(since_ms)));
+        self.prospect = Prospect::Failing;
+    }
+
+    /// The server runs, but has answered with a temporary error or closed the connection.
+    pub fn server_refused(&mut self, now_ms: u64) {
+        // A server can pass every health check and still refuse every write. Its health must not extend the time again and again.
+        if now_ms.saturating_sub(self.connected_at_ms) <= ACCEPTED_AFTER_MS {
+            self.prospect = Prospect::Failing;
+        }
+        self.server_failed(now_ms);
+    }
+
+    /// When the time is over if nothing else happens. `None` as long as the commands may wait.
+    #[must_use]
+    pub fn deadline_ms(&self) -> Option<u64> {
+        let since_ms = self.failing_since_ms.filter(|_| self.prospect == Prospect::Failing)?;
+        Some(since_ms.saturating_add(self.limit_ms))
+    }
+
+    /// Whether the commands must be given up.
+    #[must_use]
+    pub fn is_over(&self, now_ms: u64) -> bool {
+        self.deadline_ms().is_some_and(|deadline_ms| now_ms >= deadline_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_ends_although_connections_to_frozen_servers_last_long() {
+        let mut limit = TimeLimit::new(30_000);
+        for began_ms in [0, 10_000, 20_000] {
+            limit.connected(began_ms);
+            assert_eq!(limit.deadline_ms(), None);
+            limit.server_failed(began_ms + 2_000);
+            limit.server_failed(began_ms + 9_000);
+        }
+        assert!(!limit.is_over(31_999) && limit.is_over(32_000));
+        limit.restart();
+        assert!(!limit.is_over(u64::MAX));
+    }
+
+    #[test]
+    fn a_command_waits_without_a_limit_while_a_server_is_well() {
+        let mut limit = TimeLimit::new(1_000);
+        for began_ms in (0..100_000).step_by(2_000) {
+            limit.connected(began_ms);
+            limit.server_is_well();
+            assert!(!limit.is_over(u64::MAX));
+            limit.server_failed(began_ms + 1_500);
+            assert_eq!(limit.deadline_ms(), Some(began_ms + 2_500));
+        }
+    }
+
+    #[test]
+    fn a_server_that_is_well_and_refuses_each_attempt_gains_no_time() {
+        let mut limit = TimeLimit::new(10_000);
+        for began_ms in [0, 4_000, 8_000] {
+            limit.connected(began_ms);
+            limit.server_is_well();
+            limit.server_refused(began_ms + 4_000);
+            assert_eq!(limit.deadline_ms(), Some(14_000));
+        }
+        // This one has accepted the command, and loses its majority an hour later.
+        limit.connected(12_000);
+        limit.server_is_well();
+        limit.server_refused(3_600_000);
+        assert_eq!(limit.deadline_ms(), Some(3_610_000));
+    }
+
+    #[test]
+    fn an_outage_that_began_before_the_command_counts() {
+        let mut limit = TimeLimit::new(4_000);
+        limit.server_failed(9_000);
+        limit.server_failed(1_000);
+        assert_eq!(limit.deadline_ms(), Some(5_000));
+        limit.set_limit_ms(u64::MAX);
+        assert_eq!(limit.deadline_ms(), Some(u64::MAX));
+    }
+}
