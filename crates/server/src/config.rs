@@ -23,7 +23,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 mod groups;
-pub(crate) mod memory;
+mod memory;
 mod threads;
 
 /// The smallest `--log-max`: with less, a server does little but take snapshots.

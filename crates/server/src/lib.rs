@@ -21,6 +21,7 @@
 //! | `users` | passwords and logins | `passwords.rs` |
 //! | `tls` | certificates | |
 //! | `config` | settings | |
+//! | `system_memory` | the memory that the machine and its control groups have left | |
 
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,7 @@ mod problem;
 mod replica;
 mod serve;
 mod server;
+mod system_memory;
 mod tls;
 mod topology;
 mod users;

@@ -4,6 +4,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ use crate::tls::{self, Tls};
 use crate::users::first_user;
 use crate::users::passwords::PasswordThread;
 use crate::watch::{self, monitor};
-use crate::{http, peers};
+use crate::{http, peers, system_memory};
 
 /// The last changes, which clients can follow, use as much memory as this part (1/n) of `--log-max`, …
 const HISTORY_PART: u64 = 64;
@@ -93,10 +94,13 @@ pub fn serve(config: ServeConfig) -> ExitCode {
 fn replace_process(why: &str) -> ExitCode {
     info!("this server restarts {why}");
     log_output::finish();
-    let error = match std::env::current_exe() {
-        Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).env(READY_PRINTED, "1").exec(),
-        Err(error) => error,
-    };
+    // If a package manager has replaced the program, its old path ends with " (deleted)". The link in `/proc` still leads to the running
+    // program, but would change the name of the process.
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(path.unwrap_or_else(|| PathBuf::from("/proc/self/exe")));
+    let mut arguments = std::env::args_os();
+    let error =
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(READY_PRINTED, "1").exec();
     error!("this server stops, because it could not restart ({error}): start it again");
     ExitCode::from(EXIT_REFUSED)
 }
@@ -118,6 +122,12 @@ fn exit_on_panic() {
 
 /// Returns `None` if the server was told to stop.
 fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
+    if let Err(error) = system_memory::disable_huge_pages() {
+        warn!(
+            "transparent huge pages cannot be disabled for this process ({error}), so the memory of deleted keys may not return to the \
+             system. Write `madvise` to /sys/kernel/mm/transparent_hugepage/enabled"
+        );
+    }
     let connections = open_files::raise_limit(config.max_connections);
     if connections < config.max_connections {
         warn!(

@@ -9,11 +9,11 @@ use quorate_replica::{EvictionPolicy, Status};
 
 use crate::clients::ClientSide;
 use crate::config::ServeConfig;
-use crate::config::memory::resident_bytes;
 use crate::figures::Figures;
 use crate::peers::Peers;
 use crate::replica::OwnReplica;
 use crate::replica::inbox::Inbox;
+use crate::system_memory::{Shortage, resident_bytes};
 use crate::tls::Tls;
 use crate::topology::Topology;
 use crate::topology::given_role::GivenRole;
@@ -62,6 +62,7 @@ impl Server {
                 started,
                 resident_at_start: resident_bytes(),
                 memory_left: Cell::default(),
+                memory_shortage: RefCell::default(),
             },
             clients: ClientSide::new(config.client_memory_max(), started),
             users: KnownUsers::new(passwords),
@@ -94,6 +95,8 @@ pub(crate) struct Process {
     pub(crate) resident_at_start: u64,
     /// Bytes by which it could grow at the last look; `None` if that is unknown, or `--memory-max` is 0.
     pub(crate) memory_left: Cell<Option<u64>>,
+    /// Why it had nearly no memory left at the last look.
+    pub(crate) memory_shortage: RefCell<Option<Shortage>>,
 }
 
 /// The settings that `CONFIG SET` can change until the server restarts.

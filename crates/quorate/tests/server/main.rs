@@ -33,6 +33,7 @@ mod last_resort;
 mod leaving;
 mod limits;
 mod links;
+mod linux;
 mod load;
 mod load_balancer;
 mod loading;

@@ -15,10 +15,10 @@ use super::server::last_save_seconds;
 use super::{Call, CommandError, Outcome, cluster, is_word, watcher};
 use crate::clients::client::Client;
 use crate::config::PortKind;
-use crate::config::memory::resident_bytes;
 use crate::figures::failures::Failed;
 use crate::problem::Kind;
 use crate::server::{REDIS_VERSION, Server};
+use crate::system_memory::resident_bytes;
 use crate::watch::diagnosis::diagnose;
 use crate::watch::reach::Reach;
 

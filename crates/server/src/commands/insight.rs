@@ -3,10 +3,10 @@
 use quorate_replica::cluster::members::quorum;
 
 use super::{Call, CommandError, Outcome, is_word};
-use crate::config::memory::resident_bytes;
 use crate::figures::latencies::LIMITS_US;
 use crate::figures::slow_commands::SlowCommand;
 use crate::server::Server;
+use crate::system_memory::resident_bytes;
 use crate::watch::diagnosis::diagnose;
 
 /// The only event of `LATENCY`: a command that `SLOWLOG` contains.

@@ -10,8 +10,8 @@ use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_storage::DiskError;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::config::memory::{left_bytes, resident_bytes};
 use crate::server::Server;
+use crate::system_memory::{SystemMemory, resident_bytes};
 
 /// The `nice` value of the thread. Next to a busy main loop it gets about a third of a CPU. With less,
 /// snapshots would take so long that most of the state is copied meanwhile.
@@ -52,7 +52,7 @@ impl SnapshotThread {
         let worker = worker.with_room(move |bytes| {
             let (own, needed) =
                 (resident_bytes().saturating_sub(at_start), bytes.saturating_mul(STATE_PER_SNAPSHOT_BYTE));
-            left_bytes().is_none_or(|left| needed <= left || own <= left / OWN_PART)
+            SystemMemory::read().left_bytes().is_none_or(|left| needed <= left || own <= left / OWN_PART)
         });
         let (jobs, queue) = mpsc::channel();
         let (report, news) = unbounded_channel();

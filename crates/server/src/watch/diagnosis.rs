@@ -276,8 +276,11 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     (disk.free_bytes < needed_bytes).then_some(Problem { kind: Kind::DiskLow, text })
 }
 
-/// With an eviction policy, a full memory is normal.
+/// With an eviction policy, it is normal that the data reaches `--memory-max`, but not that the machine runs out of memory before.
 fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
+    if let Some(shortage) = &*server.process.memory_shortage.borrow() {
+        return Some(Problem { kind: Kind::MemoryFull, text: shortage.to_string() });
+    }
     if server.settings.policy.get() != EvictionPolicy::NoEviction {
         return None;
     }

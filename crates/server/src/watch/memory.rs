@@ -7,8 +7,8 @@ use quorate_replica::Event;
 use tokio::time::sleep;
 
 use super::monitor;
-use crate::config::memory::left_bytes;
 use crate::server::Server;
+use crate::system_memory::SystemMemory;
 
 /// In this time, a busy server grows by far less than what it keeps free.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -16,7 +16,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Runs as long as the server does. It must have a replica.
 pub(crate) async fn run(server: Rc<Server>) {
     loop {
-        let left = left_bytes().filter(|_| server.settings.memory_bytes_max.get() != 0);
+        let memory = (server.settings.memory_bytes_max.get() != 0).then(SystemMemory::read);
+        // The servers of the other groups on this machine see the same free memory, and may all grow at the same time.
+        let left = memory
+            .as_ref()
+            .and_then(SystemMemory::left_bytes)
+            .map(|left| left / u64::from(server.config.placement().groups()));
+        server.process.memory_shortage.replace(memory.and_then(|memory| memory.shortage()));
         let before = server.process.memory_left.replace(left);
         server.inbox.event(Event::MemoryLeft(left));
         // The next regular report could be too late.
