@@ -44,7 +44,7 @@ fn put_report(reply: &mut Encoder<'_>, report: &MembersReport) {
 
 fn put_member(reply: &mut Encoder<'_>, row: &MemberRow) {
     let (sent, total) = row.snapshot.unwrap_or_default();
-    reply.map(14);
+    reply.map(15);
     number(reply, "id", row.id.get());
     text(reply, "role", if row.is_leader { "leader" } else { "follower" });
     text(reply, "standing", &row.standing.to_string());
@@ -59,6 +59,7 @@ fn put_member(reply: &mut Encoder<'_>, row: &MemberRow) {
     text(reply, "client", &row.client);
     text(reply, "version", &row.version);
     text(reply, "incarnation", &row.incarnation.to_string());
+    number(reply, "level-max", row.level_max.into());
 }
 
 fn put_waiting(reply: &mut Encoder<'_>, row: &WaitingRow) {

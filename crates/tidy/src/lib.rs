@@ -204,6 +204,29 @@ mod tests {
         assert_eq!((status, said.matches("false package").count()), (Some(1), 4), "{said}");
     }
 
+    /// Each version with the newest level of the log that it writes. A row never changes after its version is released. (Two programs
+    /// were released as 0.2.0, with the levels 10 and 11, and two as 0.1.0.)
+    const LEVELS_OF_VERSIONS: [(&str, u16); 3] = [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12)];
+
+    #[test]
+    fn a_new_level_comes_with_a_new_version() {
+        let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
+        let source = read("crates/replica/src/cluster/versions.rs");
+        let (version, level) = LEVELS_OF_VERSIONS[LEVELS_OF_VERSIONS.len() - 1];
+        assert!(
+            version == env!("CARGO_PKG_VERSION")
+                && source.contains(&format!("pub const LEVEL_MAX: u16 = {level};")),
+            "version {version} has level {level}: for a new level, raise the version and add a row to LEVELS_OF_VERSIONS"
+        );
+        assert!(LEVELS_OF_VERSIONS.is_sorted_by(|a, b| a.0 != b.0 && a.1 <= b.1));
+        let changelog = read("CHANGELOG.md");
+        let newest = changelog.split("\n## ").nth(1).expect("a version");
+        assert!(
+            newest.contains(&format!("level {level} (")),
+            "the changelog must name the level of {version}"
+        );
+    }
+
     /// `quorate upgrade` tells programs apart by their versions, so a released one must not come again.
     #[test]
     fn everything_has_the_version_that_the_changelog_describes_first() {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quorate::Kind;
+use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_resp::Frame;
 use serde_json::Value;
 
@@ -82,13 +83,14 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
         transfer(leader, ANSWER_WAIT_MAX)?;
     }
     let address = member.client().map_or_else(String::new, |client| format!(" ({client})"));
+    let older = if member.version == to { " with an older format level" } else { "" };
     print(format!(
-        "Server {id}{address} is next. It runs quorate {}. Install quorate {to} there and restart the service\n",
+        "Server {id}{address} is next. It runs quorate {}{older}. Install quorate {to} there and restart the service\n",
         member.version
     ))?;
-    wait_for(leader, member, patience)?;
+    let installed = wait_for(leader, member, patience)?;
     Ok(print(format!(
-        "Server {id} runs quorate {to} and has caught up. Continue with `quorate upgrade next`\n"
+        "Server {id} runs quorate {installed} and has caught up. Continue with `quorate upgrade next`\n"
     ))?)
 }
 
@@ -121,14 +123,19 @@ fn numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
-/// The leader is the last one, so that leadership moves only once.
+/// A server with another version than `to`, or with an older format level than another program of that version. The leader is the last one,
+/// so that leadership moves only once.
 fn choose<'a>(report: &'a Report, to: &str) -> Option<&'a Member> {
-    let others = report.members.iter().filter(|member| member.version != to);
+    let own_level = (to == env!("CARGO_PKG_VERSION")).then_some(u64::from(LEVEL_MAX));
+    let upgraded = report.members.iter().filter(|member| member.version == to);
+    let level = upgraded.map(|member| member.level_max).fold(own_level, Option::max);
+    let is_older = |member: &Member| member.level_max.is_some() && member.level_max < level;
+    let others = report.members.iter().filter(|member| member.version != to || is_older(member));
     others.min_by_key(|member| (member.id == report.leader, member.id))
 }
 
-/// Waits until this server is back with another version.
-fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<(), Failed> {
+/// Waits until this server is back with another program, and returns the version of that program.
+fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<String, Failed> {
     let begun = Instant::now();
     let mut was_down = false;
     loop {
@@ -137,8 +144,10 @@ fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<
             && let Some(now) = report.member(before.id)
         {
             let is_up = now.health == "up";
-            if is_up && now.version != before.version {
-                return Ok(());
+            let has_other_level =
+                now.level_max.zip(before.level_max).is_some_and(|(now, before)| now != before);
+            if is_up && (now.version != before.version || has_other_level) {
+                return Ok(now.version.clone());
             }
             if is_up && was_down {
                 let (id, version) = (now.id, &now.version);
@@ -192,6 +201,23 @@ mod tests {
         assert_eq!(next(&["1.9.0", "1.10.0", "1.10.0"], "1.10.0"), Some(1));
         assert_eq!(next(&["1.10.0", "1.10.0", "1.10.0"], "1.10.0"), None);
         assert_eq!(next(&["1.10.0", "1.10.0", "1.10.0"], "1.9.0"), Some(2), "on the way back");
+    }
+
+    #[test]
+    fn programs_with_the_same_version_are_told_apart_by_their_levels() {
+        let next = |version: &str, levels: [Option<u64>; 3]| {
+            let mut report = report(&[version; 3]);
+            report.members.iter_mut().zip(levels).for_each(|(member, level)| member.level_max = level);
+            choose(&report, version).map(|member| member.id)
+        };
+        assert_eq!(next("0.2.0", [Some(11), Some(11), Some(10)]), Some(3));
+        assert_eq!(
+            next("0.2.0", [Some(11), None, Some(11)]),
+            None,
+            "an unknown level is no reason for a restart"
+        );
+        assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(1); 3]), Some(2), "this program has a newer level");
+        assert_eq!(next(env!("CARGO_PKG_VERSION"), [Some(LEVEL_MAX.into()); 3]), None);
     }
 
     #[test]

@@ -109,6 +109,8 @@ pub struct Neighbour {
     pub client: Box<str>,
     /// The version of its program.
     pub version: Box<str>,
+    /// The newest level that its program supports, from its greeting; 0 without one.
+    pub level_max: u16,
 }
 
 /// The reply to a `MEMBERS` command that succeeds.
@@ -222,6 +224,8 @@ pub struct MemberRow {
     pub client: Box<str>,
     /// The version of its program.
     pub version: Box<str>,
+    /// The newest level that its program supports; 0 if that is unknown.
+    pub level_max: u16,
 }
 
 /// A server that is not a member, or not with its current data folder.

@@ -209,6 +209,7 @@ impl Member {
             address: info.map_or_else(|| "".into(), |info| info.address.clone()),
             client: neighbour.client,
             version: neighbour.version,
+            level_max: if id == own { self.group.level_max } else { neighbour.level_max },
         }
     }
 

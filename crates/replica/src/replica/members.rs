@@ -14,7 +14,8 @@ impl Replica {
         }
         for (id, neighbour) in &mut call.neighbours {
             let Some(greeted) = self.program(*id) else { continue };
-            let Neighbour { dialled, version, .. } = neighbour;
+            let Neighbour { dialled, version, level_max, .. } = neighbour;
+            *level_max = greeted.level_max;
             version.clone_from(&greeted.program);
             // The address that it announces works for all servers. The one in this server's settings may work
             // only here.

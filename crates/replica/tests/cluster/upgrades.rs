@@ -77,8 +77,9 @@ impl Fleet {
     }
 }
 
+/// The programs with the levels 10 and 11 have the same version, as the released ones do.
 fn version(level_max: u16) -> Box<str> {
-    format!("0.{level_max}.0").into()
+    format!("0.{}.0", level_max.min(10)).into()
 }
 
 fn configure(level_max: u16) -> fn(&mut Config) {
@@ -111,6 +112,15 @@ fn an_upgrade_is_not_finished_if_the_new_count_exceeds_the_memory_limit() {
     fleet.accepts(ChangeStage::Begun);
     assert_eq!(fleet.levels(), [Some(LEVEL_OF_REAL_MEMORY); 3]);
     assert_eq!(fleet.cluster.call(id(1), put("k", "v")), Reply::OK);
+}
+
+#[test]
+fn an_upgrade_is_not_finished_while_programs_of_one_version_have_different_levels() {
+    let mut fleet = Fleet::found(10);
+    (1..=2).for_each(|node| fleet.install(node, LEVEL_OF_REAL_MEMORY));
+    fleet.refuses("but their programs support the levels 1");
+    fleet.install(3, LEVEL_OF_REAL_MEMORY);
+    fleet.accepts(ChangeStage::Begun);
 }
 
 #[test]

@@ -138,6 +138,7 @@ fn neighbours(server: &Server) -> BTreeMap<NodeId, Neighbour> {
         dialled: config.peer_advertise().to_string().into(),
         client: config.client_address().to_string().into(),
         version: env!("CARGO_PKG_VERSION").into(),
+        ..Neighbour::default()
     };
     others.chain([(config.id, own)]).collect()
 }

@@ -50,6 +50,8 @@ pub(crate) struct Member {
     pub(crate) address: String,
     /// The version of its program; empty if unknown.
     pub(crate) version: String,
+    /// The newest format level that its program supports; `None` if the leader does not say it.
+    pub(crate) level_max: Option<u64>,
     pub(crate) fields: Fields,
 }
 
@@ -200,6 +202,7 @@ impl Member {
             snapshot_bytes: fields.number("snapshot-bytes"),
             address: fields.text("address"),
             version: fields.text("version"),
+            level_max: Some(fields.number("level-max")).filter(|level| *level != 0),
             fields,
         })
     }
