@@ -16,6 +16,13 @@ fn count(trace: &str, text: &str) -> usize {
     trace.lines().filter(|line| line.contains(text)).count()
 }
 
+/// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first one, as in `./check --long`.
+fn fresh_seeds() -> std::ops::Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    number("QUORATE_FRESH_SEEDS_FROM")
+        .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
+}
+
 /// Runs seeds in which a few writes are dangerous. Returns how often they have ended servers, how often a server has learned that
 /// a write is skipped, and how many snapshots were installed.
 fn passes_with(
@@ -23,7 +30,7 @@ fn passes_with(
     change: impl Fn(&mut Options, &mut Poison, &mut Prng),
 ) -> (usize, usize, usize) {
     let mut counts = (0, 0, 0);
-    for seed in seeds {
+    for seed in seeds.into_iter().chain(fresh_seeds()) {
         let mut prng = Prng::new(seed);
         let mut options = Options::swarm(&mut prng).without_changes().without_faults();
         options.nodes = 3;
