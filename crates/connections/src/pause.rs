@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_keyspace::{self as keyspace, Keyspace};
+use quorate_keyspace::{self as keyspace, Flags, Keyspace};
 use quorate_replica::command::Operation;
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::replica::{ConnectionId, Request};
@@ -68,12 +68,14 @@ impl Pause {
 
     fn holds(&self, request: &Request) -> bool {
         sabotage!(holds(request));
+        let holds_reads = self.is_for_reads || self.clients.contains(&request.connection);
         match &request.operation {
+            _ if is_not_paused(request) => holds_reads,
             Operation::Write(_) => true,
             Operation::InSession(_, write) => !matches!(write, LoggedWrite::ExtendSession { .. }),
             // Before a login, the server asks whether it is up to date. An administrator must be able to end the pause.
             Operation::Read(keyspace::Command::Transaction(it)) if it.commands.is_empty() => false,
-            Operation::Read(_) => self.is_for_reads || self.clients.contains(&request.connection),
+            Operation::Read(_) => holds_reads,
             Operation::Backup(_) | Operation::Members(_) => false,
         }
     }
@@ -113,7 +115,14 @@ fn runs_script(request: &Request) -> bool {
     request.operation.is_write() && request.operation.command().is_some_and(keyspace::Command::runs_script)
 }
 
+fn is_not_paused(request: &Request) -> bool {
+    let calls = request.operation.command().map_or(&[][..], keyspace::Command::calls);
+    !calls.is_empty() && calls.iter().all(|call| call.spec.has(Flags::NOT_PAUSED))
+}
+
 fn changes_nothing(request: &Request, keyspace: &Keyspace) -> bool {
-    let is_harmless = |call: &keyspace::Call| !call.spec.is_write() || keyspace.changes_no_key(call);
+    let is_harmless = |call: &keyspace::Call| {
+        !call.spec.is_write() || call.spec.has(Flags::NOT_PAUSED) || keyspace.changes_no_key(call)
+    };
     request.operation.command().is_some_and(|command| command.calls().iter().all(is_harmless))
 }

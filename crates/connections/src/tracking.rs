@@ -139,12 +139,13 @@ impl Tracker {
 
     /// Adds the prefixes that this client has already.
     fn with_prefixes_of(mut self, old: &Self) -> Result<Self, String> {
-        if self.mode == Mode::Prefixes && self.prefixes.is_empty() {
-            // All keys, so the others are no longer needed.
+        let wants_all_keys = self.mode == Mode::Prefixes && self.prefixes.is_empty();
+        self.prefixes.extend(old.prefixes.iter().cloned());
+        if wants_all_keys {
+            // As in Redis, the empty prefix may overlap with earlier ones.
             self.prefixes.insert(Bytes::new());
             return Ok(self);
         }
-        self.prefixes.extend(old.prefixes.iter().cloned());
         // In order, a prefix comes right before those that begin with it.
         let overlap = self.prefixes.iter().zip(self.prefixes.iter().skip(1));
         if let Some((short, long)) = overlap.into_iter().find(|(short, long)| long.starts_with(short)) {

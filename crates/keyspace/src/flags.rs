@@ -51,6 +51,8 @@ impl Flags {
     pub const BY_LEADER: Self = Self(1 << 20);
     /// It is no command, but the first word of several.
     pub const CONTAINER: Self = Self(1 << 21);
+    /// It needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
+    pub const NOT_PAUSED: Self = Self(1 << 22);
 
     /// The flags of both sets.
     #[must_use]

@@ -151,6 +151,7 @@ function advice(text) {
 // ---------------------------------------------------------------- numbers
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const counted = (count, one, several) => `${whole.format(count)} ${count === 1 ? one : several}`;
 
 function bytes(count) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -297,7 +298,7 @@ function overview() {
       name,
       state(server),
       [role, h("small", {}, `term ${report.term}`)],
-      `${whole.format(Math.max(0, commit - report.applied))} entries`,
+      counted(Math.max(0, commit - report.applied), "entry", "entries"),
       report.disk_free_bytes ? bytes(report.disk_free_bytes) : "–",
       [bytes(report.memory_bytes), report.memory_bytes_max > 0 && h("small", {}, `of ${bytes(report.memory_bytes_max)}`)],
       whole.format(report.clients),
@@ -308,7 +309,7 @@ function overview() {
   const columns = [["Server"], ["State"], ["Role"], ["Behind", true], ["Disk free", true], ["Memory", true], ["Clients", true], ["Version"], ["Last contact"]];
   const own = cluster.servers.find(({ id }) => id === cluster.id)?.report;
   return [
-    card("Servers", `${whole.format(own?.keys ?? 0)} keys`, table("Servers", columns, rows)),
+    card("Servers", counted(own?.keys ?? 0, "key", "keys"), table("Servers", columns, rows)),
     card("Commands", "copy them to a terminal; with passwords, set QUORATE_USER, QUORATE_PASSWORD and QUORATE_CA there", actions()),
   ];
 }

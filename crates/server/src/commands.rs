@@ -165,6 +165,7 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     };
     identity::authorize(call, spec)?;
     channels::check(call, spec)?;
+    scripting::check_debugger(call, spec)?;
     monitor::show(call, spec);
     let outcome = match run {
         None => {

@@ -73,13 +73,14 @@ pub(super) static COMMANDS: &[Spec] = &[
     .about(SYNTAX_SHA, "Runs a script that the servers know and that changes nothing."),
     Spec::write(234, "script|load", 3, Keys::NONE, load)
         .scripting("2.6.0")
-        .with(Flags::GROWS.and(Flags::STALE))
+        .with(Flags::GROWS.and(Flags::STALE).and(Flags::NOT_PAUSED))
         .about("script", "Stores a script on all servers, without running it."),
     Spec::read(235, "script|exists", -3, Keys::NONE, exists)
         .scripting("2.6.0")
         .about("sha1 [sha1 ...]", "Returns which scripts the servers know."),
     Spec::write(236, "script|flush", -2, Keys::NONE, flush)
         .scripting("2.6.0")
+        .with(Flags::NOT_PAUSED)
         .about("[ASYNC | SYNC]", "Forgets all scripts."),
 ];
 

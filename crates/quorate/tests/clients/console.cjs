@@ -45,6 +45,7 @@ async function check(page, place) {
 
   await page.goto(address);
   await headline("Healthy: 3 of 3 servers are up, 1 may fail.");
+  await page.getByText("1 key", { exact: true }).waitFor(WAIT);
   const advised = await page.evaluate(() => h("div", {}, advice("Run `quorate status`.")).textContent);
   assert.ok(advised.startsWith("Run quorate status.quorate status"), advised);
   const visit = async (moment) => {

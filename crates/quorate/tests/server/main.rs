@@ -61,6 +61,7 @@ mod rolling;
 mod rust_client;
 mod scripts;
 mod sentinel;
+mod small_differences;
 mod snapshots;
 mod socket_threads;
 mod steady;

@@ -28,6 +28,8 @@ pub(crate) struct Client {
     pub(crate) library_version: Bytes,
     /// `CLIENT NO-EVICT`.
     pub(crate) is_protected: bool,
+    /// It has asked for the debugger of scripts, and has not sent a script since.
+    pub(crate) expects_debugger: bool,
     pub(crate) connected: Instant,
     /// The port to which it has connected.
     pub(crate) port: PortKind,
@@ -78,6 +80,7 @@ impl Client {
             library: Bytes::new(),
             library_version: Bytes::new(),
             is_protected: false,
+            expects_debugger: false,
             port,
             notice: None,
             asks_sentinel: false,
@@ -99,6 +102,7 @@ impl Client {
         self.identity = Identity::stranger();
         self.name = Bytes::new();
         self.is_protected = false;
+        self.expects_debugger = false;
         self.notice = None;
         self.asks_sentinel = false;
         self.hears.clear();

@@ -10,7 +10,7 @@ use quorate_resp::Encoder;
 /// The flags of keys in Redis, if they say more than [`flags_of`]: those of the first key, then those of the others if they differ.
 const REDIS_FLAGS: &[(&str, &str)] = &[
     ("OW insert", "msetnx setnx"),
-    ("OW update", "mset psetex restore setex"),
+    ("OW update", "mset msetex psetex restore setex"),
     (
         "OW update, RO access",
         "bitop geosearchstore sdiffstore sunionstore zdiffstore zinterstore zrangestore zunionstore",
@@ -21,7 +21,7 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
     ("RW access", "pfcount"),
     (
         "RW access delete",
-        "blmpop blpop brpop bzmpop bzpopmax bzpopmin getdel lmpop lpop rpop spop zmpop zpopmax zpopmin",
+        "blmpop blpop brpop bzmpop bzpopmax bzpopmin getdel hgetdel lmpop lpop rpop spop zmpop zpopmax zpopmin",
     ),
     ("RW access delete, OW insert", "renamenx"),
     ("RW access delete, OW update", "rename"),
@@ -37,7 +37,8 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
         "RW insert",
         "append hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create xgroup|createconsumer",
     ),
-    ("RW update", "hexpire hexpireat hpersist hpexpire hpexpireat xclaim"),
+    ("RW update", "hexpire hexpireat hpersist hpexpire hpexpireat hsetex xcfgset xclaim"),
+    ("RW access update", "hgetex"),
 ];
 
 /// The same by command.

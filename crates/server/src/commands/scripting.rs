@@ -1,5 +1,7 @@
 //! The commands about scripts that need no keys and no log. The others are in `quorate-keyspace`.
 
+use quorate_keyspace::Spec;
+
 use super::{Call, CommandError, Outcome, is_word};
 
 /// A script is one command, so none can be interrupted. Its budget ends it.
@@ -10,12 +12,24 @@ pub(super) fn kill(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
 pub(super) fn debug(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mode = call.argument(2);
     if is_word(mode, "no") {
+        call.client.expects_debugger = false;
         call.ok()
     } else if is_word(mode, "yes") || is_word(mode, "sync") {
+        call.client.expects_debugger = true;
         Err(CommandError::err(
             "scripts run on all servers and cannot be stopped at a line: return values instead",
         ))
     } else {
         Err(CommandError::err("Use SCRIPT DEBUG YES/SYNC/NO"))
     }
+}
+
+/// Refuses the first script after `SCRIPT DEBUG YES`. `redis-cli --ldb` ignores the error of that command and sends its script anyway, and
+/// its user expects that the writes are rolled back.
+pub(super) fn check_debugger(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandError> {
+    if !call.client.expects_debugger || !spec.runs_script() {
+        return Ok(());
+    }
+    call.client.expects_debugger = false;
+    Err(CommandError::Text(quorate_keyspace::scripts::NO_DEBUGGER.to_owned()))
 }
