@@ -4,7 +4,7 @@
 # SCRIPT is the last command in the log. It may be one that the older program never finishes.
 #
 #   git worktree add /tmp/old 766b211 && cargo build --release -p quorate --manifest-path /tmp/old/Cargo.toml
-#   crates/server/tests/data/make.sh /tmp/old/target/release/quorate crates/server/tests/data/766b211.tar.gz
+#   crates/quorate/tests/data/make.sh /tmp/old/target/release/quorate crates/quorate/tests/data/766b211.tar.gz
 set -euo pipefail
 quorate=$1 out=$(realpath "$2") last=${3:-} port=${PORT:-16379}
 folder=$(mktemp -d)

@@ -7,6 +7,7 @@ use quorate_resp::Frame;
 use tempfile::TempDir;
 
 use crate::differential::Redis;
+use crate::ports::free_ports;
 use crate::support::{Client, Plan, bulk, ok, run, text, wait_for};
 
 fn unpacked(version: &str) -> (TempDir, PathBuf) {
@@ -118,16 +119,25 @@ fn a_folder_and_a_backup_of_186eaae_open() {
     check_newer_types(&mut server.client());
 }
 
-/// The same for bcc8f6d5, and for the archive that it wrote.
 #[test]
 fn a_folder_and_a_backup_of_bcc8f6d5_open() {
-    let (_folder, path) = unpacked("bcc8f6d5");
+    opens_with_its_archive("bcc8f6d5", "10");
+}
+
+#[test]
+fn a_folder_and_a_backup_of_4d840e8c_open() {
+    opens_with_its_archive("4d840e8c", "11");
+}
+
+/// Opens the folder, the backup and the archive that the program of this commit wrote at this level.
+fn opens_with_its_archive(commit: &str, level: &str) {
+    let (_folder, path) = unpacked(commit);
     let plan = Plan::alone(&path.join("data"));
     let server = plan.start();
     server.serving();
     check(&mut server.client(), "hello after the snapshot");
     check_newer_types(&mut server.client());
-    assert_eq!(server.info("quorate_level"), "10", "the older program can still come back");
+    assert_eq!(server.info("quorate_level"), level, "the older program can still come back");
     let address = format!("127.0.0.1:{}", plan.port);
     let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
     assert_eq!(status, 0, "{out}{err}");
@@ -149,6 +159,35 @@ fn a_folder_and_a_backup_of_bcc8f6d5_open() {
         server.serving();
         check(&mut server.client(), text_value);
         check_newer_types(&mut server.client());
+    }
+}
+
+/// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each log is a script without keys
+/// that appends the result of `DBSIZE` to that key, which level 12 refuses.
+#[test]
+fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
+    let (_folder, path) = unpacked("4d840e8c-groups");
+    let [backup, restored] = ["backup.snap", "restored"].map(|name| path.join(name).display().to_string());
+    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &restored], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    for (folder, value) in [("data", "size 1"), ("restored", "size ")] {
+        for (group, key) in [(1, "b"), (2, "a")] {
+            let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
+            let flags = ["--groups", "2", "--group", &group.to_string()].map(str::to_owned).to_vec();
+            let plan = Plan {
+                id: 1,
+                port,
+                peer_port,
+                peers: format!("1=127.0.0.1:{peer_port}"),
+                data: path.join(folder),
+                flags,
+            };
+            let mut server = plan.spawn();
+            server.port += 10 * group;
+            server.ready(1);
+            server.serving();
+            assert_eq!(server.client().call(&["GET", key]), bulk(value), "group {group} in {folder}");
+        }
     }
 }
 
