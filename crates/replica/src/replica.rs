@@ -327,6 +327,12 @@ impl Replica {
         self.group().is_some_and(|group| group.gateway.has_fresh_entry())
     }
 
+    /// Whether this server tells a leader the replicated time. Beside a fresh entry, it can have that time from its own term as a leader.
+    #[cfg(feature = "sabotage")]
+    pub fn knows_time(&self) -> bool {
+        self.group().is_some_and(Group::knows_time)
+    }
+
     /// Whether this server knows that no server runs this write.
     #[cfg(feature = "sabotage")]
     pub fn skips(&self, place: quorate_storage::WritePlace) -> bool {

@@ -53,6 +53,16 @@ fn a_clock_that_ends_lifetimes_early_is_found() {
 }
 
 #[test]
+fn a_leader_that_leaves_with_the_time_is_found() {
+    is_found("time-leaves-with-leader", 1, 10);
+}
+
+#[test]
+fn a_leader_that_stays_with_a_full_disk_is_found() {
+    is_found("full-disk-leads", 1, 5);
+}
+
+#[test]
 fn a_leader_that_is_silent_during_many_scripts_is_found() {
     is_found("long-writes-together", 1, 5);
 }

@@ -156,6 +156,11 @@ impl Group {
         self.clock.now_ms()
     }
 
+    #[cfg(feature = "sabotage")]
+    pub(crate) fn knows_time(&self) -> bool {
+        self.clock.reading().replicated > 0
+    }
+
     /// These entries are written to the log.
     pub(super) fn follow_time(&mut self, entries: &[Entry]) {
         let is_own = |entry: &Entry| self.is_leader() && entry.position.term == self.node.term();

@@ -48,6 +48,8 @@ pub enum Ailment {
     LongReplay,
     /// Its process cannot grow. This one stops all writes that add data, as long as the server lives.
     NoMemoryLeft,
+    /// It leads, its disk is full, and its link to the server that restarts is cut. Only the third server can reach a majority with room.
+    FullDiskAndCutLink,
 }
 
 impl Ailment {
@@ -83,6 +85,9 @@ impl World {
         }
         // A server with a damaged disk does not start again. If another one were ailing too, no majority might be left.
         order.sort_by_key(|host| !self.hosts[*host].is_rotten);
+        if ailment == Ailment::FullDiskAndCutLink {
+            order.sort_by_key(|host| Some(*host) != self.leading());
+        }
         let (ailing, other) = (order[0], order[1]);
         if ailment == Ailment::NoMemoryLeft {
             return self.run_out_of_memory(&order);
@@ -91,7 +96,11 @@ impl World {
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
         // The ailing server may lead next.
         let leader = self.leading().filter(|leader| *leader != ailing && self.random.faults.chance(0.5));
-        let restarted = leader.unwrap_or(order[order.len() - 1]);
+        let restarted = if ailment == Ailment::FullDiskAndCutLink {
+            other
+        } else {
+            leader.unwrap_or(order[order.len() - 1])
+        };
         if self.random.faults.chance(0.5) {
             self.tell_to_stop(restarted);
         } else {
@@ -99,7 +108,7 @@ impl World {
         }
         let healthy: Vec<HostIndex> = match ailment {
             // A server far away may need a snapshot again and again, because the simulated logs are short.
-            Ailment::FullDisk | Ailment::SlowDisk | Ailment::FarAway => {
+            Ailment::FullDisk | Ailment::FullDiskAndCutLink | Ailment::SlowDisk | Ailment::FarAway => {
                 voters.into_iter().filter(|host| *host != ailing).collect()
             }
             Ailment::LostName
@@ -155,6 +164,10 @@ impl World {
                 let host = &mut self.hosts[ailing];
                 host.disk.set_capacity_bytes(Some(host.disk.used_bytes()));
                 host.is_full = true;
+            }
+            Ailment::FullDiskAndCutLink => {
+                self.fall_ill(Ailment::FullDisk, ailing, other);
+                self.fall_ill(Ailment::CutLink, ailing, other);
             }
             Ailment::LostName | Ailment::CutLink => {
                 let both = ailment == Ailment::CutLink;

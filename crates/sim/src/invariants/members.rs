@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_raft::{Body, Index, Membership, Message, NodeId, Position, Role};
+use quorate_raft::{Body, Index, Membership, Message, NodeId, Position, Role, Term};
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::replica::DiskWrite;
 use quorate_replica::wire::{PeerEnvelope, PeerMessage};
@@ -29,13 +29,15 @@ pub struct Members {
     written: Vec<Arc<Membership>>,
     /// The position of each of them.
     seen: BTreeSet<Position>,
+    /// The membership that has just ended a joint configuration, and the term of its entry.
+    settled: Option<(Term, Arc<Membership>)>,
 }
 
 impl Members {
     pub fn new(founders: usize) -> Self {
         let founding = Arc::new(Membership::simple((0..founders).map(node_id).collect()));
         let written = vec![Arc::clone(&founding)];
-        Self { founding, committed: Vec::new(), written, seen: BTreeSet::new() }
+        Self { founding, committed: Vec::new(), written, seen: BTreeSet::new(), settled: None }
     }
 
     /// The cluster is founded, and the folders of its members are known.
@@ -117,9 +119,17 @@ impl Members {
                 );
                 return violation("quorums overlap", details);
             }
+            if before.is_joint() && !now.is_joint() {
+                self.settled = Some((entry.position.term, Arc::clone(now)));
+            }
             self.written.push(Arc::clone(now));
         }
         Ok(())
+    }
+
+    /// The membership with which the latest write has ended a joint configuration, and the term of its entry.
+    pub fn take_settled(&mut self) -> Option<(Term, Arc<Membership>)> {
+        self.settled.take()
     }
 
     pub fn commit(&mut self, log: &LogModel, commit: Index) {

@@ -14,6 +14,7 @@
 //! | `promise` | votes, acknowledgements and terms are durable before they are sent (thesis §3.8) |
 //! | `recovery` | a disk returns everything that was synced (thesis §3.8) |
 //! | `replicated_time` | passes as true time does, so no deadline is early or late |
+//! | `time_handover` | a leader does not leave the cluster with the only knowledge of that time |
 //! | `amnesia` | no server counts replies of a server that has lost its folder |
 //! | `steady` | no election without a reason; a slow disk is none |
 //! | `answered` | every request gets a reply in time |
@@ -35,6 +36,7 @@ pub mod promise;
 pub mod replicated_time;
 pub mod state_machine;
 pub mod steady;
+pub mod time_handover;
 
 use std::any::Any;
 use std::fmt;
@@ -120,6 +122,7 @@ pub struct Invariants {
     pub state_machine: state_machine::StateMachineSafety,
     monotonic: monotonic::Monotonic,
     pub replicated_time: replicated_time::ReplicatedTime,
+    pub time_handover: time_handover::TimeHandover,
     pub steady: steady::Steady,
 }
 
@@ -133,6 +136,7 @@ impl Invariants {
     pub fn founded_by(founders: usize, hosts: usize) -> Self {
         Self {
             members: members::Members::new(founders),
+            time_handover: time_handover::TimeHandover::new(hosts),
             before: vec![Position::ZERO; hosts],
             ledger: Ledger::new(hosts),
             election_safety: election_safety::ElectionSafety::default(),

@@ -181,7 +181,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     named(
         "full-disk-leads",
         "a leader with a full disk stays if it does not hear a server that has restarted",
-        conditions::full_disk_for_long,
+        conditions::full_disk_and_cut_link,
     ),
     named(
         "ready-before-replay",

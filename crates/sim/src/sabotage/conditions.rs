@@ -315,9 +315,9 @@ pub(super) fn lost_name(options: &mut Options, _: &mut Prng) {
     ailing(options, Ailment::LostName);
 }
 
-/// The disk of one server is full, and another one restarts.
-pub(super) fn full_disk_for_long(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::FullDisk);
+/// The disk of the leader is full, and a server that it cannot reach restarts.
+pub(super) fn full_disk_and_cut_link(options: &mut Options, _: &mut Prng) {
+    ailing(options, Ailment::FullDiskAndCutLink);
 }
 
 /// One server has a smaller memory limit than the others, and another one restarts.

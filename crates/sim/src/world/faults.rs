@@ -204,7 +204,8 @@ impl World {
         self.hosts[host].lost_power = power;
         self.hosts[host].sync_fails = false;
         self.hosts[host].life += 1;
-        let Invariants { replicated_time, members, .. } = &mut self.invariants;
+        let Invariants { replicated_time, time_handover, members, .. } = &mut self.invariants;
+        time_handover.knows(host, false, self.schedule.now());
         replicated_time.knows(host, false, self.schedule.now(), members);
         self.counts.crashes += u64::from(had_process);
         self.break_connections_of(host, power);

@@ -85,6 +85,7 @@ impl World {
         let committed = self.invariants.committed.index();
         self.invariants.stepped(view)?;
         self.invariants.replicated_time.entered(view.term, self.schedule.now());
+        self.invariants.time_handover.entered(view.term, self.schedule.now());
         self.invariants.steady.stepped(view, self.schedule.now())?;
         if view.commit > committed {
             let fresh = node.entries_after(committed).take_while(|entry| entry.position.index <= view.commit);

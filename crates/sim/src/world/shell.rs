@@ -366,7 +366,8 @@ impl World {
         }
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         let knows = correctly(|| process.replica.has_fresh_entry());
-        let Invariants { replicated_time, members, .. } = &mut self.invariants;
+        let Invariants { replicated_time, time_handover, members, .. } = &mut self.invariants;
+        time_handover.knows(host, process.replica.knows_time(), self.schedule.now());
         replicated_time.stepped(host, now.wall_ms);
         replicated_time.knows(host, knows, self.schedule.now(), members);
         if more {
@@ -425,6 +426,9 @@ impl World {
         for write in &persist {
             self.invariants.wrote(host, write)?;
             self.invariants.replicated_time.wrote(&write.entries, self.schedule.now());
+            if let Some((term, next)) = self.invariants.members.take_settled() {
+                self.invariants.time_handover.settled((host, term), &next, self.schedule.now())?;
+            }
         }
         self.check(host, &persist)?;
         self.hear(host, &published)?;

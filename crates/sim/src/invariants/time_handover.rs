@@ -1,0 +1,76 @@
+//! A leader that knows the replicated time does not remove itself before a majority of the remaining voters knows that time, too.
+//!
+//! Otherwise their wall clocks would decide, and the time could jump although a server knew it all along. [`super::replicated_time`] cannot
+//! see this, because it allows a jump whenever a majority of the members does not know the time.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::{Membership, Term};
+
+use super::{Violation, violation};
+use crate::world::host::{host_of, node_id};
+use crate::world::network::HostIndex;
+use crate::world::schedule::{MS, Micros};
+
+/// After two seconds of its term, a leader may take a follower that does not report the time for an older program, which never will.
+const PATIENCE: Micros = 1_500 * MS;
+
+/// Which servers know the replicated time, and which have known it until when.
+#[derive(Debug)]
+pub struct TimeHandover {
+    knowledge: Vec<Knowledge>,
+    /// When the first server entered each term.
+    began: BTreeMap<Term, Micros>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Knowledge {
+    Since(Micros),
+    Until(Micros),
+}
+
+impl TimeHandover {
+    pub fn new(hosts: usize) -> Self {
+        Self { knowledge: vec![Knowledge::Until(0); hosts], began: BTreeMap::new() }
+    }
+
+    /// A server has taken a step, or has crashed.
+    pub fn knows(&mut self, host: HostIndex, knows: bool, now: Micros) {
+        self.knowledge[host] = match (self.knowledge[host], knows) {
+            (Knowledge::Until(_), true) => Knowledge::Since(now),
+            (Knowledge::Since(_), false) => Knowledge::Until(now),
+            (unchanged, _) => unchanged,
+        };
+    }
+
+    /// A server is in this term.
+    pub fn entered(&mut self, term: Term, now: Micros) {
+        self.began.entry(term).or_insert(now);
+    }
+
+    /// The leader of this term has ended a joint configuration with the membership `next`.
+    ///
+    /// # Errors
+    /// If the leader leaves, and most of the voters that stay cannot have told it in this term that they know the time.
+    pub fn settled(
+        &self,
+        (leader, term): (HostIndex, Term),
+        next: &Membership,
+        now: Micros,
+    ) -> Result<(), Violation> {
+        let Some(began) = self.began.get(&term).copied().filter(|began| now - began < PATIENCE) else {
+            return Ok(());
+        };
+        let leader_knew = matches!(self.knowledge[leader], Knowledge::Since(since) if since < began);
+        let has_known =
+            |id| !matches!(self.knowledge.get(host_of(id)), Some(Knowledge::Until(until)) if *until < began);
+        if !leader_knew || next.is_voter(node_id(leader)) || next.reached(has_known) {
+            return Ok(());
+        }
+        let details = format!(
+            "n{} leaves in term {term}, although the voters that stay do not know how much time has passed",
+            leader + 1
+        );
+        violation("replicated time", details)
+    }
+}
