@@ -147,7 +147,8 @@ impl Client {
 
     /// The name of its next command, if that is a write of a session.
     pub(crate) fn once(&self, command: &keyspace::Command) -> Option<Once> {
-        self.numbering.filter(|_| command.is_write()).map(|numbering| numbering.once())
+        let is_unnumbered = || matches!(command, keyspace::Command::Single(call) if call.spec.has(keyspace::Flags::UNNUMBERED));
+        self.numbering.filter(|_| command.is_write() && !is_unnumbered()).map(|numbering| numbering.once())
     }
 
     /// `has_watched`: it has watched keys on a connection that has ended.

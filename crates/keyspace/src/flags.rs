@@ -19,6 +19,8 @@ impl Flags {
     pub const READS_FEEDS: Self = Self(1 << 4);
     /// The time for which its client waits is the first argument instead of the last one.
     pub const TIMEOUT_FIRST: Self = Self(1 << 5);
+    /// It may run twice, so it needs no number of a session. A proxy sends it between the commands of its client, which own all numbers.
+    pub const UNNUMBERED: Self = Self(1 << 31);
     /// It runs a script or a function.
     pub const RUNS_SCRIPT: Self = Self(1 << 6);
     /// Its first argument is the text of a script, which can say that it changes nothing.

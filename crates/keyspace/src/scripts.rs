@@ -22,6 +22,7 @@ use crate::fuse::{is_blown, pay_ns};
 use crate::tree::Tree;
 use crate::value::mix;
 use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK};
+pub use inside::is_for_server;
 use libraries::Library;
 
 /// Bytes of one script.

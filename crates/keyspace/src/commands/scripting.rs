@@ -16,6 +16,9 @@ use crate::view::{LEVEL_OF_RELEASE, View};
 /// Compiling a byte takes as long as copying this many.
 const COMPILED_COST: usize = 100;
 
+/// From this level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the groups that have not run it.
+const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
+
 const KEYS: Keys = Keys::NONE.counted_by(2);
 const SYNTAX: &str = "script numkeys [key [key ...]] [arg [arg ...]]";
 const SYNTAX_SHA: &str = "sha1 numkeys [key [key ...]] [arg [arg ...]]";
@@ -82,6 +85,16 @@ pub(super) static COMMANDS: &[Spec] = &[
         .scripting("2.6.0")
         .with(Flags::NOT_PAUSED)
         .about("[ASYNC | SYNC]", "Forgets all scripts."),
+    Spec::write(298, "script|remember", 3, Keys::NONE, |edit, args| {
+        let script = edit.view().script_of(args[0])?;
+        edit.check_memory()?;
+        edit.remember(&script)?;
+        Ok(Reply::Ok)
+    })
+    .scripting("quorate 0.3.0")
+    .level(LEVEL_OF_REMEMBERED_SCRIPTS)
+    .with(Flags::GROWS.and(Flags::STALE).and(Flags::UNNUMBERED))
+    .about("script", "Keeps a script for as long as EVAL would, without running it."),
 ];
 
 /// The arguments after the script: keys, and all others.

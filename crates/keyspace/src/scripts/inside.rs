@@ -105,6 +105,15 @@ const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match data
 })
 .group("connection");
 
+/// Whether a server has a command that begins with this word in lower case, besides the commands on keys.
+pub fn is_for_server(name: &[u8]) -> bool {
+    // Some of their subcommands are commands on keys.
+    const CONTAINERS: &[&str] = &["function", "memory", "object", "script", "xgroup", "xinfo"];
+    let lists = [NOT_FOR_SCRIPTS, ALSO_NOT_FOR_SCRIPTS, NEWEST_NOT_FOR_SCRIPTS, CONTAINERS];
+    let mut names = lists.into_iter().flatten().copied().chain(WITHOUT_DATA.iter().map(|spec| spec.name));
+    names.any(|known| known.as_bytes() == name)
+}
+
 fn database(argument: &[u8]) -> Option<u8> {
     parse_integer(argument)
         .and_then(|number| u8::try_from(number).ok())

@@ -74,6 +74,9 @@ pub struct Login {
     pub password: u64,
 }
 
+/// Commands that a proxy sends for its client, each with the command whose permission is enough for it. Both have the same categories.
+const SENT_BY_PROXIES: [(&str, &str); 2] = [("session|extend", "session|use"), ("script|remember", "eval")];
+
 /// A command as permissions see it.
 #[derive(Clone, Copy, Debug)]
 pub struct Action<'a> {
@@ -345,7 +348,10 @@ impl User {
                 Err(found) => lacks = lacks.max(found),
             }
         }
-        Err(lacks)
+        match SENT_BY_PROXIES.iter().find(|(name, _)| *name == action.name) {
+            Some((_, name)) => self.check(&Action { name, ..*action }, keys),
+            None => Err(lacks),
+        }
     }
 
     /// Whether the user may run a command or a whole transaction.

@@ -26,6 +26,8 @@ pub(crate) struct Client {
     pub(crate) library: Bytes,
     /// `CLIENT SETINFO LIB-VER`.
     pub(crate) library_version: Bytes,
+    /// `CLIENT SETINFO PROXY-ID`: the id that a proxy of several groups has given to its client.
+    pub(crate) proxy_id: Option<u64>,
     /// `CLIENT NO-EVICT`.
     pub(crate) is_protected: bool,
     /// It has asked for the debugger of scripts, and has not sent a script since.
@@ -79,6 +81,7 @@ impl Client {
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
+            proxy_id: None,
             is_protected: false,
             expects_debugger: false,
             port,
@@ -101,6 +104,7 @@ impl Client {
     pub(crate) fn reset(&mut self) {
         self.identity = Identity::stranger();
         self.name = Bytes::new();
+        self.proxy_id = None;
         self.is_protected = false;
         self.expects_debugger = false;
         self.notice = None;

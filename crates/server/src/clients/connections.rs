@@ -133,6 +133,13 @@ impl Connections {
         self.by_id.borrow().values().filter_map(|connection| select(&connection.client())).collect()
     }
 
+    /// The other connection whose client has this id at its proxy. The newest one counts, because the proxy may have left an older one.
+    pub(crate) fn with_proxy_id(&self, own: &Client, proxy_id: u64) -> Option<ConnectionId> {
+        let by_id = self.by_id.borrow();
+        let others = by_id.iter().filter(|(id, _)| **id != own.id);
+        others.filter(|(_, other)| other.client().proxy_id == Some(proxy_id)).map(|(id, _)| *id).max()
+    }
+
     /// Closes the connections that match, and returns their ids. The client `own` must close its connection
     /// itself, because its command has it borrowed.
     pub(crate) fn kill(&self, own: &Client, matches: impl Fn(&Client) -> bool) -> Vec<ConnectionId> {

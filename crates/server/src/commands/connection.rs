@@ -174,6 +174,8 @@ pub(super) fn client_setinfo(call: &mut Call<'_>) -> Result<Outcome, CommandErro
     } else if is_word(call.argument(2), "lib-ver") {
         check_name(value, "lib-ver")?;
         call.client.library_version = Bytes::copy_from_slice(value);
+    } else if is_word(call.argument(2), "proxy-id") {
+        call.client.proxy_id = Some(u64::try_from(integer(value)?).map_err(|_| CommandError::NotAnInteger)?);
     } else {
         let option = String::from_utf8_lossy(call.argument(2));
         return Err(CommandError::err(format!("Unrecognized option '{option}'")));
@@ -346,7 +348,11 @@ pub(super) fn client_unblock(call: &mut Call<'_>) -> Result<Outcome, CommandErro
         [how] if is_word(how, "error") => Reply::other_error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
         _ => return Err(CommandError::err("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    let id = ConnectionId(u64::try_from(id).unwrap_or_default());
+    let (id, connections) = (u64::try_from(id).unwrap_or_default(), &call.server.clients.connections);
+    let id = match connections.get(ConnectionId(id)) {
+        Some(_) => ConnectionId(id),
+        None => connections.with_proxy_id(call.client, id).unwrap_or(ConnectionId(id)),
+    };
     let is_waiting = call.server.clients.states().is_waiting(id);
     call.server.clients.note(Input::Unblock(id, reply));
     call.reply().integer(i64::from(is_waiting));
