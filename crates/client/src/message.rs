@@ -146,7 +146,7 @@ pub enum Class {
     StaleSequence,
     /// Not executed: invalid or forbidden (`ERR`, `NOAUTH`, `WRONGTYPE`, …).
     Rejected,
-    /// An unknown class, which promises nothing.
+    /// `PARTIAL`, or an unknown class. It promises nothing.
     Unknown,
 }
 
@@ -312,6 +312,7 @@ mod tests {
             ("NOAUTH x", Class::Rejected),
             ("ERRATIC", Class::Unknown),
             ("BUSY x", Class::Unknown),
+            ("PARTIAL x", Class::Unknown),
             ("", Class::Unknown),
         ] {
             assert_eq!(Refusal::parse(text), Refusal { class, text: text.to_owned() });

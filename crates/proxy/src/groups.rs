@@ -4,11 +4,12 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::GroupSet;
+use quorate_routing::{ClientIds, GroupSet, SharedScripts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::cross_slots::CrossSlots;
 use crate::health::Health;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -36,6 +37,9 @@ pub(crate) struct Groups {
     pub(crate) memory: Arc<Memory>,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
+    pub(crate) scripts: SharedScripts,
+    pub(crate) client_ids: ClientIds,
+    pub(crate) cross_slots: CrossSlots,
     /// See [`Proxy::id`].
     pub(crate) id: String,
     /// What other proxies hear about this one.
@@ -74,6 +78,9 @@ impl Groups {
             memory,
             metrics,
             overview: Overview::default(),
+            scripts: SharedScripts::default(),
+            client_ids: ClientIds::new(fastrand::u32(..)),
+            cross_slots: CrossSlots::default(),
             id,
             description,
             tls,
@@ -94,6 +101,11 @@ impl Groups {
 
     pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
         self.news.send_if_modified(|news| std::mem::replace(&mut news.proxies, proxies.clone()) != *proxies);
+    }
+
+    /// Lets the clients of several groups look whether they must leave.
+    pub(crate) fn wake_clients(&self) {
+        self.news.send_modify(|_| {});
     }
 
     /// For each group, whether a server answers.

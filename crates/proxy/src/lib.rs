@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `client` | one client: moves bytes between it, its [`Relay`], and a server |
 //! | `groups`, `routed` | several groups, and one client of them |
+//! | `cross_slots` | tells the operator about commands whose keys are in several slots |
 //! | `questions` | what servers and other proxies say about themselves |
 //! | `nodes` | the proxies that clients of Redis Cluster are told about |
 //! | `health` | finds out which server to use |
@@ -22,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod cross_slots;
 mod groups;
 mod health;
 mod http;

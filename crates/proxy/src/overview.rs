@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::cross_slots::ADVICE;
 use crate::groups::Groups;
 use crate::{Shared, questions};
 
@@ -35,7 +36,7 @@ impl Overview {
         let mut states = asked.join_all().await;
         states.sort_by_key(|(place, _)| *place);
         let states: Vec<_> = states.into_iter().map(|(_, state)| state).collect();
-        last.insert((Instant::now(), render(&states))).1.clone()
+        last.insert((Instant::now(), render(&states, &groups.cross_slots.counts()))).1.clone()
     }
 }
 
@@ -64,7 +65,21 @@ fn class(verdict: &str) -> &'static str {
     }
 }
 
-fn render(states: &[(String, Option<Address>)]) -> String {
+/// The paragraph about the commands that were refused because of their slots; empty if there are none.
+fn refusals(cross_slots: &[(String, u64)]) -> String {
+    if cross_slots.is_empty() {
+        return String::new();
+    }
+    let names: Vec<String> =
+        cross_slots.iter().map(|(name, count)| format!("<code>{}</code> ({count})", escaped(name))).collect();
+    format!(
+        "<p class=\"warn\">Since this proxy started, these commands were refused with <code>CROSSSLOT</code> or <code>WRONGGROUP</code>, and \
+         have changed nothing: {}. {ADVICE}.</p>",
+        names.join(", ")
+    )
+}
+
+fn render(states: &[(String, Option<Address>)], cross_slots: &[(String, u64)]) -> String {
     let groups = states.len() as u8;
     let row = |(group, (word, console)): (u8, &(String, Option<Address>))| {
         let slots = Placement::new(group, groups).map(Placement::slots)?;
@@ -81,7 +96,10 @@ fn render(states: &[(String, Option<Address>)]) -> String {
     };
     let rows: String = (1..).zip(states).filter_map(row).collect();
     let verdict = verdict(states.iter().map(|(word, _)| &**word));
-    PAGE.replace("{class}", class(&verdict)).replace("{verdict}", &verdict).replace("{rows}", &rows)
+    PAGE.replace("{refusals}", &refusals(cross_slots))
+        .replace("{class}", class(&verdict))
+        .replace("{verdict}", &verdict)
+        .replace("{rows}", &rows)
 }
 
 #[cfg(test)]
@@ -90,10 +108,13 @@ mod tests {
 
     #[test]
     fn what_a_server_says_stays_text() {
-        let page = render(&[
-            ("Degraded<script>".to_owned(), Some(Address { host: "\"><b".to_owned(), port: 1 })),
-            ("Healthy".to_owned(), None),
-        ]);
+        let page = render(
+            &[
+                ("Degraded<script>".to_owned(), Some(Address { host: "\"><b".to_owned(), port: 1 })),
+                ("Healthy".to_owned(), None),
+            ],
+            &[],
+        );
         assert!(
             page.contains("Degraded: group 1 of 2.") && !page.contains("<script") && !page.contains("\"><b"),
             "{page}"

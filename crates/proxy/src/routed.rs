@@ -15,7 +15,7 @@ use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 use quorate_routing::{ClusterMap, EXTEND_EVERY_MS, Node, Output, Router, ToLines};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 
 use crate::client::{self, COMMAND_BYTES_MAX, Input, LAST_WAIT, Over};
 use crate::groups::{Groups, News};
@@ -24,6 +24,8 @@ use crate::nodes::{self, Proxy};
 
 /// Bytes that are on their way in each direction of a line.
 const LINE_BYTES: usize = 64 << 10;
+/// How long a client that has closed its side of the connection is kept without an answer. A group that serves answers sooner.
+const CLOSED_WAIT: Duration = Duration::from_secs(10);
 
 struct Line {
     stream: DuplexStream,
@@ -45,6 +47,10 @@ struct Client {
     share: Arc<Share>,
     /// The client sends nothing any more.
     is_leaving: bool,
+    /// How many commands had no answer when it last made progress after that, and until when it must make more.
+    patience: Option<(usize, Instant)>,
+    /// The client reads nothing any more. The commands that it has sent still run.
+    is_deaf: bool,
     /// It has broken the protocol, and gets this error after its answers.
     last_words: Option<String>,
 }
@@ -80,9 +86,13 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         input: Input::default(),
         share: groups.memory.share(),
         is_leaving: false,
+        patience: None,
+        is_deaf: false,
         last_words: None,
         groups: groups.clone(),
     };
+    client.router.share_ids(groups.client_ids.clone());
+    client.router.share_scripts(groups.scripts.clone());
     let (mut reader, mut writer) = split(socket);
     let every = Duration::from_millis(EXTEND_EVERY_MS);
     let mut extension = interval_at(Instant::now() + every, every);
@@ -95,6 +105,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
             _ = news.changed() => {
                 let news = news.borrow_and_update().clone();
                 port.iter().for_each(|port| client.router.map(port.map(&groups, &news)));
+                client.router.check_killed();
                 client.router.serving(news.serving, &mut client.out);
                 client.follow();
             }
@@ -133,23 +144,36 @@ impl Client {
         if self.router.is_over() || self.router.is_idle() && (self.is_leaving || is_stopping) {
             return Err(Over);
         }
+        if self.is_deaf {
+            (self.out.client, self.is_flushed) = (BytesMut::new(), true);
+        }
         let pending_bytes = self.count_bytes()?;
+        let deadline = self.is_leaving.then(|| self.deadline());
         let room = if self.groups.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX };
         let has_room = !self.is_leaving && pending_bytes < room;
         // The end of a line tells the server that the client has gone.
-        let ends_lines = self.is_leaving && self.router.is_blocked();
+        let ends_lines = (self.is_leaving || self.is_deaf) && self.router.is_blocked();
         tokio::select! {
             biased;
             sent = write(writer, &mut self.out.client), if !self.out.client.is_empty() || !self.is_flushed => {
-                self.is_flushed = sent.map_err(|_| Over)?;
+                self.is_deaf = sent.is_err();
+                self.is_flushed = sent.unwrap_or(true);
             }
             (at, read) = poll_fn(|context| poll_lines(&mut self.lines, ends_lines, context)) => self.on_read(at, !matches!(read, Ok(1..))),
             read = self.input.read(reader), if has_room => match read {
                 Ok(0) | Err(_) => self.is_leaving = true,
                 Ok(_) => self.on_commands(),
             },
+            () = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => return Err(Over),
         }
         Ok(())
+    }
+
+    /// Until when a client that sends nothing any more is kept, unless one of its commands is answered.
+    fn deadline(&mut self) -> Instant {
+        let unanswered = self.router.unanswered();
+        self.patience.take_if(|(before, _)| *before != unanswered);
+        self.patience.get_or_insert_with(|| (unanswered, Instant::now() + CLOSED_WAIT)).1
     }
 
     /// Counts what the proxy keeps for this client besides its relays. Returns the bytes of the commands that none of them has taken.
@@ -200,8 +224,12 @@ impl Client {
         }
     }
 
-    /// Does with the lines what the router wants.
+    /// Does what the router wants, apart from writing to the client.
     fn follow(&mut self) {
+        self.out.cross_slots.drain(..).for_each(|name| self.groups.cross_slots.note(&name));
+        if std::mem::take(&mut self.out.has_killed) {
+            self.groups.wake_clients();
+        }
         for order in self.out.lines.drain(..) {
             let (group, command) = match order {
                 ToLines::Send(group, command) => (group, command),

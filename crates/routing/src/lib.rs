@@ -11,6 +11,8 @@
 //! | `settings` | login, database and protocol, which each line needs |
 //! | `transaction` | its first key decides the group |
 //! | `round` | commands for all groups, and how their answers become one |
+//! | `scripts` | a script that one group has got goes to the others |
+//! | `client_ids` | one id for a client, although it has a connection to each group |
 //! | `subscriptions` | subscribers listen in all groups |
 //! | `session` | a client that numbers its commands itself, as the packages do |
 //! | `node`, `cluster_map` | what clients of Redis Cluster see |
@@ -33,7 +35,9 @@ macro_rules! sabotage {
 }
 
 mod claim;
+mod client_ids;
 mod cluster_map;
+mod command_name;
 mod group_set;
 mod node;
 mod replies;
@@ -41,6 +45,7 @@ mod round;
 mod router;
 #[cfg(feature = "sabotage")]
 mod sabotage;
+mod scripts;
 mod session;
 mod settings;
 mod subscriptions;
@@ -48,10 +53,12 @@ mod target;
 mod transaction;
 
 pub use claim::Claim;
+pub use client_ids::ClientIds;
 pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use router::{Output, Router, ToLines};
+pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 
 /// The name and the arguments of a command.

@@ -6,7 +6,11 @@ use quorate_resp::Frame;
 
 use crate::replies::{OK, command, decoded, encoded, error, first_text, head, is_error, text_of};
 use crate::session::{SEPARATOR, part_of};
+use crate::target::WRAPPED_AT;
 use crate::{GroupSet, Words};
+
+/// The end of the error for a number that another command has.
+const TAKEN: &[u8] = b"used for another command\r\n";
 
 /// How the answers become one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,13 +19,19 @@ pub(crate) enum Merge {
     Changed,
     /// The same for a change of data or functions.
     Written,
+    /// `CLIENT PAUSE`, for the server that this proxy uses in each group.
+    Paused,
+    /// Another change to these servers, which ends when they restart. So a group that is down does not need it.
+    Configured,
+    /// `CLIENT UNBLOCK`: the client waits in one group at most.
+    Unblocked,
     /// `DBSIZE`.
     Sum,
     /// `KEYS`.
     List,
     /// `RANDOMKEY`.
     Random,
-    /// `SCRIPT LOAD`. A group that misses it says `NOSCRIPT` later, and then libraries send the text.
+    /// `SCRIPT LOAD`. A group that is down gets the script when the client needs it there.
     Loaded,
     /// `SCRIPT EXISTS`.
     Known,
@@ -31,6 +41,8 @@ pub(crate) enum Merge {
     Closed,
     /// `ONCE … DISCARD`: the command with this number has run in one group, or never will.
     Settled,
+    /// `ONCE … EXISTS`, with a key of the group `owner`. Relays ask with it whether a number is free, and any group may have used the number.
+    Free { owner: u8 },
     /// Each group confirms this many subscriptions, or their ends.
     Confirmed(usize),
 }
@@ -39,26 +51,52 @@ impl Merge {
     /// Whether the answer would be wrong without one group.
     pub(crate) fn needs_all(self) -> bool {
         sabotage!(needs_all());
-        matches!(self, Self::Changed | Self::Written | Self::Sum | Self::List | Self::Settled)
+        matches!(
+            self,
+            Self::Changed
+                | Self::Paused
+                | Self::Written
+                | Self::Sum
+                | Self::List
+                | Self::Settled
+                | Self::Free { .. }
+        )
     }
 
-    /// Whether it is about the keys or the functions that a group has.
+    /// Whether it is about the keys, the functions or the server of a group. A client of Redis Cluster sends it to each node itself.
     pub(crate) fn concerns_data(self) -> bool {
-        matches!(self, Self::Written | Self::Sum | Self::List | Self::Random)
+        matches!(
+            self,
+            Self::Written | Self::Paused | Self::Configured | Self::Sum | Self::List | Self::Random
+        )
     }
 
     /// Whether the answer is good without a group that fails meanwhile.
     pub(crate) fn may_skip(self) -> bool {
-        matches!(self, Self::Random | Self::Loaded | Self::Opened | Self::Closed)
+        sabotage!(may_skip());
+        matches!(
+            self,
+            Self::Configured
+                | Self::Unblocked
+                | Self::Random
+                | Self::Loaded
+                | Self::Known
+                | Self::Opened
+                | Self::Closed
+                | Self::Confirmed(_)
+        )
     }
 
     /// The place of the session's id among the words.
     pub(crate) fn session_at(self) -> Option<usize> {
         match self {
             Self::Closed => Some(2),
-            Self::Settled => Some(1),
+            Self::Settled | Self::Free { .. } => Some(1),
             Self::Changed
             | Self::Written
+            | Self::Paused
+            | Self::Configured
+            | Self::Unblocked
             | Self::Sum
             | Self::List
             | Self::Random
@@ -83,6 +121,27 @@ pub(crate) struct Round {
     replies: Vec<(u8, Bytes)>,
     /// The confirmations of the current group so far.
     confirmed: (usize, BytesMut),
+}
+
+/// The groups in which `ONCE … EXISTS` has not found its number free. `ONCE … DISCARD` with the same number goes only to them, because the others
+/// would repeat their answers to `EXISTS`.
+#[derive(Debug)]
+pub(crate) struct Unsettled {
+    /// The session and the number.
+    name: Words,
+    groups: GroupSet,
+}
+
+impl Unsettled {
+    /// `None` if this `ONCE` has another session or number.
+    pub(crate) fn groups_for(&self, words: &[Bytes]) -> Option<GroupSet> {
+        (words[1..3] == self.name).then_some(self.groups)
+    }
+}
+
+/// Whether this answer to `ONCE … EXISTS` says that the number was free. A group checks the number before the keys.
+fn is_free(reply: &[u8]) -> bool {
+    !is_error(reply) || reply.starts_with(b"-WRONGGROUP") || reply.starts_with(b"-CROSSSLOT")
 }
 
 /// The answer of a group to `SCAN`, with a cursor that also names the group.
@@ -132,7 +191,40 @@ impl Round {
         if let Some(at) = self.merge.session_at() {
             words[at] = part_of(&words[at], group).unwrap_or_default();
         }
-        command(&words)
+        // Without a part in the session, this group has used none of its numbers.
+        let is_unwrapped = matches!(self.merge, Merge::Free { .. }) && words[1].is_empty();
+        command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
+    }
+
+    /// The round goes on without this group, which has failed. The client gets an error only if no group has answered.
+    pub(crate) fn skip(&mut self, group: u8) {
+        self.left.set(group, false);
+        self.confirmed = Default::default();
+        if self.left.is_empty() && self.replies.is_empty() {
+            self.replies.push((group, error(&format!("CLUSTERDOWN group {group} cannot serve"))));
+        }
+    }
+
+    /// For [`Merge::Free`]. `None` if the number was free in all groups.
+    pub(crate) fn unsettled(&self) -> Option<Unsettled> {
+        let groups: GroupSet =
+            self.replies.iter().filter(|(_, reply)| !is_free(reply)).map(|(group, _)| *group).collect();
+        // Copies, because the words share a buffer with other commands.
+        let name = self.words[1..3].iter().map(|word| Bytes::copy_from_slice(word)).collect();
+        (!groups.is_empty()).then_some(Unsettled { name, groups })
+    }
+
+    /// The error of a group whose part of the session has ended.
+    pub(crate) fn expired(&self) -> Option<&Bytes> {
+        self.replies.iter().map(|(_, reply)| reply).find(|reply| reply.starts_with(b"-SESSIONEXPIRED"))
+    }
+
+    /// The answer to `ONCE … EXISTS`.
+    fn answer_of_owner(&self, owner: u8) -> Bytes {
+        let least_free = self.replies.iter().max_by_key(|(group, reply)| {
+            (is_error(reply) && reply.ends_with(TAKEN), !is_free(reply), *group == owner)
+        });
+        least_free.map_or(OK, |(_, reply)| reply.clone())
     }
 
     /// Returns whether this group has sent all of its answer.
@@ -161,10 +253,10 @@ impl Round {
     /// The answer for the client. `turn` differs from call to call.
     pub(crate) fn finish(self, groups: u8, turn: usize) -> Bytes {
         let [done, failed] = self.outcome();
-        let (errors, good): (Vec<_>, Vec<_>) =
-            self.replies.into_iter().partition(|(_, reply)| is_error(reply));
+        let (errors, good): (Vec<_>, Vec<_>) = self.replies.iter().partition(|(_, reply)| is_error(reply));
         let replies = || good.iter().map(|(_, reply)| reply);
         match (self.merge, errors.first()) {
+            (Merge::Free { owner }, _) => self.answer_of_owner(owner),
             // Every other error says that nothing has run.
             (_, Some(first)) if done.is_empty() => {
                 errors.iter().find(|(_, reply)| reply.starts_with(b"-INDOUBT")).unwrap_or(first).1.clone()
@@ -174,12 +266,15 @@ impl Round {
                 .or(errors.first().map(|(_, first)| first))
                 .cloned()
                 .unwrap_or(OK),
-            (Merge::Changed | Merge::Written, Some((_, first))) => error(&format!(
-                "ERR this has run in {done}, and perhaps not in {failed}. Send it again when this is repaired: {}",
-                text_of(first)
-            )),
+            // Not `ERR`, which says that nothing has run, and not `INDOUBT`, after which relays send the command again.
+            (Merge::Changed | Merge::Written | Merge::Paused | Merge::Configured, Some((_, first))) => {
+                error(&format!(
+                    "PARTIAL this has run in {done}, and perhaps not in {failed}. Send it again when this is repaired: {}",
+                    text_of(first)
+                ))
+            }
             (Merge::Sum | Merge::List | Merge::Known, Some((_, first))) => first.clone(),
-            (Merge::Sum, None) => {
+            (Merge::Sum, None) | (Merge::Unblocked, _) => {
                 let sum =
                     replies().filter_map(|reply| head(reply, b':')).map(|(count, _)| count).sum::<usize>();
                 encoded(|encoder| encoder.integer(i64::try_from(sum).unwrap_or(i64::MAX)))
@@ -202,9 +297,16 @@ impl Round {
                     .collect();
                 encoded(|encoder| encoder.bulk(&ids.join(&SEPARATOR)))
             }
-            (Merge::Changed | Merge::Written | Merge::Loaded | Merge::Closed | Merge::Confirmed(_), _) => {
-                good[0].1.clone()
-            }
+            (
+                Merge::Changed
+                | Merge::Written
+                | Merge::Paused
+                | Merge::Configured
+                | Merge::Loaded
+                | Merge::Closed
+                | Merge::Confirmed(_),
+                _,
+            ) => good[0].1.clone(),
         }
     }
 }

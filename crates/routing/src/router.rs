@@ -9,19 +9,25 @@ mod in_rounds;
 mod in_session;
 mod in_transaction;
 mod lines;
+mod outages;
+mod watching;
+mod with_id;
+mod with_scripts;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorate_keyspace::Home;
 use quorate_keyspace::commands::is_word;
-use quorate_keyspace::slots::GROUPS_MAX;
-use quorate_keyspace::{ErrorText, Home};
 use quorate_resp::Protocol;
 
+use crate::client_ids::ClientId;
+use crate::command_name::CommandName;
 use crate::node::{Node, of_node};
 use crate::replies::{OK, command, encoded, error, is_error};
-use crate::round::{Round, scanned};
+use crate::round::{Round, Unsettled, scanned};
+use crate::scripts::SentScripts;
 use crate::session::Session;
 use crate::settings::{Change, Setting, Settings};
 use crate::subscriptions::Subscriptions;
@@ -39,6 +45,10 @@ pub struct Output {
     pub lines: Vec<ToLines>,
     /// To the client.
     pub client: BytesMut,
+    /// For the operator: the names of commands that were refused because their keys are in several slots.
+    pub cross_slots: Vec<String>,
+    /// The client has sent `CLIENT KILL`, so the caller must call [`Router::check_killed`] of all routers.
+    pub has_killed: bool,
 }
 
 /// What happens with the lines.
@@ -65,6 +75,14 @@ impl Waiting {
     }
 }
 
+/// A command that the router has sent beside those of the client. The client does not get its answer.
+#[derive(Debug)]
+struct Aside {
+    group: u8,
+    /// The text, if the command is `SCRIPT REMEMBER`.
+    script: Option<Bytes>,
+}
+
 /// What an answer is for.
 #[derive(Debug)]
 enum Expected {
@@ -76,6 +94,8 @@ enum Expected {
     Exec(Vec<Change>),
     /// Each group could answer this command. The changes take effect if the answer is no error.
     Any(Waiting, Vec<Change>),
+    /// If the answer is no error, this group has watched keys.
+    Watch,
     Scan,
     /// The client gets this instead.
     Replaced(Bytes),
@@ -93,14 +113,25 @@ enum Expected {
 impl Expected {
     fn holds_next(&self) -> bool {
         match self {
-            Self::Answer { .. } | Self::Scan | Self::Replaced(_) | Self::Number | Self::Ignored => false,
+            Self::Answer { .. }
+            | Self::Watch
+            | Self::Scan
+            | Self::Replaced(_)
+            | Self::Number
+            | Self::Ignored => false,
             Self::Exec(changes) | Self::Any(_, changes) => !changes.is_empty(),
             Self::Setting(_) | Self::Use | Self::Probe | Self::Multi | Self::Round => true,
         }
     }
 
+    /// Whether the command has keys, so that its name is in [`Router::names`].
+    fn has_keys(&self) -> bool {
+        matches!(self, Self::Answer { .. } | Self::Exec(_) | Self::Watch)
+    }
+
     fn bytes(&self) -> usize {
-        size_of::<(Self, bool)>() + if let Self::Any(command, _) = self { command.bytes } else { 0 }
+        size_of::<(Self, bool, CommandName)>()
+            + if let Self::Any(command, _) = self { command.bytes } else { 0 }
     }
 }
 
@@ -119,10 +150,16 @@ pub struct Router {
     current: u8,
     sent: VecDeque<(Expected, bool)>,
     sent_bytes: usize,
-    /// For each line, how many of its next answers are for no one.
-    unwanted: [usize; GROUPS_MAX as usize],
+    /// The names of those among them that have keys.
+    names: VecDeque<CommandName>,
+    /// On each line, these are answered before the commands in `sent`.
+    asides: VecDeque<Aside>,
     round: Option<Round>,
     rounds: usize,
+    /// What the last `ONCE … EXISTS` has found out.
+    unsettled: Option<Unsettled>,
+    scripts: SentScripts,
+    id: ClientId,
     settings: Settings,
     subscriptions: Subscriptions,
     session: Option<Session>,
@@ -163,9 +200,13 @@ impl Router {
             waiting_bytes: 0,
             sent: VecDeque::new(),
             sent_bytes: 0,
-            unwanted: Default::default(),
+            names: VecDeque::new(),
+            asides: VecDeque::new(),
             round: None,
             rounds: 0,
+            unsettled: None,
+            scripts: SentScripts::default(),
+            id: ClientId::default(),
             settings: Settings::default(),
             subscriptions: Subscriptions::default(),
             session: None,
@@ -181,6 +222,11 @@ impl Router {
     /// Whether the client has all answers.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.sent.is_empty() && self.round.is_none()
+    }
+
+    /// How many commands have no answer yet. This number changes whenever the router makes progress for its client.
+    pub fn unanswered(&self) -> usize {
+        self.waiting.len() + self.sent.len()
     }
 
     /// Whether the client must be disconnected, after it has got what [`Output::client`] has.
@@ -201,7 +247,8 @@ impl Router {
     /// All of its memory.
     pub fn memory_bytes(&self) -> usize {
         let parts = self.round.as_ref().map_or(0, Round::bytes)
-            + self.transaction.as_ref().map_or(0, Transaction::bytes);
+            + self.transaction.as_ref().map_or(0, Transaction::bytes)
+            + self.scripts.bytes();
         self.waiting_bytes + parts + self.sent_bytes + self.settings.bytes() + self.subscriptions.bytes()
     }
 
@@ -222,7 +269,8 @@ impl Router {
         if self.subscriptions.has_gap(serving) {
             self.end();
         }
-        self.leave_failed_group(out);
+        self.leave_failed_groups(out);
+        self.advance(out);
     }
 
     /// The nodes for clients of Redis Cluster have changed.
@@ -254,8 +302,11 @@ impl Router {
         if self.subscriptions.is_message(&reply, group, || self.settings.is_resp3()) {
             return self.subscriptions.pass_on(&reply, &mut out.client);
         }
-        let Some((expected, is_silent)) = self.take_expected(group) else { return };
-        if let Some(answer) = self.answer_for(expected, group, reply, out) {
+        if let Some(Aside { script, .. }) = self.take_aside(group) {
+            script.iter().for_each(|text| self.remembered(text, group, &reply));
+        } else if let Some((expected, is_silent)) = self.take_expected()
+            && let Some(answer) = self.answer_for(expected, group, reply, out)
+        {
             self.tell(answer, is_silent, out);
         }
         self.advance(out);
@@ -263,8 +314,15 @@ impl Router {
 
     /// What the client gets because of this reply.
     fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
+        if let Some(name) = self.names.pop_front_if(|_| expected.has_keys()) {
+            out.cross_slots.extend(name.if_cross_slot(&reply));
+        }
         match expected {
             Expected::Answer { .. } => return Some(reply),
+            Expected::Watch => {
+                self.has_watched(group, &reply);
+                return Some(reply);
+            }
             Expected::Exec(changes) => {
                 // A transaction that has not run answers with nil.
                 if !is_error(&reply) && !matches!(&reply[..], b"*-1\r\n" | b"_\r\n") {
@@ -275,7 +333,9 @@ impl Router {
             Expected::Any(..) if is_error(&reply) => return Some(reply),
             Expected::Any(command, changes) => {
                 changes.into_iter().for_each(|change| self.settings.change(change, group));
-                return Some(self.as_node(&command.words.unwrap_or_default(), reply));
+                let words = command.words.unwrap_or_default();
+                let reply = self.with_id(&words, reply, out);
+                return Some(self.as_node(&words, reply));
             }
             Expected::Scan => return Some(scanned(reply, group, self.groups)),
             Expected::Replaced(other) => return Some(other),
@@ -310,15 +370,20 @@ impl Router {
     }
 
     fn tell(&mut self, answer: Bytes, is_silent: bool, out: &mut Output) {
+        let answer = self.for_session(answer);
         if let Some(session) = &mut self.session {
             session.note(&answer);
+        }
+        if answer.starts_with(b"-NOSCRIPT") {
+            self.scripts.forget();
         }
         out.client.extend((!is_silent).then_some(answer));
     }
 
     /// This group has refused a setting, so what was about to go there gets that error.
     fn cannot_use(&mut self, group: u8, refusal: Bytes, out: &mut Output) {
-        let refusal = self.for_repeat(group, refusal);
+        let refusal = self.for_session(refusal);
+        self.hold_back_after(group, &refusal);
         if let Some(round) = &mut self.round {
             round.answered(group, refusal);
         } else if self.transaction.is_some() {
@@ -338,7 +403,9 @@ impl Router {
                     let database =
                         self.transaction.as_ref().map_or(self.settings.database(), |it| it.database);
                     let target = Target::of(words, database, self.groups);
-                    if self.transaction.is_some() {
+                    if !self.prepare_scripts(&target, out) {
+                        false
+                    } else if self.transaction.is_some() {
                         self.collect(target, out)
                     } else {
                         self.begin(target, out)
@@ -356,8 +423,13 @@ impl Router {
         let plain = Expected::Answer { blocks: false };
         let own_group = self.node.as_ref().and_then(|node| node.group);
         match target {
-            Target::Keys { group, blocks } => self.pass_numbered(group, Expected::Answer { blocks }, out),
-            Target::Channel(group) => self.pass_numbered(group, plain, out),
+            Target::Keys { group, blocks } => {
+                if blocks {
+                    self.tell_id_to_servers();
+                }
+                self.pass_numbered(group, Expected::Answer { blocks }, out)
+            }
+            Target::Channel(group) | Target::Script(group) => self.pass_numbered(group, plain, out),
             Target::Cluster if self.node.is_some() && self.next_words().len() == 1 => self.answer(OK, out),
             Target::Any | Target::Invalid | Target::Exec | Target::Discard | Target::Cluster => {
                 self.pass_to_any(self.any(), Vec::new(), out)
@@ -376,17 +448,8 @@ impl Router {
                 self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
             }
             Target::Once { group } => self.pass_once(group, out),
-            Target::Watch(group) if *self.watched.get_or_insert(group) == group => {
-                self.pass_watch(group, out)
-            }
-            Target::Watch(_) => self.answer(error(ErrorText::CrossSlot.text()), out),
-            Target::Unwatch => {
-                let is_sent = self.pass(self.watched.unwrap_or(self.any()), plain, out);
-                if is_sent {
-                    self.end_watch();
-                }
-                is_sent
-            }
+            Target::Watch(group) => self.watch(group, out),
+            Target::Unwatch => self.unwatch(out),
             Target::Refused(text) => self.answer(error(text), out),
             // The router answers the rest itself, or needs all lines.
             _ if !self.sent.is_empty() => false,
@@ -415,21 +478,16 @@ impl Router {
         }
     }
 
-    /// Returns the group in which keys were watched.
-    fn end_watch(&mut self) -> Option<u8> {
-        self.session.iter_mut().for_each(|session| session.has_lost_watch = false);
-        self.watched.take()
-    }
-
     fn reset(&mut self, out: &mut Output) -> bool {
         if !self.sent.is_empty() {
             return false;
         }
         self.take_next();
+        (1..=self.groups).for_each(|group| self.close_line(group, out));
         let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
         let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
-        *self = Self { waiting, waiting_bytes, ..new };
-        out.lines.extend((1..=self.groups).map(ToLines::Close));
+        let (scripts, id) = (std::mem::take(&mut self.scripts), std::mem::take(&mut self.id));
+        *self = Self { waiting, waiting_bytes, scripts, id, ..new };
         out.client.extend_from_slice(b"+RESET\r\n");
         true
     }
@@ -447,7 +505,11 @@ impl Router {
     /// Prefers the group that the next commands in this database are likely to need.
     fn any_for(&self, database: u8) -> u8 {
         let listening = self.subscriptions.groups();
-        let good = if listening.is_empty() { self.serving } else { listening };
+        let silent = listening.without(self.serving);
+        let good = [listening.without(silent), listening]
+            .into_iter()
+            .find(|groups| !groups.is_empty())
+            .unwrap_or(self.serving);
         let likely = if database == 0 { self.current } else { Home::Database(database).group(self.groups) };
         if good.contains(likely) { likely } else { good.iter().next().unwrap_or(likely) }
     }
@@ -460,6 +522,7 @@ impl Router {
     fn take_next(&mut self) -> (Words, bool) {
         let Waiting { words, bytes } = self.waiting.pop_front().expect("the caller has looked at it");
         self.waiting_bytes -= bytes;
+        self.scripts.is_next_spread = false;
         self.session.iter_mut().for_each(|session| session.next += 1);
         // It holds for one command, or for one transaction.
         self.caching.take_if(|_| self.transaction.is_none());
@@ -471,7 +534,8 @@ impl Router {
         if !self.sent.is_empty() {
             return false;
         }
-        let (_, is_silent) = self.take_next();
+        let (words, is_silent) = self.take_next();
+        out.cross_slots.extend(CommandName::of(&words).if_cross_slot(&answer));
         self.tell(answer, is_silent, out);
         true
     }

@@ -61,8 +61,33 @@ pub(crate) fn has_lost_watch() -> Option<bool> {
 }
 
 /// A command that may have run through another connection is reported as not sent.
-pub(crate) fn repeats() -> Option<bool> {
-    is_on("repeat-called-unsent").then_some(false)
+pub(crate) fn for_session(answer: &Bytes) -> Option<Bytes> {
+    is_on("repeat-called-unsent").then(|| answer.clone())
+}
+
+/// Only the group that runs a script gets its text.
+pub(crate) fn spread() -> Option<bool> {
+    is_on("script-in-one-group").then_some(true)
+}
+
+/// A group that was down when the client sent a script never gets it.
+pub(crate) fn missing_scripts() -> Option<Vec<Bytes>> {
+    is_on("script-missed-for-good").then(Vec::new)
+}
+
+/// `SESSION OPEN` and `SUBSCRIBE` wait for a group that has failed since they began.
+pub(crate) fn may_skip() -> Option<bool> {
+    is_on("round-waits-for-failed-group").then_some(false)
+}
+
+/// `FLUSHALL` begins although the session has no part in one group.
+pub(crate) fn missing_part() -> Option<Option<Bytes>> {
+    is_on("flush-without-a-part").then_some(None)
+}
+
+/// Later commands run although a repeat of an earlier one can say that they have not.
+pub(crate) fn hold_back() -> Option<()> {
+    is_on("on-after-refusal").then_some(())
 }
 
 /// A proxy takes any server that answers for a group.

@@ -54,12 +54,6 @@ impl Session {
         Some(Self { id, first, latest, next: first, counted: Default::default(), has_lost_watch, halt: None })
     }
 
-    /// Whether the next command was perhaps sent on another connection.
-    pub(crate) fn repeats(&self) -> bool {
-        sabotage!(repeats());
-        self.next <= self.latest
-    }
-
     /// The command with which the line to this group continues the session, unless it does already.
     pub(crate) fn missing_use(&self, group: u8, has_watched: bool) -> Option<Bytes> {
         let part = part_of(&self.id, group)
@@ -77,6 +71,11 @@ impl Session {
     /// No line continues it any more.
     pub(crate) fn forget_lines(&mut self) {
         self.counted = Default::default();
+    }
+
+    /// The line to this group has ended.
+    pub(crate) fn forget_line(&mut self, group: u8) {
+        self.counted[usize::from(group - 1)] = None;
     }
 
     /// This group gets any command.
@@ -110,4 +109,9 @@ impl Session {
 pub(crate) fn is_sent_again(answer: &[u8]) -> bool {
     let words: [&[u8]; 5] = [b"SESSIONEXPIRED", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
     answer.strip_prefix(b"-").is_some_and(|text| words.iter().any(|word| text.starts_with(word)))
+}
+
+/// Whether the relay of a line has given up a command before it was sent.
+pub(crate) fn is_unsent(answer: &[u8]) -> bool {
+    answer.starts_with(b"-ERR the command was not sent")
 }

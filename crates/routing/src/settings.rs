@@ -20,6 +20,8 @@ pub(crate) enum Setting {
     LibraryVersion,
     NoEvict,
     NoTouch,
+    /// The id that the proxy has given to the client.
+    Id,
     /// Before the next one, because a server does not change from one mode of tracking to another.
     TrackingOff,
     TrackingOn,
@@ -103,6 +105,11 @@ impl Settings {
         }
         self.tracks |= setting == Setting::TrackingOn;
         self.all.insert(setting, (command, [group].into_iter().collect()));
+    }
+
+    /// A setting of the router itself, which does not change. No group has it at first.
+    pub(crate) fn add(&mut self, setting: Setting, command: impl FnOnce() -> Bytes) {
+        self.all.entry(setting).or_insert_with(|| (command(), GroupSet::default()));
     }
 
     /// The next one that this group must get.

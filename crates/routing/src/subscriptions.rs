@@ -85,6 +85,17 @@ impl Subscriptions {
         std::mem::take(&mut self.held)
     }
 
+    /// The first subscription is under way, and goes on without this group. Returns false if the client has subscriptions already, or would
+    /// listen in no group.
+    pub(crate) fn leave(&mut self, group: u8) -> bool {
+        let others = self.groups.without([group].into_iter().collect());
+        let is_possible = self.name_bytes == 0 && !others.is_empty();
+        if is_possible {
+            self.groups = others;
+        }
+        is_possible
+    }
+
     /// Whether this answers no command. In RESP2, a subscriber can send no command whose answer looks like a message.
     pub(crate) fn is_message(&self, reply: &[u8], group: u8, is_resp3: impl FnOnce() -> bool) -> bool {
         let kind = || first_text(reply).map_or(&[][..], |(kind, _)| kind);

@@ -2,23 +2,30 @@
 
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
+use quorate_keyspace::scripts::is_for_server;
 use quorate_keyspace::slots::{GROUPS_MAX, slot_of};
 use quorate_keyspace::{DATABASES, ErrorText, Home, Spec};
 use quorate_resp::parse_integer;
 
+use crate::client_ids::id_of_proxy;
 use crate::round::Merge;
 use crate::settings::{Change, Setting};
 use crate::subscriptions::Kind;
 
 /// The place of the wrapped command in `ONCE <session> <sequence> <acknowledged> <command> …`.
-const WRAPPED_AT: usize = 4;
+pub(crate) const WRAPPED_AT: usize = 4;
 
 const OF_ONE_GROUP: &str = "ERR this command concerns one group: connect to the port of that group, or give `quorate` the flag --group or --groups";
 const OWN_CHANGES: &str =
     "ERR each group has its own changes of database 0: read them at the ports of the groups";
 const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single commands that have a key";
-const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS";
-const OWN_NUMBERS: &str = "ERR SESSION AT and SESSION EXTEND are for proxies";
+const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS with this key";
+const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER are for proxies";
+/// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or `quorate` if it has none. With these words,
+/// it may be a command for all groups, of which one answer cannot say that it has run everywhere. After a refusal, the relay reports `INDOUBT`.
+const WORDS_OF_ROUNDS: [&str; 9] =
+    ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
+const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
 const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with several groups: use RESP3";
 
 /// See the module.
@@ -29,8 +36,10 @@ pub(crate) enum Target {
         group: u8,
         blocks: bool,
     },
-    /// The group of its channel, unless it is part of a transaction.
+    /// The group of its channel or of its whole database, unless it is part of a transaction.
     Channel(u8),
+    /// A script without keys in database 0. It runs in this group, unless a key of its transaction names another one.
+    Script(u8),
     /// Each group has the same answer, or one that is as good.
     Any,
     /// Each group refuses it.
@@ -90,11 +99,23 @@ impl Target {
         }
     }
 
+    /// The group in which it runs, if it has keys or is a script.
+    pub(crate) fn group(&self) -> Option<u8> {
+        if let Self::Keys { group, .. } | Self::Script(group) | Self::Once { group } = self {
+            Some(*group)
+        } else {
+            None
+        }
+    }
+
     fn without_keys(spec: &Spec, arguments: &[Bytes], database: u8, groups: u8) -> Self {
         let home = if database == 0 { Home::Slot(0) } else { Home::Database(database) };
         let own = Self::Keys { group: home.group(groups), blocks: false };
         match (spec.name, arguments) {
+            _ if spec.runs_script() && database == 0 => Self::Script(home.group(groups)),
             _ if spec.runs_script() => own,
+            // An application in a whole database must not depend on other groups.
+            _ if spec.sends.is_some() && database != 0 => Self::Channel(home.group(groups)),
             (_, [channel, ..]) if spec.sends.is_some() => {
                 Self::Channel(Home::Slot(slot_of(channel)).group(groups))
             }
@@ -113,6 +134,7 @@ impl Target {
                 }
             }
             ("script|load", _) => Self::All(Merge::Loaded),
+            ("script|remember", _) => Self::Refused(OWN_NUMBERS),
             ("script|exists", _) => Self::All(Merge::Known),
             ("swapdb", _) => Self::Refused(ErrorText::CrossSlot.text()),
             ("flushdb" | "flushall", _) => Self::All(Merge::Written),
@@ -145,6 +167,12 @@ impl Target {
             }
             (b"auth", ..) => Self::Change(vec![Change::of(Setting::Login, words)]),
             (b"hello", _, 2..) => Self::Change(Change::of_hello(words)),
+            (b"client", b"pause", 3..) => Self::All(Merge::Paused),
+            (b"client", b"unpause", 2) => Self::All(Merge::Configured),
+            (b"client", b"unblock", 3..) if id_of_proxy(&words[2]).is_some() => Self::All(Merge::Unblocked),
+            (b"config", b"set", 4) if is_word(&words[2], "notify-keyspace-events") => {
+                Self::All(Merge::Configured)
+            }
             (b"client", _, 3..) => Self::of_client(words, &first, &word(2).unwrap_or_default()),
             (b"acl", b"setuser" | b"deluser", _) => Self::All(Merge::Changed),
             (b"session", b"open", _) => Self::All(Merge::Opened),
@@ -153,14 +181,19 @@ impl Target {
             (b"session", b"at" | b"extend", _) => Self::Refused(OWN_NUMBERS),
             (b"cluster", _, 2..) | (b"asking" | b"readonly" | b"readwrite", _, 1) => Self::Cluster,
             (b"once", _, 5) if is_word(&words[WRAPPED_AT], "discard") => Self::All(Merge::Settled),
-            // Relays ask with it whether a number is free, and one group cannot know that.
-            (b"once", _, 5..) if is_word(&words[WRAPPED_AT], "exists") => Self::Refused(ONCE_NO_EXISTS),
+            (b"once", _, 6..) if is_word(&words[WRAPPED_AT], "exists") => {
+                let key = &words[WRAPPED_AT + 1];
+                match WORDS_OF_ROUNDS.iter().any(|word| is_word(key, word)) {
+                    true => Self::Refused(ONCE_NO_EXISTS),
+                    false => Self::All(Merge::Free { owner: Home::of(database, key).group(groups) }),
+                }
+            }
             (b"once", _, 5..) if commands::find(&words[WRAPPED_AT..]).is_none() => {
                 Self::Refused(ONCE_WITH_KEY)
             }
             (b"once", _, 5..) => {
                 let wrapped = Self::of(&words[WRAPPED_AT..], database, groups);
-                if let Self::Keys { group, .. } | Self::Channel(group) = wrapped {
+                if let Self::Keys { group, .. } | Self::Script(group) | Self::Channel(group) = wrapped {
                     return Self::Once { group };
                 }
                 if matches!(wrapped, Self::Invalid) { wrapped } else { Self::Refused(ONCE_WITH_KEY) }
@@ -168,6 +201,7 @@ impl Target {
             (b"members" | b"backup" | b"import" | b"monitor" | b"bgsave", ..) | (b"config", b"set", _) => {
                 Self::Refused(OF_ONE_GROUP)
             }
+            _ if !is_for_server(&name) => Self::Invalid,
             _ => Kind::of_command(&name)
                 .map_or(Self::Any, |(kind, begins)| Self::Subscription { kind, begins }),
         }
@@ -186,6 +220,7 @@ impl Target {
             (b"tracking", b"on") => Setting::TrackingOn,
             (b"tracking", _) => Setting::TrackingOff,
             (b"setname", _) => Setting::Name,
+            (b"setinfo", b"proxy-id") => return Self::Refused(OWN_ID),
             (b"setinfo", b"lib-name") => Setting::Library,
             (b"setinfo", _) => Setting::LibraryVersion,
             (b"no-evict", _) => Setting::NoEvict,

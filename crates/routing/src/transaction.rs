@@ -28,8 +28,8 @@ pub(crate) struct Transaction {
     pub(crate) changes: Vec<Change>,
     /// The group that gets `MULTI`, once that is decided.
     pub(crate) group: Option<u8>,
-    /// The group of its first channel, in case it has no key.
-    pub(crate) channel: Option<u8>,
+    /// Its group if it has no key: that of a script, or else that of its first channel.
+    pub(crate) fallback: Option<u8>,
     held: Vec<Bytes>,
     held_bytes: usize,
 }
@@ -42,7 +42,7 @@ impl Transaction {
             database,
             changes: Vec::new(),
             group: watched,
-            channel: None,
+            fallback: None,
             held: Vec::new(),
             held_bytes: 0,
         }

@@ -2,6 +2,8 @@
 
 mod clients;
 mod importing;
+mod plain_port;
+mod router;
 mod tools;
 
 use std::process::Stdio;

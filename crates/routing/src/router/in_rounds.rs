@@ -16,19 +16,37 @@ impl Router {
         if self.serving.is_empty() { [self.any()].into_iter().collect() } else { self.serving }
     }
 
+    /// The groups that would get the next command if all of them served.
+    fn concerned_groups(&self, merge: Merge) -> GroupSet {
+        let words = self.next_words();
+        let id = merge.session_at().map(|at| &words[at]);
+        let mut groups: GroupSet =
+            (1..=self.groups).filter(|group| id.is_none_or(|id| part_of(id, *group).is_some())).collect();
+        if let Merge::Free { owner } = merge {
+            // In the other databases, every command with a key goes to the same group.
+            if self.settings.database() != 0 {
+                groups = GroupSet::default();
+            }
+            groups.set(owner, true);
+        }
+        let unsettled = self.unsettled.as_ref().filter(|_| merge == Merge::Settled);
+        unsettled.and_then(|unsettled| unsettled.groups_for(words)).unwrap_or(groups)
+    }
+
     pub(super) fn begin_round(&mut self, merge: Merge, out: &mut Output) -> bool {
         if let Some(halt) = self.session.as_ref().and_then(Session::halt).filter(|_| merge.needs_all()) {
             return self.answer(halt, out);
         }
-        let id = merge.session_at().map(|at| &self.next_words()[at]);
-        let concerned: GroupSet =
-            (1..=self.groups).filter(|group| id.is_none_or(|id| part_of(id, *group).is_some())).collect();
+        let concerned = self.concerned_groups(merge);
         let down = concerned.without(self.serving);
         if merge.needs_all() && !down.is_empty() {
             let text = format!(
                 "CLUSTERDOWN this command needs all groups, and {down} cannot serve; nothing was changed"
             );
             return self.answer(error(&text), out);
+        }
+        if let Some(refusal) = self.missing_part().filter(|_| merge == Merge::Written) {
+            return self.answer(refusal, out);
         }
         let groups = Some(concerned.without(down))
             .filter(|groups| !groups.is_empty())
@@ -53,6 +71,9 @@ impl Router {
     pub(super) fn continue_round(&mut self, out: &mut Output) -> bool {
         let Some(round) = &self.round else { return true };
         let Some(group) = round.next_group() else { return self.end_round(out) };
+        if round.merge.may_skip() && self.has_failed(group) {
+            return self.skip_in_round(group);
+        }
         // Without a part in the session, the relay of the line gives the number.
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         let is_numbered = round.merge == Merge::Written || round.merge == Merge::Loaded && has_part;
@@ -65,6 +86,18 @@ impl Router {
             self.send(group, command, (Expected::Round, true), out);
         }
         false
+    }
+
+    /// This group has failed since the round began. Returns whether the round goes on.
+    fn skip_in_round(&mut self, group: u8) -> bool {
+        if self.subscriptions.groups().contains(group)
+            && self.round.as_ref().is_some_and(|round| matches!(round.merge, Merge::Confirmed(_)))
+            && !self.leave_subscriptions(group)
+        {
+            return false;
+        }
+        self.round.iter_mut().for_each(|round| round.skip(group));
+        true
     }
 
     pub(super) fn answered_in_round(&mut self, group: u8, reply: Bytes) {
@@ -88,6 +121,7 @@ impl Router {
             // After the last subscription, the relay of a line counts by itself again.
             self.session.iter_mut().for_each(Session::forget_lines);
         }
+        self.learn_from(&round);
         self.rounds += 1;
         let (is_silent, is_opening) = (round.is_silent, round.merge == Merge::Opened);
         let answer = round.finish(self.groups, self.rounds);
@@ -97,5 +131,19 @@ impl Router {
         self.tell(answer, is_silent, out);
         out.client.extend_from_slice(&messages);
         true
+    }
+
+    /// Keeps what later commands must know about a round that has ended.
+    fn learn_from(&mut self, round: &Round) {
+        if round.merge == Merge::Loaded {
+            self.loaded(round);
+        } else if let Merge::Free { .. } = round.merge {
+            self.unsettled = round.unsettled();
+        } else if round.merge == Merge::Written
+            && let (Some(session), Some(expired)) = (&mut self.session, round.expired())
+        {
+            // The answer `PARTIAL` hides this error. Without a new session, the next attempt would miss the same group.
+            session.note(expired);
+        }
     }
 }

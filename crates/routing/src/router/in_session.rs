@@ -3,16 +3,20 @@
 use bytes::Bytes;
 
 use super::{Expected, Output, Router};
-use crate::replies::{OK, command, decoded, error, is_error};
-use crate::session::{Session, is_sent_again, part_of};
-use crate::settings::Setting;
+use crate::replies::{OK, command, decoded, error, is_error, text_of};
+use crate::session::{Session, is_sent_again, is_unsent, part_of};
 
+/// For a command that names its session itself.
 const NO_PART: &str =
     "SESSIONEXPIRED the group of this key was down when the session was opened: open another one";
+/// For a command after `SESSION USE`. Relays know the beginning of this text: they send the commands again in a new session, also those that
+/// they have sent more than once.
+const NEVER_RUN: &str = "SESSIONEXPIRED nothing has run from this command on, because its group was down when the session was opened: open \
+     another one";
+const HELD_BACK: &str =
+    "TRYAGAIN an earlier command was refused by its group: continue the session with SESSION USE";
 const WRONG_USE: &str =
     "ERR syntax error: SESSION USE session first latest [WATCHED], and first is 1 or more";
-/// How a relay begins its answer if it has given up a command before it was sent.
-const UNSENT: &[u8] = b"-ERR the command was not sent";
 
 impl Router {
     /// Whether [`Self::extend_session`] must be called.
@@ -34,12 +38,9 @@ impl Router {
         // The current group sees for itself that the session is used.
         let is_busy = !self.sent.is_empty() || self.transaction.is_some();
         for group in self.serving.iter() {
-            let is_free = !(is_busy && group == self.current) && self.unwanted[usize::from(group - 1)] == 0;
+            let is_free = !(is_busy && group == self.current || self.has_aside(group));
             let Some(part) = part_of(&id, group).filter(|_| is_free) else { continue };
-            if let Some((Setting::Login, login)) = self.settings.missing(group) {
-                self.send_aside(group, login.clone(), out);
-            }
-            self.send_aside(group, command(&[&b"SESSION"[..], b"EXTEND", &part]), out);
+            self.send_aside(group, command(&[&b"SESSION"[..], b"EXTEND", &part]), None, out);
         }
         self.upkeep.1 = id;
     }
@@ -121,7 +122,7 @@ impl Router {
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         self.prepare(group, out)
             && (!has_part || self.continue_session(group, false, out))
-            && self.pass_now(group, Expected::Answer { blocks: false }, out)
+            && self.pass_now(group, Expected::Watch, out)
     }
 
     /// The same for `ONCE`, which names its session.
@@ -146,17 +147,44 @@ impl Router {
     pub(super) fn probed(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         self.cannot_use(
             group,
-            if reply.starts_with(UNSENT) || is_sent_again(&reply) { reply } else { error(NO_PART) },
+            if is_unsent(&reply) || is_sent_again(&reply) { reply } else { error(NEVER_RUN) },
             out,
         );
     }
 
-    /// The error for the next command if it cannot go to this group. One that was sent through another connection may have run.
-    pub(super) fn for_repeat(&self, group: u8, refusal: Bytes) -> Bytes {
-        let may_have_run = |session: &Session| session.repeats() && part_of(&session.id, group).is_some();
-        match refusal.starts_with(UNSENT) && self.session.as_ref().is_some_and(may_have_run) {
-            true => error(&format!("CLUSTERDOWN group {group} cannot serve")),
-            false => refusal,
+    /// The error for a write to all groups if the session has no part in one of them. Otherwise the write would run only in the others.
+    pub(super) fn missing_part(&self) -> Option<Bytes> {
+        sabotage!(missing_part());
+        let session = self.session.as_ref()?;
+        (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
+    }
+
+    /// The next command gets this refusal without reaching its group. If the session has no part there, the commands behind it must not run
+    /// until `SESSION USE` shows that the client has the refusal. Otherwise a repeat could get [`NEVER_RUN`], and they would run twice.
+    pub(super) fn hold_back_after(&mut self, group: u8, refusal: &[u8]) {
+        sabotage!(hold_back());
+        if let Some(session) = &mut self.session
+            && !is_sent_again(refusal)
+            && part_of(&session.id, group).is_none()
+        {
+            session.note(&error(HELD_BACK));
+        }
+    }
+
+    /// A client with a session never hears that a command was not sent: the command may have run through another connection, and the client
+    /// decides itself how long it tries, and through which proxies.
+    pub(super) fn for_session(&self, answer: Bytes) -> Bytes {
+        sabotage!(for_session(&answer));
+        match self.session.is_some() && is_unsent(&answer) {
+            true => {
+                let text = text_of(&answer);
+                let reason = text.split_once(": ").map_or("", |(_, reason)| reason);
+                error(
+                    format!("CLUSTERDOWN the group of this command cannot serve: {reason}")
+                        .trim_end_matches(": "),
+                )
+            }
+            false => answer,
         }
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_keyspace::ErrorText;
 
 use super::{Expected, Output, Router};
+use crate::command_name::CommandName;
 use crate::replies::{OK, QUEUED, command, error, is_error, text_of};
 use crate::round::Merge;
 use crate::session::{Session, is_sent_again};
@@ -56,7 +57,11 @@ impl Router {
                 is_added
             }
             (Target::Channel(group), _) => {
-                self.transaction().channel.get_or_insert(group);
+                self.transaction().fallback.get_or_insert(group);
+                self.add(out)
+            }
+            (Target::Script(group), _) => {
+                self.transaction().fallback = Some(group);
                 self.add(out)
             }
             (Target::Keys { group, .. } | Target::Watch(group), Stage::Open) => {
@@ -95,7 +100,7 @@ impl Router {
     fn send_multi(&mut self, group: Option<u8>, out: &mut Output) -> bool {
         let any = self.any();
         let transaction = self.transaction();
-        let own = group.or(transaction.channel);
+        let own = group.or(transaction.fallback);
         let group = *transaction.group.get_or_insert(own.unwrap_or(any));
         // Another connection would not know the watched keys, and would repeat it in another group.
         let is_unrepeatable = self.session.is_some() && own.is_some_and(|own| own != group);
@@ -105,10 +110,16 @@ impl Router {
             .and_then(Session::halt)
             .or(is_unrepeatable.then(|| error(ErrorText::CrossSlot.text())));
         if let Some(refusal) = refusal {
+            out.cross_slots.extend(CommandName::of(self.next_words()).if_cross_slot(&refusal));
+            self.hold_back_after(own.unwrap_or(group), &refusal);
             self.fail_transaction(&refusal);
             return true;
         }
-        if self.prepare(group, out) && self.continue_session(group, true, out) {
+        // Once the transaction has begun, the group would only queue a script.
+        if self.prepare(group, out)
+            && self.continue_session(group, true, out)
+            && self.send_missing_scripts(group, out)
+        {
             self.send_caching(group, out);
             self.send(group, command(&["MULTI"]), (Expected::Multi, true), out);
         }
@@ -142,7 +153,8 @@ impl Router {
     pub(super) fn refuse(&mut self, refusal: Bytes, out: &mut Output) -> bool {
         match self.transaction.as_ref().map(|it| &it.stage) {
             Some(&Stage::Begun(group)) => {
-                let (_, is_silent) = self.take_next();
+                let (words, is_silent) = self.take_next();
+                out.cross_slots.extend(CommandName::of(&words).if_cross_slot(&refusal));
                 self.send(group, INVALID, (Expected::Replaced(refusal), is_silent), out);
                 return true;
             }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
 
-use super::{Expected, Output, Router, ToLines, Waiting};
-use crate::replies::{command, error};
-use crate::session::Session;
-use crate::settings::Change;
+use super::{Aside, Expected, Output, Router, ToLines, Waiting};
+use crate::command_name::CommandName;
+use crate::replies::command;
+use crate::settings::{Change, Setting};
 
 impl Router {
     fn must_wait(&self, group: u8) -> bool {
@@ -40,10 +40,35 @@ impl Router {
         self.put(group, command, out);
     }
 
-    /// Sends a command whose answer no one needs. No other answer may be missing on this line.
-    pub(super) fn send_aside(&mut self, group: u8, command: Bytes, out: &mut Output) {
-        self.unwanted[usize::from(group - 1)] += 1;
+    /// Sends a command whose answer the client does not get, after the login. No command of the client may be under way on this line.
+    pub(super) fn send_aside(&mut self, group: u8, command: Bytes, script: Option<Bytes>, out: &mut Output) {
+        // The commands that are still under way aside have had a login before them.
+        if let Some((Setting::Login, login)) = self.settings.missing(group).filter(|_| !self.has_aside(group))
+        {
+            self.put(group, login.clone(), out);
+            self.asides.push_back(Aside { group, script: None });
+        }
         self.put(group, command, out);
+        self.asides.push_back(Aside { group, script });
+    }
+
+    pub(super) fn has_aside(&self, group: u8) -> bool {
+        self.asides.iter().any(|aside| aside.group == group)
+    }
+
+    /// The command that the next answer of this group is for, if the router has sent it aside.
+    pub(super) fn take_aside(&mut self, group: u8) -> Option<Aside> {
+        self.asides.remove(self.asides.iter().position(|aside| aside.group == group)?)
+    }
+
+    /// Ends the line to this group. The next one gets all settings again.
+    pub(super) fn close_line(&mut self, group: u8, out: &mut Output) {
+        out.lines.push(ToLines::Close(group));
+        self.settings.forget(group);
+        self.session.iter_mut().for_each(|session| session.forget_line(group));
+        while let Some(Aside { script, .. }) = self.take_aside(group) {
+            script.iter().for_each(|text| self.scripts.missed(text, group));
+        }
     }
 
     fn put(&mut self, group: u8, command: Bytes, out: &mut Output) {
@@ -51,12 +76,8 @@ impl Router {
         out.lines.push(ToLines::Send(group, command));
     }
 
-    /// What the next answer of this group is for, and whether the client wants none.
-    pub(super) fn take_expected(&mut self, group: u8) -> Option<(Expected, bool)> {
-        if let unwanted @ 1.. = &mut self.unwanted[usize::from(group - 1)] {
-            *unwanted -= 1;
-            return None;
-        }
+    /// What the next answer of the current group is for, and whether the client wants none.
+    pub(super) fn take_expected(&mut self) -> Option<(Expected, bool)> {
         self.sent.pop_front().inspect(|(expected, _)| self.sent_bytes -= expected.bytes())
     }
 
@@ -68,8 +89,13 @@ impl Router {
     pub(super) fn pass_now(&mut self, group: u8, expected: Expected, out: &mut Output) -> bool {
         self.send_caching(group, out);
         let (words, is_silent) = self.take_next();
-        self.send(group, command(&words), (expected, is_silent), out);
+        self.send_words(group, &words, (expected, is_silent), out);
         true
+    }
+
+    fn send_words(&mut self, group: u8, words: &[Bytes], expected: (Expected, bool), out: &mut Output) {
+        self.names.extend(expected.0.has_keys().then(|| CommandName::of(words)));
+        self.send(group, command(words), expected, out);
     }
 
     pub(super) fn send_caching(&mut self, group: u8, out: &mut Output) {
@@ -91,7 +117,7 @@ impl Router {
         }
         let (mut words, is_silent) = self.take_next();
         words[at] = word;
-        self.send(group, command(&words), (expected, is_silent), out);
+        self.send_words(group, &words, (expected, is_silent), out);
         true
     }
 
@@ -107,51 +133,5 @@ impl Router {
         let sent = if is_own { command(&["PING"]) } else { command(&words) };
         self.send(group, sent, (Expected::Any(Waiting::new(Ok(words)), changes), is_silent), out);
         true
-    }
-
-    /// If the current group has failed, and only has commands that do not need it, they go to another one. Otherwise a `PING` would keep the
-    /// commands for healthy groups waiting.
-    pub(super) fn leave_failed_group(&mut self, out: &mut Output) {
-        let (group, may_skip) =
-            (self.current, self.round.as_ref().is_some_and(|round| round.merge.may_skip()));
-        let can_leave = |(expected, is_silent): &(Expected, bool)| match expected {
-            Expected::Any(..) => !is_silent,
-            // The next command gets its group again.
-            Expected::Setting(_) => self.round.is_none() || may_skip,
-            Expected::Round => may_skip,
-            Expected::Answer { .. }
-            | Expected::Exec(_)
-            | Expected::Scan
-            | Expected::Replaced(_)
-            | Expected::Use
-            | Expected::Number
-            | Expected::Probe
-            | Expected::Multi
-            | Expected::Ignored => false,
-        };
-        let has_failed = !self.serving.contains(group) && !self.serving.is_empty();
-        let needs_line = self.transaction.is_some()
-            || self.watched == Some(group)
-            || self.settings.tracks
-            || self.subscriptions.groups().contains(group);
-        if !has_failed || needs_line || self.sent.is_empty() || !self.sent.iter().all(can_leave) {
-            return;
-        }
-        // No one knows which of these settings it will have.
-        out.lines.push(ToLines::Close(group));
-        self.settings.forget(group);
-        self.session.iter_mut().for_each(Session::forget_lines);
-        (self.unwanted[usize::from(group - 1)], self.sent_bytes) = (0, 0);
-        while let Some((expected, _)) = self.sent.pop_back() {
-            if let Expected::Any(command, _) = expected {
-                self.waiting_bytes += command.bytes;
-                self.waiting.push_front(command);
-                self.session.iter_mut().for_each(|session| session.next -= 1);
-            }
-        }
-        if let Some(round) = &mut self.round {
-            round.answered(group, error(&format!("CLUSTERDOWN group {group} cannot serve")));
-        }
-        self.advance(out);
     }
 }

@@ -76,6 +76,7 @@ impl Group {
             "auth" => line.user.clone_from(&words[1]),
             "select" => line.database = words[1].parse().expect("a number"),
             "acl" => drop(self.users.insert(words[2].clone())),
+            "script" => {}
             "multi" => line.transaction = Some(Vec::new()),
             "exec" | "discard" if line.transaction.is_none() => return answer("-ERR without MULTI\r\n"),
             "discard" => line.transaction = None,

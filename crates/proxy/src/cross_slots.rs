@@ -1,0 +1,45 @@
+//! Commands that were refused because their keys are in several slots. Some applications ignore that error and report success, so the
+//! operator must hear of it. Only the names of the commands are kept: the page of the proxy needs no login.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+
+/// The log has at most one line for each command in this time.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+/// Names that are kept. Fewer commands take keys.
+const NAMES_MAX: usize = 500;
+
+pub(crate) const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \
+     the application use one of the databases 1 to 15, which need no tags";
+
+/// For each command, how often it was refused since the proxy started, and when that was last in the log.
+#[derive(Default)]
+pub(crate) struct CrossSlots(Mutex<BTreeMap<String, (u64, Instant)>>);
+
+impl CrossSlots {
+    /// A command with this name was refused.
+    pub(crate) fn note(&self, name: &str) {
+        let (mut all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if all.len() >= NAMES_MAX && !all.contains_key(name) {
+            return;
+        }
+        let (count, logged) = all.entry(name.to_owned()).or_insert((0, now));
+        *count += 1;
+        if *count == 1 || now >= *logged + LOG_EVERY {
+            *logged = now;
+            warn!(
+                "{name} was refused with CROSSSLOT or WRONGGROUP, and has changed nothing ({count} since the start). {ADVICE}"
+            );
+        }
+    }
+
+    /// The commands in the order of their names, each with its count.
+    pub(crate) fn counts(&self) -> Vec<(String, u64)> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().map(|(name, (count, _))| (name.clone(), *count)).collect()
+    }
+}

@@ -1,0 +1,98 @@
+//! What the router does when a group fails: commands that do not need this group must not wait for it.
+
+use super::{Aside, Expected, Output, Router};
+
+impl Router {
+    /// Whether this group does not serve. If no group does, the proxy is probably cut off, and each group is as good as another one.
+    pub(super) fn has_failed(&self, group: u8) -> bool {
+        !self.serving.contains(group) && !self.serving.is_empty()
+    }
+
+    /// Whether the client would lose something with the line to this group.
+    fn needs_line(&self, group: u8) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.group == Some(group))
+            || self.watched == Some(group)
+            || self.settings.tracks
+            || self.subscriptions.groups().contains(group)
+    }
+
+    /// Stops waiting for the groups that have failed, as far as the commands allow it.
+    pub(super) fn leave_failed_groups(&mut self, out: &mut Output) {
+        if self.has_failed(self.current) && !self.sent.is_empty() {
+            self.leave_current_group(out);
+        }
+        for group in 1..=self.groups {
+            let is_busy = group == self.current && !self.sent.is_empty();
+            if self.has_failed(group) && self.has_aside(group) && !is_busy && !self.needs_line(group) {
+                self.close_line(group, out);
+            }
+        }
+    }
+
+    /// If the current group only has commands that do not need it, they go to another one. Otherwise a `PING` would keep the commands for
+    /// healthy groups waiting.
+    fn leave_current_group(&mut self, out: &mut Output) {
+        let group = self.current;
+        if self.transaction.is_some() || !self.sent.iter().all(|sent| self.can_leave(sent)) {
+            return;
+        }
+        if self.subscriptions.groups().contains(group) {
+            if !self.leave_subscriptions(group) {
+                return;
+            }
+            self.close_line(group, out);
+        } else if !self.needs_line(group) {
+            // No one knows which of these settings it will have.
+            self.close_line(group, out);
+        } else if self.sent.iter().any(|(expected, _)| expected.changes_line()) {
+            return;
+        } else {
+            self.asides.extend(self.sent.iter().map(|_| Aside { group, script: None }));
+        }
+        (self.sent_bytes, self.scripts.is_next_spread) = (0, false);
+        while let Some((expected, _)) = self.sent.pop_back() {
+            if let Expected::Any(command, _) = expected {
+                self.waiting_bytes += command.bytes;
+                self.waiting.push_front(command);
+                self.session.iter_mut().for_each(|session| session.next -= 1);
+            }
+        }
+        self.round.iter_mut().for_each(|round| round.skip(group));
+    }
+
+    /// A subscriber needs an answer from this group, which has failed. Returns whether it goes on without that group, as if it had subscribed
+    /// a moment later. If it has subscriptions there already, it is disconnected, as when the servers of the group close its connection.
+    pub(super) fn leave_subscriptions(&mut self, group: u8) -> bool {
+        let goes_on = self.subscriptions.leave(group);
+        if !goes_on {
+            self.lost(group);
+        }
+        goes_on
+    }
+
+    fn can_leave(&self, (expected, is_silent): &(Expected, bool)) -> bool {
+        let may_skip = self.round.as_ref().is_some_and(|round| round.merge.may_skip());
+        match expected {
+            Expected::Any(..) => !is_silent,
+            // The next command gets its group again.
+            Expected::Setting(_) => self.round.is_none() || may_skip,
+            Expected::Round | Expected::Use | Expected::Number => may_skip,
+            Expected::Answer { .. }
+            | Expected::Exec(_)
+            | Expected::Watch
+            | Expected::Scan
+            | Expected::Replaced(_)
+            | Expected::Probe
+            | Expected::Multi
+            | Expected::Ignored => false,
+        }
+    }
+}
+
+impl Expected {
+    /// Whether the router must have this answer to know the state of the line.
+    fn changes_line(&self) -> bool {
+        matches!(self, Self::Any(_, changes) if !changes.is_empty())
+            || matches!(self, Self::Use | Self::Number)
+    }
+}

@@ -1,0 +1,102 @@
+//! How the router gives the scripts of its client to all groups.
+
+use bytes::Bytes;
+
+use super::{Output, Router};
+use crate::GroupSet;
+use crate::replies::{command, is_error};
+use crate::round::Round;
+use crate::scripts::{ScriptUse, SharedScripts};
+use crate::session::{is_sent_again, is_unsent};
+use crate::target::Target;
+use crate::transaction::Stage;
+
+impl Router {
+    /// Uses this list together with the other routers of its proxy. Otherwise, each connection gives its scripts to all groups.
+    pub fn share_scripts(&mut self, shared: SharedScripts) {
+        self.scripts.shared = shared;
+    }
+
+    /// Sends the scripts that groups need because of the next command. Returns false if that command must wait.
+    pub(super) fn prepare_scripts(&mut self, target: &Target, out: &mut Output) -> bool {
+        let Some(script_use) = ScriptUse::of(self.next_words()) else { return true };
+        let stage = self.transaction.as_ref().map(|transaction| &transaction.stage);
+        let (text, own) = match (stage, script_use) {
+            // Outside of a transaction, all groups get `SCRIPT LOAD`.
+            (Some(Stage::Failed(_)), _)
+            | (Some(_), ScriptUse::Names | ScriptUse::Flushes)
+            | (None, ScriptUse::Loads(_)) => return true,
+            (None, ScriptUse::Flushes) => {
+                self.scripts.forget();
+                return true;
+            }
+            (None, ScriptUse::Names) => {
+                return target.group().is_none_or(|group| self.send_missing_scripts(group, out));
+            }
+            (Some(Stage::Begun(group)), ScriptUse::Runs(text) | ScriptUse::Loads(text)) => {
+                (text, Some(*group))
+            }
+            // A later key decides the group.
+            (Some(Stage::Open), ScriptUse::Runs(text)) if matches!(target, Target::Script(_)) => (text, None),
+            (Some(Stage::Open) | None, ScriptUse::Runs(text) | ScriptUse::Loads(text)) => {
+                (text, target.group())
+            }
+        };
+        self.scripts.look_up(text).is_none_or(|script| self.spread(script, own, out))
+    }
+
+    /// Gives a script to the groups that serve, except `own`, which gets the command itself. Returns whether they have answered: when the
+    /// client has its answer, it can name the script on any connection.
+    fn spread(&mut self, (text, have_it): (Bytes, GroupSet), own: Option<u8>, out: &mut Output) -> bool {
+        sabotage!(spread());
+        if !self.scripts.is_next_spread {
+            let mut others = self.serving.without(have_it);
+            own.into_iter().for_each(|group| others.set(group, false));
+            if others.contains(self.current) && !self.sent.is_empty() {
+                return false;
+            }
+            others.iter().for_each(|group| self.send_script(&text, group, out));
+            own.into_iter().for_each(|group| self.scripts.sent(&text, group));
+            self.scripts.is_next_spread = true;
+        }
+        !self
+            .asides
+            .iter()
+            .any(|aside| aside.script.as_ref() == Some(&text) && self.serving.contains(aside.group))
+    }
+
+    /// Gives this group the scripts that it has not got on this connection. It was down, or has perhaps forgotten them. Returns false if that
+    /// must wait for an answer.
+    pub(super) fn send_missing_scripts(&mut self, group: u8, out: &mut Output) -> bool {
+        let missing = self.scripts.missing_in(group);
+        if !missing.is_empty() && !self.sent.is_empty() {
+            return false;
+        }
+        missing.iter().for_each(|text| self.send_script(text, group, out));
+        true
+    }
+
+    fn send_script(&mut self, text: &Bytes, group: u8, out: &mut Output) {
+        self.scripts.sent(text, group);
+        self.send_aside(group, command(&[&b"SCRIPT"[..], b"REMEMBER", text]), Some(text.clone()), out);
+    }
+
+    /// This group has answered `SCRIPT REMEMBER`. A refusal is not for the client: an older server does not know that command.
+    pub(super) fn remembered(&mut self, text: &Bytes, group: u8, reply: &[u8]) {
+        if !is_error(reply) {
+            self.scripts.confirmed(text, group);
+        } else if is_unsent(reply) || is_sent_again(reply) {
+            self.scripts.missed(text, group);
+        }
+    }
+
+    /// `SCRIPT LOAD` has ended. The groups that have missed it get the script before this connection needs it there.
+    pub(super) fn loaded(&mut self, round: &Round) {
+        let [done, _] = round.outcome();
+        if done.iter().count() < self.groups.into()
+            && let Some((text, _)) = round.words.last().and_then(|text| self.scripts.look_up(text))
+        {
+            done.iter().for_each(|group| self.scripts.sent(&text, group));
+        }
+    }
+}
