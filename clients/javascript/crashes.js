@@ -1,8 +1,9 @@
 "use strict";
 
 const { encode, texts } = require("./frames.js");
-const { Role, isRead } = require("./order.js");
-const { OK, QUEUED, ABORTED, errorOf, line } = require("./reply.js");
+const { Role, isForRelay, isOnce, isRead } = require("./order.js");
+const { Queue } = require("./queue.js");
+const { Link, OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 
 // A command that ends a server would end all of them if it was sent to one after the other. So a command during which two servers have
 // crashed is not sent to a third. Its number shows whether it has run: if so, the client gets its answer. If not, it never will.
@@ -30,15 +31,22 @@ const Question = {
   ANSWER: "answer",
 };
 
-const isStopped = ({ role }) => role === Role.STOPPED || role === Role.STOPPED_EXEC || role === Role.ANSWER;
+const isStopped = (command) => command.role === Role.STOPPED || command.role === Role.STOPPED_EXEC || isForRelay(command);
 /** Each connection begins with these, so that stopping them would not protect a server. And the rest would run in another database. */
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
 
+/** The place of the first command from this place on that ends a transaction, or -1. */
+function endOfTransaction(commands, place) {
+  let end = place;
+  while (end < commands.length && !isEnd(commands[end]) && commands[end].role !== Role.RESET) end += 1;
+  return end < commands.length ? end : -1;
+}
+
 /** Whether it can wait for hours, so that servers crash meanwhile for other reasons. */
 function waits({ frame }) {
   const words = texts(frame).map((word) => word.toString("latin1", 0, 20));
-  return /^(b.*(pop|move)|wait)/i.test(words[0]) || words.some((word) => /^block$/i.test(word));
+  return /^b.*(pop|move)|wait/i.test(words[0]) || words.some((word) => /^block$/i.test(word));
 }
 
 /** A server has crashed instead of answering these. */
@@ -51,62 +59,113 @@ function countCrash(commands, isSoon) {
 /** The relay answers itself. */
 const refuse = (command, answer) => Object.assign(command, { role: Role.ANSWER, answer });
 
-function stopTransaction(commands) {
+/** A write may have run. `ONCE` has a number of the client, which only the client may ask about. */
+function stopWrite(command, role) {
+  if (isOnce(command.frame)) refuse(command, IN_DOUBT);
+  else command.role = role;
+}
+
+function stopTransaction(relay, commands) {
   const end = commands.at(-1);
-  const hasPerhapsRun = end.role === Role.EXEC && end.sends > 0;
-  for (const command of commands) {
-    if (hasPerhapsRun && command === end) command.role = Role.STOPPED_EXEC;
-    else if (hasPerhapsRun) refuse(command, command.role === Role.MULTI ? OK : QUEUED);
-    else if (isEnd(command)) refuse(command, command.role === Role.EXEC ? ABORTED : OK);
-    else refuse(command, STOPPED);
+  if (end.role !== Role.EXEC || end.sends === 0) {
+    for (const command of commands) {
+      if (isEnd(command)) refuse(command, command.role === Role.EXEC ? ABORTED : OK);
+      else if (!isForRelay(command)) refuse(command, STOPPED);
+    }
+    return;
+  }
+  const transaction = commands.slice(0, -1).map((command) => ({ ...command }));
+  for (const command of commands.slice(0, -1)) refuse(command, command.role === Role.MULTI ? OK : QUEUED);
+  if (end.hasRun) {
+    // Its reply is lost, but its settings hold.
+    refuse(end, IN_DOUBT);
+    for (const command of transaction) relay.remember(command, true);
+  } else {
+    stopWrite(end, Role.STOPPED_EXEC);
+    end.transaction = transaction;
   }
 }
 
 /**
- * Stops the commands during which too many servers have crashed. A transaction is sent as a whole, so it is stopped as a whole. Returns
- * how its last one ends: it is open if its end was not sent yet.
+ * Stops the commands during which too many servers have crashed, and returns whether there are any. A transaction is sent as a whole, so
+ * it is stopped as a whole.
  */
-function stop(commands) {
+function stop(relay) {
+  const commands = relay.commands.toArray();
   const last = commands.findLastIndex((command) => command.crashes >= CRASHES_MAX && !isStopped(command));
-  const found = { any: last >= 0, hasEnded: false, isOpen: false };
+  if (last < 0) return false;
   for (let place = 0; place <= last; place += 1) {
     const command = commands[place];
     if (command.role === Role.MULTI) {
-      const end = commands.findIndex((other, at) => at > place && isEnd(other));
-      found.isOpen = end < 0;
-      found.hasEnded ||= end >= 0;
+      const end = endOfTransaction(commands, place);
+      if (end < 0) relay.isAborted = true;
+      else relay.hasWatched = false;
       const next = end < 0 ? commands.length : end + 1;
-      stopTransaction(commands.slice(place, next));
+      stopTransaction(relay, commands.slice(place, next));
       place = next - 1;
     } else if (command.number > 0 && command.role === Role.ORDINARY && !isRead(command.frame)) {
-      command.role = Role.STOPPED;
+      stopWrite(command, Role.STOPPED);
     } else if (!isStopped(command) && !isSetting(command)) {
       refuse(command, STOPPED);
     }
   }
-  return found;
+  relay.commands = new Queue(commands.filter(({ isAnswered }) => !isAnswered));
+  return true;
 }
 
-/** Asks whether a command has run. Without a question, it is the first one. */
-function ask(command, session, question) {
-  const words = question === Question.IS_FREE ? ["EXISTS", texts(command.frame)[1] ?? "quorate"] : ["DISCARD"];
-  return encode(["ONCE", session, command.number, 0, ...words]);
+/** `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one. */
+function refuseTransaction(relay, error, hasBegun) {
+  const commands = relay.commands.toArray();
+  const end = endOfTransaction(commands, 0);
+  for (const command of end < 0 ? commands : commands.slice(0, end + 1)) if (!isForRelay(command)) refuse(command, error);
+  relay.commands = new Queue(commands.filter(({ isAnswered }) => !isAnswered));
+  if (end >= 0) relay.hasWatched = false;
+  else if (hasBegun || commands.length > 0) relay.isAborted = true;
+  else relay.isInTransaction = false;
 }
 
-const firstQuestion = ({ role }) => (role === Role.STOPPED_EXEC ? Question.ANSWER_OF_EXEC : Question.IS_FREE);
+/**
+ * The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies to its commands on keys, and none
+ * for commands such as `SELECT` or `PING`. So the transaction is sent again after `SESSION USE … WATCHED`. Then the server runs no command
+ * on keys, adds the missing replies to the stored ones, and changes the settings of the connection.
+ */
+function repeatTransaction(relay) {
+  const end = relay.commands.at(0);
+  const transaction = end.transaction.map((command) => ({ ...command, isAnswered: true, crashes: CRASHES_MAX - 1 }));
+  Object.assign(end, { role: Role.EXEC, hasRun: true, crashes: CRASHES_MAX - 1, transaction: undefined });
+  relay.commands = new Queue([...transaction, ...relay.commands.toArray()]);
+  relay.hasWatched = relay.hasMoved = true;
+}
 
-/** What follows from the reply to a question: the next one, or the answer for the client. */
-function settle(question, reply) {
-  const error = errorOf(reply);
-  if (question === Question.IS_FREE) {
-    if (!error) return { answer: STOPPED };
-    return { question: error.endsWith("used for another command") ? Question.ANSWER_OF_RUN : Question.ANSWER };
-  }
+/** Asks whether the next command has run. Without a question, it asks the first one. */
+function ask(relay, question) {
+  const command = relay.commands.at(relay.sent);
+  relay.question = question ?? (command.role === Role.STOPPED_EXEC ? Question.ANSWER_OF_EXEC : Question.IS_FREE);
+  const words = relay.question === Question.IS_FREE ? ["EXISTS", texts(command.frame)[1] ?? "quorate"] : ["DISCARD"];
+  relay.toServer.push(encode(["ONCE", relay.session, command.number, 0, ...words]));
+  relay.link = Link.SETTLING;
+  // If the server counts the commands on this connection, it counts the question, too.
+  relay.isCounted = false;
+}
+
+/** The server has answered that question. */
+function settled(relay, reply, error) {
+  const { question } = relay;
   const isOk = String(reply) === "+OK\r\n";
-  if (isOk && question === Question.ANSWER_OF_EXEC) return { answer: STOPPED };
-  // Without memory, nothing can note that it never runs.
-  if ((isOk && question === Question.ANSWER) || error.startsWith("OOM")) return { answer: IN_DOUBT };
-  return { answer: reply };
+  const length = lengthOf(reply);
+  relay.link = Link.TALKING;
+  if (question === Question.IS_FREE && error) {
+    ask(relay, error.endsWith("used for another command") ? Question.ANSWER_OF_RUN : Question.ANSWER);
+  } else if (question === Question.IS_FREE || (isOk && question === Question.ANSWER_OF_EXEC)) {
+    relay.takeNext(STOPPED);
+  } else if ((isOk && question === Question.ANSWER) || error.startsWith("OOM")) {
+    // Without memory, nothing can note that it never runs.
+    relay.takeNext(IN_DOUBT);
+  } else if (length >= 0 && length + 1 < relay.commands.at(relay.sent).transaction?.length) {
+    repeatTransaction(relay);
+  } else {
+    relay.takeNext(reply);
+  }
 }
 
-module.exports = { STOPPED, ask, countCrash, firstQuestion, settle, stop };
+module.exports = { STOPPED, ask, countCrash, refuseTransaction, settled, stop };

@@ -49,6 +49,7 @@ class Redis extends IORedis {
         });
         // What has no answer by then never gets one.
         this.connection.once("close", () => client.flushQueue(new Error("Connection is closed."), { offlineQueue: false }));
+        this.connection.once("close", () => client.refuseOfflineQueue());
         return this.connection;
       }
 
@@ -113,8 +114,22 @@ class Redis extends IORedis {
     return super.sendCommand(command, stream);
   }
 
+  /**
+   * The connection has closed. If that is because no server has answered the handshake, the commands that wait for it have had their time.
+   * Otherwise they would wait for one connection after the other, without a limit.
+   */
+  refuseOfflineQueue() {
+    const text = this.lastNoAnswer;
+    this.lastNoAnswer = undefined;
+    if (text === undefined || this.status !== "connect") return;
+    const error = new NoAnswer(text.replace("may have run, or may still run", "has not run"));
+    this.flushQueue(error);
+    this.silentEmit("error", error);
+  }
+
   handleReconnection(error, item) {
     const [, kind, text] = /^(NOANSWER|ERR) (.*)/s.exec(error.message) ?? [];
+    if (kind === "NOANSWER" && this.stream.relay.isOver) this.lastNoAnswer = text;
     if (kind === "NOANSWER") item.command.reject(new NoAnswer(text));
     else if (text?.startsWith("a client that continues a session")) item.command.reject(new TypeError(text));
     else super.handleReconnection(error, item);

@@ -32,6 +32,8 @@ const Role = {
   ANSWER: "answer",
   /** `CLIENT MAINT_NOTIFICATIONS` */
   NOTIFICATIONS: "notifications",
+  /** `SESSION AT` */
+  NUMBER: "number",
 };
 
 /** Why the relay refuses a command. */
@@ -40,10 +42,14 @@ const REFUSALS = {
   [Role.WATCH]: "-ERR a client that continues a session cannot watch keys: use a script",
   /** Otherwise, a server that stops would send the client away from the relay. */
   [Role.NOTIFICATIONS]: "-ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS",
+  /** Otherwise, the server would count in another way than the relay. */
+  [Role.NUMBER]: "-ERR SESSION AT must follow SESSION USE",
 };
 
 /** Subcommands of `CLIENT` that describe the connection. The others run once. */
 const CLIENT_SETTINGS = new Set(["setname", "setinfo", "tracking", "no-evict", "no-touch"]);
+/** The databases of a server. */
+const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
 /** The changes of keys are a stream. Its positions are not those of entries. */
 const FEED = "__changes@";
 
@@ -68,7 +74,8 @@ const ROLES = {
   punsubscribe: () => Role.LISTEN,
   sunsubscribe: () => Role.LISTEN,
   monitor: () => Role.LISTEN,
-  session: ([, first]) => (first === "use" ? Role.LISTEN : Role.ORDINARY),
+  session: ([, first]) => (first === "use" ? Role.LISTEN : first === "at" ? Role.NUMBER : Role.ORDINARY),
+  once: (words) => (words[4] === "exec" ? Role.EXEC : Role.ORDINARY),
   reset: () => Role.RESET,
   quit: () => Role.QUIT,
   xread: (words) => (words.includes("block") ? Role.READ_NEW : Role.ORDINARY),
@@ -105,6 +112,26 @@ function roleOf(command) {
 /** Whether a command certainly changes nothing. */
 const isRead = (command) => READS.has(lower(texts(command)[0]));
 
+/** Whether it runs in a session that the client has opened, and not in that of the relay. */
+const isOnce = (command) => lower(texts(command)[0]) === "once";
+
+/** Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay. */
+const namesSession = (command) => ["once", "session"].includes(lower(texts(command)[0]));
+
+/** Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run. */
+function selectsNoDatabase(command) {
+  const [name, database] = texts(command).map(lower);
+  return name === "select" && !DATABASES.includes(database);
+}
+
+/** Whether a command in the queue of a relay changes how the commands after it run. */
+function changesSettings({ role, transaction }) {
+  return role === Role.SETTING || role === Role.LOGIN || role === Role.RESET || (transaction?.some(changesSettings) ?? false);
+}
+
+/** Whether the relay answers a command in its queue itself. */
+const isForRelay = ({ role }) => [Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP, Role.ANSWER].includes(role);
+
 /** The name under which a setting is kept. */
 function settingName(command) {
   const words = texts(command).map(lower);
@@ -136,4 +163,18 @@ function startAfter(command, last) {
   return encode(words);
 }
 
-module.exports = { Role, REFUSALS, roleOf, isRead, settingName, endsSubscription, unknownStart, startAfter };
+module.exports = {
+  Role,
+  REFUSALS,
+  changesSettings,
+  endsSubscription,
+  isForRelay,
+  isOnce,
+  isRead,
+  namesSession,
+  roleOf,
+  selectsNoDatabase,
+  settingName,
+  startAfter,
+  unknownStart,
+};

@@ -2,8 +2,8 @@
 
 /** A list that is read from its beginning. An array would move all its elements each time. */
 class Queue {
-  constructor() {
-    this.items = [];
+  constructor(items = []) {
+    this.items = items;
     this.start = 0;
   }
 
@@ -13,6 +13,10 @@ class Queue {
 
   at(place) {
     return this.items[this.start + place];
+  }
+
+  toArray() {
+    return this.items.slice(this.start);
   }
 
   push(item) {

@@ -1,13 +1,15 @@
 "use strict";
 
-const { STOPPED, ask, countCrash, firstQuestion, settle, stop } = require("./crashes.js");
+const { STOPPED, ask, countCrash, refuseTransaction, settled, stop } = require("./crashes.js");
 const { Slice, encode, texts } = require("./frames.js");
-const { Role, REFUSALS, roleOf, isRead, settingName, endsSubscription, unknownStart, startAfter } = require("./order.js");
+const { Listener, heard, heardLast, listen, pass } = require("./listening.js");
+const order = require("./order.js");
 const { Queue } = require("./queue.js");
 const replies = require("./reply.js");
 
+const { Role, REFUSALS, changesSettings, isRead, namesSession, roleOf, selectsNoDatabase, settingName, startAfter, unknownStart } = order;
 const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, REFUSED_LOGIN } = replies;
-const { Link, endsListening, errorOf, isNil, isSentAgain, isTemporary, line } = replies;
+const { Link, errorOf, isNil, isNotSent, isTemporary, line } = replies;
 
 /** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
 const SESSION_TTL_MS = 600_000;
@@ -22,8 +24,9 @@ const SENT_ELSEWHERE_MAX = 1_000_000;
 /** If this many living servers have closed the connection instead of an answer, the command is the reason. */
 const CLOSED_MAX = 3;
 
-/** The text of the question after which no message can follow. */
-const MARK = "no more messages";
+/** A proxy knows that no attempt has run, because the session has no part in the group of the command. */
+const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
+const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
 /** What to do with the next command. */
 const Next = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, LOOK: 3, LISTEN: 4, ANSWER: 5, SETTLE: 6 };
@@ -48,8 +51,7 @@ class Relay {
     this.link = Link.CLOSED;
     /** While it prepares a connection: how many answers are missing. */
     this.preparing = 0;
-    /** While it listens: whether the first message has come, and whether the last command ends a subscription. */
-    this.hasBegun = this.isEnding = false;
+    this.listener = new Listener();
     this.session = "";
     /** The highest number of a command in this session, and the highest one that was perhaps sent elsewhere. */
     this.latest = this.latestElsewhere = 0;
@@ -107,7 +109,7 @@ class Relay {
   }
 
   get getsMessages() {
-    return this.link === Link.ENDING || (this.link === Link.LISTENING && this.hasBegun);
+    return this.link === Link.ENDING || (this.link === Link.LISTENING && this.listener.hasBegun);
   }
 
   /** Whether the server has everything. */
@@ -137,9 +139,8 @@ class Relay {
     const role = roleOf(frame);
     const command = { frame, role, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
     if (role !== Role.ORDINARY || this.isAborted) this.examine(command);
-    if (this.link === Link.LISTENING && this.hasBegun) {
-      this.toServer.push(frame);
-      this.isEnding = endsSubscription(frame);
+    if (this.link === Link.LISTENING && this.listener.hasBegun) {
+      pass(this, command);
       return;
     }
     if (this.isSilent || this.isSilentOnce) {
@@ -148,7 +149,7 @@ class Relay {
     }
     this.commands.push(command);
     this.missing += 1;
-    if (this.link === Link.LISTENING) this.listen();
+    if (this.link === Link.LISTENING) listen(this);
     else this.send();
   }
 
@@ -159,7 +160,7 @@ class Relay {
     if (this.isAborted && ![Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP].includes(role)) {
       command.role = Role.ANSWER;
       command.answer = { [Role.EXEC]: ABORTED, [Role.DISCARD]: OK }[role] ?? QUEUED;
-    } else if (role === Role.NOTIFICATIONS || (role === Role.WATCH && this.isSaved)) {
+    } else if (role === Role.NOTIFICATIONS || role === Role.NUMBER || (role === Role.WATCH && this.isSaved)) {
       command.role = Role.ANSWER;
       command.answer = line(REFUSALS[role]);
     }
@@ -171,10 +172,12 @@ class Relay {
     if (role === Role.REPLY_SKIP) this.isSilentOnce = true;
   }
 
-  /** Gives up all commands without an answer. */
+  /** Gives up all commands without an answer, and the connection if there is one. */
   giveUp() {
-    for (let place = 0; place < this.commands.length; place += 1) {
-      const { role, isAnswered, isSilent, sends } = this.commands.at(place);
+    this.lost(false);
+    // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or as another user.
+    this.isOver ||= this.commands.toArray().some(changesSettings);
+    for (const { role, isAnswered, isSilent, sends } of this.commands.toArray()) {
       // For the program, nothing is watched after these, whatever has become of them.
       if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.hasWatched = false;
       if (!isAnswered && !isSilent) this.toClient.push(sends > 0 ? UNKNOWN : UNSENT);
@@ -189,7 +192,6 @@ class Relay {
     }
     this.commands = new Queue();
     this.missing = 0;
-    this.close();
     // The rest of a transaction must not run without its beginning.
     this.isAborted = this.isInTransaction;
   }
@@ -249,17 +251,10 @@ class Relay {
    * on it can be the reason.
    */
   crashed(isSoon) {
-    const hasAsked = this.link === Link.TALKING || (this.link === Link.LISTENING && !this.hasBegun);
-    const commands = Array.from({ length: this.commands.length }, (_, place) => this.commands.at(place));
-    if (hasAsked) countCrash(commands.slice(this.answered, this.sent), isSoon);
+    const hasAsked = this.link === Link.TALKING || (this.link === Link.LISTENING && !this.listener.hasBegun);
+    if (hasAsked) countCrash(this.commands.toArray().slice(this.answered, this.sent), isSoon);
     this.lost(false);
-    const { any, hasEnded, isOpen } = stop(commands);
-    if (!any) return;
-    this.hasWatched &&= !hasEnded;
-    this.isAborted ||= isOpen;
-    this.commands = new Queue();
-    for (const command of commands) if (!command.isAnswered) this.commands.push(command);
-    this.send();
+    if (stop(this)) this.send();
   }
 
   close() {
@@ -278,8 +273,8 @@ class Relay {
       else if (next === Next.SEND) this.sendNext();
       else if (next === Next.ASK_FOR_SESSION) this.askForSession();
       else if (next === Next.LOOK) this.look();
-      else if (next === Next.SETTLE) this.settle(firstQuestion(this.commands.at(this.sent)));
-      else this.listen();
+      else if (next === Next.SETTLE) ask(this);
+      else listen(this);
     }
   }
 
@@ -309,7 +304,8 @@ class Relay {
         if (command.number === 0) Object.assign(command, { role: Role.ANSWER, answer: STOPPED });
         return whenQuiet(command.number === 0 ? Next.ANSWER : Next.SETTLE);
       case Role.LISTEN:
-        return whenQuiet(Next.LISTEN);
+        if (!this.sendsTransaction) return whenQuiet(Next.LISTEN);
+        break;
       case Role.SETTING:
       case Role.LOGIN:
         // Before the session, because it may contain the login.
@@ -349,20 +345,6 @@ class Relay {
     this.link = Link.USING;
   }
 
-  /** Asks this about the next command. */
-  settle(question) {
-    this.toServer.push(ask(this.commands.at(this.sent), this.session, question));
-    this.question = question;
-    this.link = Link.SETTLING;
-  }
-
-  settled(reply) {
-    const { answer, question } = settle(this.question, reply);
-    if (question) return this.settle(question);
-    this.link = Link.TALKING;
-    return this.takeNext(answer);
-  }
-
   look() {
     const { key } = unknownStart(this.commands.at(this.sent).frame);
     this.toServer.push(encode(["XREAD", "COUNT", 1, "STREAMS", key, "+"]));
@@ -371,24 +353,11 @@ class Relay {
     this.link = Link.LOOKING;
   }
 
-  /** Before the first message, only subscriptions are sent: they are sent again if the connection ends, and have no numbers. */
-  listen() {
-    this.link = Link.LISTENING;
-    this.hasBegun = false;
-    for (; this.commands.at(this.sent)?.role === Role.LISTEN; this.sent += 1) {
-      const { frame } = this.commands.at(this.sent);
-      this.toServer.push(frame);
-      this.isEnding = endsSubscription(frame);
-    }
-  }
-
   forgetSession() {
     this.session = "";
+    this.isCounted = false;
     this.latest = this.latestElsewhere = 0;
-    for (let place = 0; place < this.commands.length; place += 1) {
-      const command = this.commands.at(place);
-      command.number = command.sends = 0;
-    }
+    for (const command of this.commands.toArray()) command.number = command.sends = 0;
   }
 
   // ---- answers ----------------------------------------------------------------------------------------------
@@ -396,15 +365,31 @@ class Relay {
   /** The server has sent this. Returns the reason if it cannot go on: then the caller closes the connection, and tries another server. */
   received(reply) {
     if (reply.first === PUSH && this.link !== Link.LISTENING) {
+      if (this.link === Link.PREPARING) return undefined;
+      this.listener.note(reply);
       this.toClient.push(reply);
       return undefined;
     }
     const error = errorOf(reply);
-    if (error && isSentAgain(error, this.link) && !this.getsMessages) return error;
+    if (error && this.triesAgain(reply, error)) return error;
     const reason = this.handle(reply, error);
     if (reason) return reason;
     if (this.sent < this.commands.length || this.isBeginning) this.send();
     return undefined;
+  }
+
+  /** Whether the command that gets this error is sent again. */
+  triesAgain(reply, error) {
+    if (this.getsMessages) return false;
+    if (!isNotSent(error)) return isTemporary(reply);
+    if (this.link !== Link.TALKING || this.answered === this.sent) return true;
+    const command = this.commands.at(this.answered);
+    // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
+    // with `CLUSTERDOWN`, and run nothing more.
+    if (this.answered + 1 < this.sent) return isRead(command.frame) || changesSettings(command);
+    // This attempt has not reached a server.
+    if (this.isCounted) command.sends -= 1;
+    return true;
   }
 
   handle(reply, error) {
@@ -412,12 +397,9 @@ class Relay {
       case Link.TALKING:
         return this.talked(reply, error);
       case Link.LISTENING:
-        return this.heard(reply, error);
+        return heard(this, reply, error);
       case Link.ENDING:
-        // Without the permission for `PING`, the answer is an error.
-        if (error || texts(reply)[0]?.toString() === MARK) this.link = Link.TALKING;
-        else this.toClient.push(reply);
-        return undefined;
+        return heardLast(this, reply, error);
       case Link.PREPARING:
         // Its own login, or that of the client, which was accepted before.
         if (REFUSED_LOGIN.test(error)) return error;
@@ -426,10 +408,12 @@ class Relay {
         return undefined;
       case Link.OPENING:
         return this.opened(reply, error);
+      case Link.CLOSING:
+        return NEEDS_ALL_GROUPS;
       case Link.USING:
         return this.used(reply, error);
       case Link.SETTLING:
-        return this.settled(reply);
+        return settled(this, reply, error);
       case Link.LOOKING:
         this.link = Link.TALKING;
         return this.looked(reply, error);
@@ -445,7 +429,14 @@ class Relay {
       this.takeNext(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
       return;
     }
-    this.session = texts(reply)[0].toString();
+    const session = texts(reply)[0].toString();
+    if (this.isSaved && session.split(",").includes("")) {
+      // The id has no part for a group that is down. A write for that group would need a second session, which is not in the saved state.
+      this.toServer.push(encode(["SESSION", "CLOSE", session]));
+      this.link = Link.CLOSING;
+      return;
+    }
+    this.session = session;
     this.latest = this.latestElsewhere = this.saved = 0;
   }
 
@@ -488,7 +479,8 @@ class Relay {
       this.toClient.push(reply);
       return;
     }
-    const { isAnswered, isSilent } = this.commands.remove(this.sent);
+    const { role, isAnswered, isSilent } = this.commands.remove(this.sent);
+    if (role === Role.MULTI) refuseTransaction(this, reply, isAnswered);
     if (isAnswered) return;
     this.missing -= 1;
     if (!isSilent) this.toClient.push(reply);
@@ -499,8 +491,8 @@ class Relay {
     if (this.answered === this.sent) return undefined;
     const command = this.commands.at(this.answered);
     const { role } = command;
-    if (error.startsWith("SESSIONEXPIRED") && command.number > this.latestElsewhere) {
-      if (command.sends === 1 || (this.isCollecting && role !== Role.EXEC)) {
+    if (error.startsWith("SESSIONEXPIRED") && command.number > this.latestElsewhere && !namesSession(command.frame)) {
+      if (command.sends === 1 || error.startsWith(NEVER_RUN) || (this.isCollecting && role !== Role.EXEC)) {
         // The session had ended before this command was sent, or nothing of its transaction has run.
         this.forgetSession();
         return error;
@@ -515,21 +507,33 @@ class Relay {
     if (role === Role.MULTI) this.isCollecting ||= !error;
     else if (role === Role.WATCH) this.hasWatched ||= !error;
     else if (role === Role.UNWATCH) this.hasWatched &&= this.isCollecting;
-    else if (role === Role.EXEC || role === Role.DISCARD) this.hasWatched = this.isCollecting = false;
-    if (!this.isCollecting) this.finish(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
+    // Without `MULTI`, a server refuses both, and goes on watching its keys.
+    else if (this.isCollecting && (role === Role.EXEC || role === Role.DISCARD)) this.hasWatched = this.isCollecting = false;
+    if (this.isCollecting) return undefined;
+    this.finish(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
+    if (role === Role.MULTI && this.commands.toArray().every((other) => other.role !== Role.MULTI)) {
+      // The server has refused it, so no transaction has begun.
+      this.isInTransaction = this.sendsTransaction = false;
+    }
     return undefined;
   }
 
   /** Forgets the commands that never have to be sent again, and remembers what they have set. */
   finish(hasRun) {
+    const isTransaction = this.answered > 1;
     for (; this.answered > 0; this.answered -= 1) {
-      const { role, frame } = this.commands.shift();
+      const command = this.commands.shift();
       this.sent -= 1;
-      if (hasRun && (role === Role.SETTING || role === Role.LOGIN)) this.set(frame, role === Role.LOGIN);
+      if (hasRun) this.remember(command, isTransaction);
     }
   }
 
-  set(frame, isLogin) {
+  /** This command has run. If it is a setting, each connection begins with it from now on. */
+  remember({ role, frame }, isInTransaction) {
+    const isLogin = role === Role.LOGIN;
+    // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+    if ((!isLogin && role !== Role.SETTING) || texts(frame).length === 1) return;
+    if (isInTransaction && selectsNoDatabase(frame)) return;
     const name = settingName(frame);
     if (name === "client tracking off") {
       for (const other of this.settings.keys()) if (other.startsWith("client tracking")) this.settings.delete(other);
@@ -546,34 +550,12 @@ class Relay {
     }
   }
 
-  /** A message for a client that listens. */
-  heard(reply, error) {
-    const isRefused = !this.hasBegun && this.sent === 1 && error !== "";
-    const hasEnded = isRefused || (this.isEnding && endsListening(reply));
-    this.toClient.push(reply);
-    this.isCounted = false;
-    this.hasBegun = true;
-    for (; this.sent > 0; this.sent -= 1) {
-      this.commands.shift();
-      this.missing -= 1;
-    }
-    if (hasEnded) {
-      // More than one command may have ended subscriptions, and each gets messages.
-      if (!isRefused) this.toServer.push(encode(["PING", MARK]));
-      this.link = isRefused ? Link.TALKING : Link.ENDING;
-      return;
-    }
-    for (; this.commands.length > 0; this.missing -= 1) {
-      const { frame } = this.commands.shift();
-      this.toServer.push(frame);
-      this.isEnding = endsSubscription(frame);
-    }
-  }
-
   /** Answers the next command itself. */
   answer() {
-    const { role, isSilent, answer } = this.commands.remove(this.sent);
+    const { role, isSilent, answer, number } = this.commands.remove(this.sent);
     this.missing -= 1;
+    // The server would give the number of this command to the next one.
+    if (number > 0) this.isCounted = false;
     if (!isSilent) this.toClient.push(role === Role.RESET ? line("+RESET") : answer);
     if (role === Role.QUIT) this.isOver = true;
     if (role !== Role.RESET) return;
@@ -581,7 +563,7 @@ class Relay {
     this.settings.clear();
     for (; this.sent > 0; this.sent -= 1) this.commands.shift();
     this.answered = 0;
-    this.hasWatched = false;
+    this.hasWatched = this.isCounted = this.isCollecting = this.sendsTransaction = false;
     this.link = Link.CLOSED;
   }
 }

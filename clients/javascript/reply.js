@@ -17,6 +17,8 @@ const Link = {
   PREPARING: "preparing",
   /** `SESSION OPEN` */
   OPENING: "opening",
+  /** `SESSION CLOSE`, for a session that cannot be saved. */
+  CLOSING: "closing",
   /** `SESSION USE` */
   USING: "using",
   /** The question which entry of a stream is the last one. */
@@ -42,7 +44,10 @@ const UNKNOWN = line("-NOANSWER The command may have run, or may still run.");
 /** No server has answered in time, and the command never runs. */
 const UNSENT = line("-NOANSWER The command has not run.");
 
-const [MINUS, BLOB_ERROR, PUSH] = [45, 33, 62]; // - ! >
+const [MINUS, BLOB_ERROR, PUSH, ARRAY] = [45, 33, 62, 42]; // - ! > *
+/** The answer to a command that begins or ends a subscription starts with its name, and the length of the channel. */
+const CONFIRMATION = /^[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n/;
+const CONFIRMATION_START_BYTES = 40;
 
 /** The text of an error; an empty one for other answers. */
 function errorOf(reply) {
@@ -53,17 +58,22 @@ function errorOf(reply) {
 /** Whether another server, or this one later, may answer instead. */
 const isTemporary = (reply) => TEMPORARY.test(errorOf(reply));
 
-/** A proxy's refusal is an answer only for the client: the relay cannot go on without its own commands. */
-function isSentAgain(error, link) {
-  const isOwn = link !== Link.TALKING && link !== Link.LISTENING;
-  return TEMPORARY.test(error) || (isOwn && NOT_SENT.test(error));
-}
+const isNotSent = (error) => NOT_SENT.test(error);
 
 const isNil = (reply) => reply.end - reply.start <= 5 && ["$-1\r\n", "*-1\r\n", "_\r\n"].includes(String(reply));
 
-/** Whether this message says that the client has no subscriptions left. */
-function endsListening(reply) {
-  return String(reply).endsWith(":0\r\n") && /unsubscribe$/.test(texts(reply)[0]?.toString("latin1"));
+/** The first bytes of a reply, as a text. */
+const startOf = ({ chunk, start, end }, bytes) => chunk.toString("latin1", start, Math.min(end, start + bytes));
+
+/** The number of its items if it is a list, and else -1. */
+const lengthOf = (reply) => (reply.first === ARRAY ? Number.parseInt(startOf(reply, 20).slice(1), 10) : -1);
+
+/** If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has. */
+function subscriptionsIn(reply) {
+  const found = CONFIRMATION.exec(startOf(reply, CONFIRMATION_START_BYTES));
+  if (!found) return undefined;
+  const count = reply.bytes.toString("latin1", found[0].length + (found[2] ? Number(found[2]) + 2 : 0));
+  return count.startsWith(":") ? { isSharded: found[1] === "s", count: Number(count.slice(1)) } : undefined;
 }
 
 module.exports = {
@@ -77,10 +87,11 @@ module.exports = {
   UNSENT,
   PUSH,
   REFUSED_LOGIN,
-  endsListening,
   errorOf,
   isNil,
-  isSentAgain,
+  isNotSent,
   isTemporary,
+  lengthOf,
   line,
+  subscriptionsIn,
 };

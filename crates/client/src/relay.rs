@@ -10,6 +10,7 @@
 //! - Each command gets one answer, in the order in which the client has sent them.
 
 mod crashes;
+mod listening;
 mod order;
 mod received;
 mod reply;
@@ -20,6 +21,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
 use crashes::Question;
+use listening::Listener;
 use order::{Order, Role, words};
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
 
@@ -29,9 +31,6 @@ pub const SESSION_TTL_MS: u64 = 600_000;
 pub const KEPT_ANSWERS_MAX: u64 = 1_000;
 /// So many living servers may close the connection instead of an answer. Then the command is the reason.
 const CLOSED_MAX: u32 = 3;
-
-/// The text of that question.
-const MARK: &[u8] = b"no more messages";
 
 /// The first words of errors after which commands are sent again.
 const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
@@ -101,7 +100,7 @@ enum Link {
 }
 
 /// A command of the client.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Command {
     order: Order,
     /// Its number in the session; 0 if it has none.
@@ -118,6 +117,10 @@ struct Command {
     is_silent: bool,
     /// The client gets this error instead of the server's.
     refusal: Option<Bytes>,
+    /// For an `EXEC` that was stopped after crashes: the commands before it, from `MULTI` on.
+    transaction: Vec<Command>,
+    /// This `EXEC` is known to have run, and is sent again only for its complete reply.
+    has_run: bool,
 }
 
 impl Command {
@@ -131,7 +134,13 @@ impl Command {
             is_answered: false,
             is_silent: false,
             refusal: None,
+            transaction: Vec::new(),
+            has_run: false,
         }
+    }
+
+    fn changes_settings(&self) -> bool {
+        self.order.changes_settings() || self.transaction.iter().any(Self::changes_settings)
     }
 }
 
@@ -187,6 +196,9 @@ pub struct Relay {
     is_aborted: bool,
     /// `CLIENT REPLY`: whether the client wants no answers, and not the next one.
     silence: (bool, bool),
+    listener: Listener,
+    /// See [`Self::behind_router`].
+    is_behind_router: bool,
     is_over: bool,
 }
 
@@ -218,8 +230,17 @@ impl Relay {
             is_in_transaction: false,
             is_aborted: false,
             silence: (false, false),
+            listener: Listener::default(),
+            is_behind_router: false,
             is_over: false,
         }
+    }
+
+    /// Says whether its client is the router of several groups. A router checks the answer to each setting, so it is not disconnected
+    /// when one is given up.
+    #[must_use]
+    pub fn behind_router(self, is_behind_router: bool) -> Self {
+        Self { is_behind_router, ..self }
     }
 
     /// Continues a session that another relay has left with [`Self::leave_session`], if it has none.
@@ -318,11 +339,19 @@ impl Relay {
         TEMPORARY.iter().any(|word| error.starts_with(word))
     }
 
-    /// Whether the command that gets this error is sent again. A proxy's refusal is an answer only for the client: the relay cannot go on without
-    /// its own commands.
+    /// Whether the command that gets this error is sent again.
     fn tries_again(&self, error: &[u8]) -> bool {
-        let is_own = !matches!(self.link, Link::Talking | Link::Listening { .. });
-        !self.is_listening() && (Self::is_temporary(error) || is_own && error.starts_with(UNSENT.as_bytes()))
+        let is_unsent = error.starts_with(UNSENT.as_bytes());
+        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
+    }
+
+    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs those after it has answered
+    /// with [`UNSENT`], so sending the write again would change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more.
+    fn may_be_overtaken(&self) -> bool {
+        let is_write = |order: &Order| !order.is_read() && !order.changes_settings();
+        self.link == Link::Talking
+            && self.answered + 1 < self.sent
+            && is_write(&self.commands[self.answered].order)
     }
 
     /// Whether the client gets messages.
@@ -339,7 +368,10 @@ impl Relay {
 
     /// The client has sent a command, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
-        let mut order = Order::new(bytes);
+        self.add(Order::new(bytes), None, out);
+    }
+
+    fn add<R: Reply>(&mut self, mut order: Order, refusal: Option<Bytes>, out: &mut Output<R>) {
         let ends_transaction = order.ends_transaction() || order.role == Role::Reset;
         if self.is_aborted {
             self.has_watched &= !ends_transaction;
@@ -350,8 +382,7 @@ impl Relay {
         if let Link::Listening { has_begun, .. } = self.link {
             let is_next = self.subscriptions() == self.commands.len() && order.role == Role::Listen;
             if has_begun || is_next {
-                out.server.extend_from_slice(&order.bytes);
-                self.link = Link::Listening { has_begun, is_ending: order.ends_subscription() };
+                self.link = Link::Listening { has_begun, is_ending: self.listener.pass(&order, out) };
             }
             if has_begun {
                 return;
@@ -362,7 +393,7 @@ impl Relay {
             is_silent = is_on;
             self.silence = if lasts { (is_on, false) } else { (self.silence.0, is_on) };
         }
-        self.commands.push_back(Command { is_silent, ..Command::new(order) });
+        self.commands.push_back(Command { is_silent, refusal, ..Command::new(order) });
         self.send(out);
     }
 
@@ -370,12 +401,15 @@ impl Relay {
     pub fn refuse<R: Reply>(&mut self, refusal: Bytes, out: &mut Output<R>) {
         // The server must know, because the command may belong to a transaction. It refuses this one, too.
         let invalid = Bytes::from_static(b"*1\r\n$4\r\nECHO\r\n");
-        self.commands.push_back(Command { refusal: Some(refusal), ..Command::new(Order::new(invalid)) });
-        self.send(out);
+        self.add(Order::new(invalid), Some(refusal), out);
     }
 
-    /// Gives up all commands without an answer.
+    /// Gives up all commands without an answer, and the connection if there is one.
     pub fn give_up<R>(&mut self, out: &mut Output<R>) {
+        self.lost(false, out);
+        // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or as
+        // another user.
+        self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
         // For the client, nothing is watched after these, whatever has become of them.
         let is_end =
             |command: &Command| command.order.ends_transaction() || command.order.role == Role::Unwatch;
@@ -385,8 +419,6 @@ impl Relay {
         }
         // Their numbers must not be used again.
         self.forget_session();
-        (self.link, self.sent, self.answered) = (Link::Closed, 0, 0);
-        (self.is_counted, self.is_collecting, self.has_moved) = (false, false, true);
         // The rest of a transaction must not run without its beginning.
         self.is_aborted = self.is_in_transaction;
     }
@@ -435,10 +467,7 @@ impl Relay {
                     encode_command(&mut out.server, &words);
                     (self.latest, self.kept, self.link) = (self.latest + 1, self.kept + 1, Link::Looking);
                 }
-                Next::Listen => {
-                    let is_ending = self.pass(self.subscriptions(), out);
-                    self.link = Link::Listening { has_begun: false, is_ending };
-                }
+                Next::Listen => self.listen(out),
             }
         }
     }
@@ -509,7 +538,7 @@ impl Relay {
     }
 
     fn forget_session(&mut self) {
-        (self.session, self.latest) = (None, 0);
+        (self.session, self.latest, self.is_counted) = (None, 0, false);
         for command in &mut self.commands {
             (command.number, command.sends) = (0, 0);
         }

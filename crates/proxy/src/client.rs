@@ -118,7 +118,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, socket: Box<dyn Socket>) {
     let mut client = Client {
         choice: shared.health.choice(),
         shared: shared.clone(),
-        relay: Relay::default(),
+        relay: Relay::default().behind_router(shared.health.is_of_group()),
         out: Output::default(),
         commands: CommandDecoder::new(CommandLimits::default()),
         input: Input::default(),

@@ -98,6 +98,11 @@ impl Health {
         Ok(connected)
     }
 
+    /// Whether the servers are one of several groups.
+    pub(crate) fn is_of_group(&self) -> bool {
+        self.claim.is_some()
+    }
+
     /// Since when no server answers, if this is one of several groups.
     pub(crate) fn group_is_down_since(&self) -> Option<Instant> {
         self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))

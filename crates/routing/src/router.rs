@@ -5,6 +5,7 @@
 //! - Nothing follows a command whose answer decides where the next one goes, or what it does there.
 //! - Each command gets one answer, in the order in which the client has sent them.
 
+mod given_up;
 mod in_rounds;
 mod in_session;
 mod in_transaction;
@@ -314,6 +315,7 @@ impl Router {
 
     /// What the client gets because of this reply.
     fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
+        self.end_if_setting_is_given_up(&expected, &reply);
         if let Some(name) = self.names.pop_front_if(|_| expected.has_keys()) {
             out.cross_slots.extend(name.if_cross_slot(&reply));
         }

@@ -365,3 +365,9 @@ fn a_single_server_with_a_slow_disk_leads() {
         options.workload.think_max = 50 * MS;
     });
 }
+
+/// `MULTI`, `SELECT`, `INCR`, `EXEC` had run, and the relay learned that from `ONCE … DISCARD` after two crashes. It forgot the `SELECT`.
+#[test]
+fn a_transaction_that_was_settled_keeps_its_database() {
+    passes([61_226_094]);
+}

@@ -6,12 +6,12 @@ its answer. If not, it never will. `crates/client/src/relay/crashes.rs` is the s
 
 from __future__ import annotations
 
-import re
 from collections import deque
+from copy import copy
 
 from .frames import encoded, texts
-from .order import Command, Role
-from .reply import Link
+from .order import FOR_RELAY, Command, Role
+from .reply import Link, length_of
 from .state import Question, State
 
 # This many servers may crash during a command. One crash has another reason almost always.
@@ -26,11 +26,16 @@ IN_DOUBT = (
 )
 # The end of the error for a number that another command has.
 TAKEN = b"used for another command"
-STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, Role.ANSWERED)
+STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, *FOR_RELAY)
 # Each connection begins with these, so that stopping them would not protect a server. And the rest would run in another database.
 SETTINGS = (Role.SETTING, Role.LOGIN)
-# Commands that can wait for hours, so that servers crash meanwhile for other reasons.
-_waits = re.compile(rb"\r\n(?:b\w*(?:pop|move)\w*|wait\w*|block)\r\n", re.IGNORECASE)
+
+
+def _waits(command: Command) -> bool:
+    """Whether it can wait for hours, so that servers crash meanwhile for other reasons."""
+    name, *words = [word[:32].lower() for word in texts(command.data)]
+    takes = name.startswith(b"b") and (b"pop" in name or b"move" in name)
+    return takes or b"wait" in name or b"block" in words
 
 
 def count_crash(commands: list[Command], is_soon: bool) -> None:
@@ -38,12 +43,15 @@ def count_crash(commands: list[Command], is_soon: bool) -> None:
     for command in commands:
         if command.role in SETTINGS:
             continue
-        counts = is_soon or not any(_waits.search(data) for data, _ in command.parts)
+        counts = is_soon or not _waits(command)
         command.crashes = command.crashes + 1 if counts else 1
 
 
-def stop(relay: State) -> None:
-    """Stops the commands during which too many servers have crashed. A transaction is sent as a whole, so it is stopped as a whole."""
+def stop(relay: State) -> bool:
+    """Stops the commands during which too many servers have crashed, and returns whether there are any.
+
+    A transaction is sent as a whole, so it is stopped as a whole.
+    """
     commands = list(relay.commands)
     found = [
         place
@@ -51,7 +59,7 @@ def stop(relay: State) -> None:
         if command.crashes >= CRASHES_MAX and command.role not in STOPPED_ROLES
     ]
     if not found:
-        return
+        return False
     place = 0
     while place <= found[-1]:
         first = commands[place]
@@ -60,38 +68,86 @@ def stop(relay: State) -> None:
                 _stop_one(first)
             place += 1
             continue
-        ends = (Role.EXEC, Role.DISCARD)
-        last = next((at for at in range(place, len(commands)) if commands[at].role in ends), None)
+        last = relay.end_of_transaction(place)
         if last is None:
             relay.is_aborted = True
             last = len(commands) - 1
         else:
             relay.has_watched = False
-        _stop_transaction(commands[place : last + 1])
+        _stop_transaction(relay, commands[place : last + 1])
         place = last + 1
     relay.commands = deque(command for command in commands if not command.is_answered)
+    return True
 
 
 def _stop_one(command: Command) -> None:
     """Only a write can have run, and it has a number."""
     if command.number and command.role is Role.ORDINARY and not command.only_reads:
-        command.role = Role.STOPPED
+        _stop_write(command, Role.STOPPED)
     else:
         refuse(command, STOPPED)
 
 
-def _stop_transaction(commands: list[Command]) -> None:
+def _stop_write(command: Command, role: Role) -> None:
+    """It may have run. `ONCE` has a number of the client, which only the client may ask about."""
+    if command.is_once:
+        refuse(command, IN_DOUBT)
+    else:
+        command.role = role
+
+
+def _stop_transaction(relay: State, commands: list[Command]) -> None:
     end = commands[-1]
     if end.role is not Role.EXEC or not end.sends:
         for command in commands:
             if command.role in (Role.EXEC, Role.DISCARD):
                 command.abort()
-            else:
+            elif command.role not in FOR_RELAY:
                 refuse(command, STOPPED)
         return
+    transaction = [copy(command) for command in commands[:-1]]
     for command in commands[:-1]:
         refuse(command, b"+OK\r\n" if command.role is Role.MULTI else b"+QUEUED\r\n")
-    end.role = Role.STOPPED_EXEC
+    if end.has_run:
+        # Its reply is lost, but its settings hold.
+        refuse(end, IN_DOUBT)
+        for command in transaction:
+            relay.remember(command, True)
+    else:
+        _stop_write(end, Role.STOPPED_EXEC)
+        end.transaction = transaction
+
+
+def _repeat_transaction(relay: State) -> None:
+    """The next command is the `EXEC` of a transaction that has run.
+
+    The cluster has stored only the replies to its commands on keys, and none for commands such as `SELECT` or `PING`. So the transaction
+    is sent again after `SESSION USE … WATCHED`. Then the server runs no command on keys, adds the missing replies to the stored ones, and
+    changes the settings of the connection.
+    """
+    end = relay.commands[relay.sent]
+    for command in reversed(end.transaction):
+        command.is_answered, command.crashes = True, CRASHES_MAX - 1
+        relay.commands.insert(relay.sent, command)
+    end.role, end.has_run, end.crashes, end.transaction = Role.EXEC, True, CRASHES_MAX - 1, ()
+    relay.has_watched = relay.has_moved = True
+    relay.link = Link.TALKING
+
+
+def refuse_transaction(relay: State, error: bytes, has_begun: bool) -> None:
+    """`MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one."""
+    end = relay.end_of_transaction(0)
+    commands = list(relay.commands)[: None if end is None else end + 1]
+    for command in commands:
+        if command.role not in FOR_RELAY:
+            refuse(command, error)
+    relay.commands = deque(command for command in relay.commands if not command.is_answered)
+    if end is not None:
+        relay.has_watched = False
+    elif has_begun or commands:
+        relay.is_aborted = True
+    else:
+        relay.is_in_transaction = False
 
 
 def refuse(command: Command, answer: bytes) -> None:
@@ -102,8 +158,6 @@ def refuse(command: Command, answer: bytes) -> None:
 def ask(relay: State, question: Question | None = None) -> None:
     """Asks whether the next command has run."""
     command = relay.commands[relay.sent]
-    if command.count > 1:
-        relay.commands.insert(relay.sent + 1, command.split(1))
     if question is None:
         is_exec = command.role is Role.STOPPED_EXEC
         question = Question.ANSWER_OF_EXEC if is_exec else Question.IS_FREE
@@ -114,6 +168,8 @@ def ask(relay: State, question: Question | None = None) -> None:
     session = relay.session or b""
     relay.to_server.append(encoded(b"ONCE", session, b"%d" % command.number, b"0", *words))
     relay.question, relay.link = question, Link.SETTLING
+    # If the server counts the commands on this connection, it counts the question, too.
+    relay.is_counted = False
 
 
 def settled(relay: State, reply: bytes, error: bytes | None) -> bytes | None:
@@ -129,5 +185,10 @@ def settled(relay: State, reply: bytes, error: bytes | None) -> bytes | None:
         return STOPPED
     if reply == b"+OK\r\n" and question is Question.ANSWER:
         return IN_DOUBT
+    length = length_of(reply)
+    transaction = relay.commands[relay.sent].transaction
+    if length is not None and length + 1 < sum(command.count for command in transaction):
+        _repeat_transaction(relay)
+        return None
     # Without memory, nothing can note that it never runs.
     return IN_DOUBT if error is not None and error.startswith(b"OOM") else reply

@@ -32,7 +32,7 @@ _long = re.compile(rb"\$(\d+)\r\n")
 # Commands that concern more than keys: `relay.Role` says what they mean.
 _special = re.compile(
     rb"\*\d+\r\n\$\d+\r\n(?i:multi|exec|discard|watch|unwatch|auth|hello|select|client|reset|quit|xread|session"
-    rb"|monitor|[ps]?subscribe|[ps]?unsubscribe)\r\n"
+    rb"|once|monitor|[ps]?subscribe|[ps]?unsubscribe)\r\n"
 )
 # Commands that change nothing, and are often the only ones of a client.
 _read = re.compile(
@@ -69,11 +69,19 @@ def is_special(command: bytes) -> bool:
     return _special.match(command) is not None
 
 
-def only_reads(commands: bytes) -> bool:
-    """Whether these commands certainly change nothing."""
+def leading_reads(commands: bytes) -> int:
+    """How many commands at the beginning certainly change nothing."""
     if _read.match(commands) is None:
-        return False
-    return all(_read.match(commands, begin) for begin in _command_ends(commands)[:-1])
+        return 0
+    ends = _command_ends(commands)
+    others = (at for at, begin in enumerate(ends[:-1], 1) if _read.match(commands, begin) is None)
+    return next(others, len(ends))
+
+
+def each_command(run: bytes) -> list[bytes]:
+    """Divides commands into single ones."""
+    ends = _command_ends(run)
+    return [run[begin:end] for begin, end in zip([0, *ends], ends)]
 
 
 def split_commands(run: bytes, count: int) -> tuple[bytes, bytes]:

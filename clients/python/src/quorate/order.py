@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import Enum, auto
 
-from .frames import encoded, only_reads, split_commands, texts
+from .frames import each_command, encoded, leading_reads, split_commands, texts
 
 
 class Role(Enum):
@@ -54,6 +55,13 @@ NO_NOTIFICATIONS = (
     b"-ERR this connection goes to another server by itself, "
     b"so it needs no CLIENT MAINT_NOTIFICATIONS\r\n"
 )
+# Otherwise, the server would count in another way than the relay.
+OWN_NUMBERS = b"-ERR SESSION AT must follow SESSION USE\r\n"
+REFUSALS = {(b"client", b"maint_notifications"): NO_NOTIFICATIONS, (b"session", b"at"): OWN_NUMBERS}
+# The relay answers these commands itself.
+FOR_RELAY = (Role.RESET, Role.QUIT, Role.SILENCE, Role.ANSWERED)
+# The databases of a server.
+DATABASES = [b"%d" % number for number in range(16)]
 # The changes of keys are a stream. Its positions are not those of entries.
 FEED = b"__changes@"
 
@@ -67,8 +75,10 @@ def role_of(words: list[bytes]) -> Role:
         return Role.LOGIN if b"auth" in words else Role.SETTING
     if name == b"client" and first in CLIENT_SETTINGS:
         return Role.SETTING
-    if name == b"client" and first == b"maint_notifications":
+    if (name, first) in REFUSALS:
         return Role.ANSWERED
+    if name == b"once" and words[4:5] == [b"exec"]:
+        return Role.EXEC
     if name == b"client" and first == b"reply" and words[2:3] in ([b"on"], [b"off"], [b"skip"]):
         return Role.SILENCE
     if name == b"xread" and b"block" in words:
@@ -94,7 +104,11 @@ class Settings(dict[bytes, tuple[bytes, bool]]):
     has_cache = False
 
     def remember(self, command: Command) -> None:
-        name = setting_name([word.lower() for word in texts(command.data)])
+        words = [word.lower() for word in texts(command.data)]
+        if len(words) == 1:
+            # Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+            return
+        name = setting_name(words)
         if name == b"client tracking off":
             for other in [other for other in self if other.startswith(b"client tracking")]:
                 del self[other]
@@ -116,12 +130,14 @@ class Command:
         "closed",
         "count",
         "crashes",
+        "has_run",
         "is_answered",
         "is_silent",
         "number",
         "parts",
         "role",
         "sends",
+        "transaction",
     )
 
     def __init__(self, part: tuple[bytes, int], role: Role, is_silent: bool) -> None:
@@ -131,7 +147,7 @@ class Command:
         # The client wants no answer.
         self.is_silent = is_silent
         # What the relay answers itself.
-        self.answer = NO_NOTIFICATIONS if role is Role.ANSWERED else b""
+        self.answer = b""
         # The number of the first one in the session; 0 if it has none.
         self.number = 0
         # How often it was sent in this session.
@@ -142,6 +158,10 @@ class Command:
         self.crashes = 0
         # The client has the answer, but the transaction may have to be sent again from its beginning.
         self.is_answered = False
+        # For an `EXEC` that was stopped after crashes: the commands before it, from `MULTI` on.
+        self.transaction: Sequence[Command] = ()
+        # This `EXEC` is known to have run, and is sent again only for its complete reply.
+        self.has_run = False
 
     @property
     def data(self) -> bytes:
@@ -150,7 +170,45 @@ class Command:
     @property
     def only_reads(self) -> bool:
         """Whether it certainly changes nothing."""
-        return self.role is Role.ORDINARY and all(only_reads(data) for data, _ in self.parts)
+        return self.role is Role.ORDINARY and leading_reads(self.data) == self.count
+
+    @property
+    def changes_settings(self) -> bool:
+        """Whether it changes how the commands after it run."""
+        own = self.role in (Role.SETTING, Role.LOGIN, Role.RESET)
+        return own or any(command.changes_settings for command in self.transaction)
+
+    @property
+    def selects_no_database(self) -> bool:
+        """Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run."""
+        words = [*texts(self.data), b""]
+        return words[0].lower() == b"select" and words[1] not in DATABASES
+
+    @property
+    def is_once(self) -> bool:
+        """Whether it runs in a session that the client has opened, and not in that of the relay."""
+        return next(texts(self.parts[0][0])).lower() == b"once"
+
+    @property
+    def names_session(self) -> bool:
+        """Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay."""
+        return next(texts(self.parts[0][0])).lower() in (b"once", b"session")
+
+    def singles(self) -> list[Command]:
+        """A command of its own for each one that it consists of."""
+        if self.count == 1:
+            return [self]
+        parts = enumerate(each_command(self.data))
+        return [self._copy([(data, 1)], 1, at) for at, data in parts]
+
+    def _copy(self, parts: list[tuple[bytes, int]], count: int, at: int) -> Command:
+        """These parts of it, which begin with its command at this place."""
+        other = Command(parts[0], self.role, self.is_silent)
+        other.parts, other.count = parts, count
+        other.sends, other.crashes, other.is_answered = self.sends, self.crashes, self.is_answered
+        other.closed = 0 if at else self.closed
+        other.number = self.number + at if self.number else 0
+        return other
 
     def abort(self) -> None:
         """The transaction of this command was given up."""
@@ -176,11 +234,7 @@ class Command:
                 break
             first.append((data, length))
             missing -= length
-        rest = Command(others[0], self.role, self.is_silent)
-        rest.parts, rest.count = others, self.count - count
-        rest.sends, rest.closed, rest.is_answered = self.sends, self.closed, self.is_answered
-        rest.crashes = self.crashes
-        rest.number = self.number + count if self.number else 0
+        rest = self._copy(others, self.count - count, count)
         self.parts, self.count = first, count
         return rest
 

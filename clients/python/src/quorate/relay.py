@@ -14,19 +14,11 @@ from __future__ import annotations
 
 from collections import deque
 
-from .crashes import STOPPED, ask, count_crash, refuse, settled, stop
-from .frames import encoded, is_special, split_commands, split_replies, texts
-from .order import Command, Role, Settings, ends_subscription, role_of
-from .reply import (
-    FORGET,
-    MARK,
-    REFUSED_LOGIN,
-    Link,
-    NoReply,
-    ends_listening,
-    error_of,
-    is_sent_again,
-)
+from .crashes import STOPPED, ask, count_crash, refuse, refuse_transaction, settled, stop
+from .frames import encoded, is_special, leading_reads, split_commands, split_replies, texts
+from .listening import heard, heard_last, listen, note, pass_on, subscriptions
+from .order import FOR_RELAY, REFUSALS, Command, Role, Settings, role_of
+from .reply import FORGET, NEVER_RUN, NOT_SENT, REFUSED_LOGIN, TEMPORARY, Link, NoReply, error_of
 from .state import State
 
 # A session that another process may continue lives longer: a day.
@@ -35,6 +27,7 @@ SAVED_TTL_MS = 86_400_000
 SAVED_AHEAD_MAX = 1_000_000
 # If this many living servers close the connection instead of an answer, the command is the reason.
 CLOSED_MAX = 3
+NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
 
 
 class Relay(State):
@@ -52,6 +45,10 @@ class Relay(State):
                 first, data = split_commands(data, 1)
                 self._add(Command((first, 1), Role.ORDINARY, False))
             return
+        if count > 1 and self.session is None:
+            data, count = self._send_reads(data, count)
+            if not count:
+                return
         last = self.commands[-1] if self.commands else None
         if (
             last is None
@@ -66,7 +63,9 @@ class Relay(State):
             last.count += count
         elif (
             last.sends == 1
+            and last.crashes == 0
             and self.is_counted
+            and self.sent == len(self.commands)
             and (self.sends_transaction or self.kept + count <= self.kept_max)
         ):
             # The usual case in a pipeline.
@@ -78,6 +77,16 @@ class Relay(State):
         else:
             self._add(Command((data, count), Role.ORDINARY, False))
 
+    def _send_reads(self, data: bytes, count: int) -> tuple[bytes, int]:
+        """A client that only reads has no session. Sends the reads at the beginning if nothing waits, and returns the rest."""
+        is_ready = self.link is Link.TALKING and self.sent == len(self.commands)
+        reads = leading_reads(data) if is_ready and not self.is_saved else 0
+        if reads:
+            first, data = split_commands(data, reads)
+            self.commands.append(Command((first, reads), Role.ORDINARY, self.is_silent))
+            self._send_next(self.commands[-1])
+        return data, count - reads
+
     def _special(self, data: bytes) -> None:
         words = [word.lower() for word in texts(data)]
         command = Command((data, 1), role_of(words), False)
@@ -87,6 +96,8 @@ class Relay(State):
             command.answer = (
                 b"-ERR a client that continues a session cannot watch keys: use a script\r\n"
             )
+        elif command.role is Role.ANSWERED:
+            command.answer = REFUSALS[words[0], words[1]]
         elif command.role is Role.SILENCE:
             command.answer = words[2]
         elif command.role is Role.LISTEN:
@@ -103,9 +114,9 @@ class Relay(State):
             self.has_watched = self.has_watched and not self.is_aborted
             self.is_in_transaction = self.is_aborted = False
         if self.link is Link.LISTENING:
-            is_next = role is Role.LISTEN and self._subscriptions() == len(self.commands)
+            is_next = role is Role.LISTEN and subscriptions(self) == len(self.commands)
             if self.has_begun or is_next:
-                self.is_ending = self._pass([command])
+                pass_on(self, command)
             if self.has_begun:
                 return
         command.is_silent = self.skips_next or self.is_silent
@@ -120,9 +131,12 @@ class Relay(State):
         self._send()
 
     def give_up(self) -> None:
-        """Gives up all commands without an answer."""
-        self._divide()
+        """Gives up all commands without an answer, and the connection if there is one."""
+        self.lost()
         for command in self.commands:
+            # Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or
+            # as another user.
+            self.is_over |= command.changes_settings
             if command.role in (Role.EXEC, Role.DISCARD, Role.UNWATCH):
                 # For the program, nothing is watched after these, whatever has become of them.
                 self.has_watched = False
@@ -140,11 +154,7 @@ class Relay(State):
             # Their numbers must not be used again.
             self._forget_session()
         self.commands.clear()
-        self.link = Link.CLOSED
-        self.sent = self.answered = 0
-        self.is_counted = self.is_collecting = self.sends_transaction = False
         self.is_subscribing = False
-        self.has_moved = True
         # The rest of a transaction must not run without its beginning.
         self.is_aborted = self.is_in_transaction
 
@@ -210,22 +220,24 @@ class Relay(State):
         `is_soon` says that it had just begun, so that the commands that were repeated on it can be the reason.
         """
         self._divide()
-        first, end = 0, 0
+        commands, in_progress = list(self.commands), []
         if self.link is Link.TALKING:
-            first, end = self.answered, self.sent
+            # Each of them has its own fate.
+            sent = commands[self.answered : self.sent]
+            in_progress = [one for command in sent for one in command.singles()]
+            self.commands = deque(commands[: self.answered] + in_progress + commands[self.sent :])
         elif self.link is Link.LISTENING and not self.has_begun:
-            end = self._subscriptions()
-        count_crash(list(self.commands)[first:end], is_soon)
+            in_progress = commands[: subscriptions(self)]
+        count_crash(in_progress, is_soon)
         self.lost()
-        stop(self)
-        self._send()
+        if stop(self):
+            self._send()
 
     def _divide(self) -> None:
         """If only some of several commands are answered, the others become a command of their own."""
         if self.heard:
             command = self.commands[self.answered]
             rest = command.split(self.heard)
-            rest.closed = 0
             command.is_answered = True
             self.answered += 1
             self.commands.insert(self.answered, rest)
@@ -251,7 +263,7 @@ class Relay(State):
                 and not is_quiet
             ):
                 return
-            if role in (Role.RESET, Role.QUIT, Role.SILENCE, Role.ANSWERED):
+            if role in FOR_RELAY:
                 if not is_quiet:
                     return
                 self._answer()
@@ -262,12 +274,12 @@ class Relay(State):
             if self.link is Link.CLOSED:
                 return
             if role in (Role.STOPPED, Role.STOPPED_EXEC):
-                ask(self)
+                if is_quiet:
+                    ask(self)
                 return
             if role is Role.LISTEN and not self.sends_transaction:
                 if is_quiet:
-                    self.is_ending = self._pass(list(self.commands)[: self._subscriptions()])
-                    self.link, self.has_begun = Link.LISTENING, False
+                    listen(self)
                 return
             has_room = self.kept < self.kept_max or self.sends_transaction
             if not has_room if self.is_counted else self._needs_session(command):
@@ -292,7 +304,7 @@ class Relay(State):
         if command.role in (Role.SETTING, Role.LOGIN):
             return self.is_saved
         is_alone = self.session is None and self.sent + 1 == len(self.commands)
-        return self.is_saved or not is_alone or not command.only_reads
+        return self.is_saved or not is_alone or command.count > 1 or not command.only_reads
 
     def _send_next(self, command: Command) -> None:
         room = self.kept_max - self.kept
@@ -312,16 +324,6 @@ class Relay(State):
         elif command.role in (Role.EXEC, Role.DISCARD):
             self.sends_transaction = False
 
-    def _subscriptions(self) -> int:
-        """How many commands at the beginning of the queue are subscriptions."""
-        others = [at for at, command in enumerate(self.commands) if command.role is not Role.LISTEN]
-        return others[0] if others else len(self.commands)
-
-    def _pass(self, commands: list[Command]) -> bool:
-        """Sends these without numbers. Returns whether the last one ends a subscription."""
-        self.to_server += [command.data for command in commands]
-        return ends_subscription(commands[-1])
-
     def _ask_for_session(self) -> None:
         if self.session is None:
             ttl = SAVED_TTL_MS if self.is_saved else self.ttl_ms
@@ -338,7 +340,7 @@ class Relay(State):
         self.link = Link.USING
 
     def _forget_session(self) -> None:
-        self.session = None
+        self.session, self.is_counted = None, False
         self.latest = self.latest_elsewhere = 0
         for command in self.commands:
             command.number = command.sends = 0
@@ -353,10 +355,12 @@ class Relay(State):
         """
         kind = reply[0]
         if kind == ord(">") and self.link is not Link.LISTENING:
-            self.to_client.append(reply)
+            if self.link is not Link.PREPARING:
+                note(self, reply)
+                self.to_client.append(reply)
             return None
         error = error_of(reply) if kind in b"-!" else None
-        if error is not None and is_sent_again(error, self.link) and not self._gets_messages:
+        if error is not None and self._tries_again(error):
             return error
         while count > 1 and self.link is not Link.TALKING:
             first, reply = split_replies(reply, 1)
@@ -373,6 +377,8 @@ class Relay(State):
             self.link = Link.PREPARING if self.preparing else Link.TALKING
         elif self.link is Link.OPENING:
             self._opened(reply, error)
+        elif self.link is Link.CLOSING:
+            return NEEDS_ALL_GROUPS
         elif self.link is Link.USING:
             self._used(reply, error)
         elif self.link is Link.LOOKING:
@@ -384,25 +390,51 @@ class Relay(State):
                 self.link = Link.TALKING
                 self._take_next(answer)
         elif self.link is Link.LISTENING:
-            self._heard(reply, error)
+            heard(self, reply, error)
         elif self.link is Link.ENDING:
-            # Without the permission for `PING`, the answer is an error.
-            if error is not None or next(texts(reply), None) == MARK:
-                self.link = Link.TALKING
-            else:
-                self.to_client.append(reply)
+            heard_last(self, reply, error)
         if reason is None:
             self._send()
         return reason
 
+    def _tries_again(self, error: bytes) -> bool:
+        """Whether the command that gets this error is sent again."""
+        if self._gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
+            return False
+        if error.startswith(NOT_SENT) and self.link is Link.TALKING and self.answered < self.sent:
+            command = self._next_to_answer()
+            if self.answered + 1 < self.sent:
+                # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
+                # proxies answer with `CLUSTERDOWN`, and run nothing more.
+                return command.only_reads or command.changes_settings
+            if self.is_counted:
+                # This attempt has not reached a server.
+                command.sends -= 1
+        return True
+
+    def _next_to_answer(self) -> Command:
+        """The command that gets the next answer, as a command of its own."""
+        self._divide()
+        command = self.commands[self.answered]
+        if command.count > 1:
+            self.commands.insert(self.answered + 1, command.split(1))
+            self.sent += 1
+        return command
+
     def _opened(self, reply: bytes, error: bytes | None) -> None:
         self.link = Link.TALKING
-        if error is None:
-            self.session = next(texts(reply))
-            self.latest = 0
-        else:
+        if error is not None:
             # Without a session, the command is not sent. It gets this error.
             self._take_next(reply)
+            return
+        session = next(texts(reply))
+        if self.is_saved and b"" in session.split(b","):
+            # The id has no part for a group that is down. A write for that group would need a second session, which is not in the state
+            # that the program has saved.
+            self.to_server.append(encoded(b"SESSION", b"CLOSE", session))
+            self.link = Link.CLOSING
+        else:
+            self.session, self.latest = session, 0
 
     def _used(self, reply: bytes, error: bytes | None) -> None:
         self.link = Link.TALKING
@@ -424,7 +456,7 @@ class Relay(State):
         command = self.commands[place]
         if command.role is Role.MULTI:
             ends = [one for one in self.commands if one.role in (Role.EXEC, Role.DISCARD)]
-            return any(self._may_have_run(end) for end in ends)
+            return any(self._may_have_run(end) for end in ends[:1])
         return self._may_have_run(command)
 
     def _take_next(self, reply: bytes) -> None:
@@ -439,6 +471,8 @@ class Relay(State):
         if command.count > 1:
             self.commands.insert(self.sent + 1, command.split(1))
         del self.commands[self.sent]
+        if command.role is Role.MULTI:
+            refuse_transaction(self, reply, command.is_answered)
         if not command.is_answered and not command.is_silent:
             self.to_client.append(reply)
 
@@ -447,10 +481,12 @@ class Relay(State):
         while count and self.answered < self.sent:
             command = self.commands[self.answered]
             if error is not None and error.startswith(b"SESSIONEXPIRED"):
-                is_first = command.sends == 1 and command.number > self.latest_elsewhere
-                if is_first or self.is_collecting and command.role is not Role.EXEC:
+                command = self._next_to_answer()
+                is_first = command.sends == 1 or error.startswith(NEVER_RUN)
+                is_first &= command.number > self.latest_elsewhere
+                has_not_run = is_first or self.is_collecting and command.role is not Role.EXEC
+                if has_not_run and not command.names_session:
                     # The session had ended before this command was sent, or nothing of its transaction has run.
-                    self._divide()
                     self._forget_session()
                     return error
             taken, others = min(count, command.count - self.heard), b""
@@ -479,50 +515,31 @@ class Relay(State):
                 self.has_watched |= not is_failed
             elif role is Role.UNWATCH and not self.is_collecting:
                 self.has_watched = False
-            elif role in (Role.EXEC, Role.DISCARD):
+            elif role in (Role.EXEC, Role.DISCARD) and self.is_collecting:
+                # Without `MULTI`, a server refuses both, and goes on watching its keys.
                 self.has_watched = self.is_collecting = False
         if not self.is_collecting:
             self._finish(not is_failed and not is_nil and role is not Role.DISCARD)
+            if role is Role.MULTI and all(other.role is not Role.MULTI for other in self.commands):
+                # The server has refused it, so no transaction has begun.
+                self.is_in_transaction = self.sends_transaction = False
 
     def _finish(self, has_run: bool) -> None:
         """Forgets the commands that never have to be sent again, and remembers what they have set."""
         self.sent -= self.answered
+        is_transaction = self.answered > 1
         while self.answered:
             self.answered -= 1
             command = self.commands.popleft()
-            if has_run and command.role in (Role.SETTING, Role.LOGIN):
-                self.settings.remember(command)
-                if command.role is Role.LOGIN:
-                    # A session belongs to one user.
-                    self.session, self.latest, self.is_counted = None, 0, False
-
-    def _heard(self, reply: bytes, error: bytes | None) -> None:
-        """A message for a client that listens."""
-        has_ended, is_refused = self.is_ending and ends_listening(reply), False
-        if not self.has_begun:
-            count = self._subscriptions()
-            is_refused = count == 1 and error is not None
-            has_ended |= is_refused
-            others = list(self.commands)[count:]
-            self.commands.clear()
-            self.has_begun, self.is_counted, self.is_subscribing = True, False, False
-            if has_ended:
-                self.commands.extend(others)
-            elif others:
-                # They were not sent before, because they could not be repeated.
-                self.is_ending = self._pass(others)
-        if is_refused:
-            self.link = Link.TALKING
-        elif has_ended:
-            # More than one command may have ended subscriptions, and each gets messages.
-            self.to_server.append(encoded(b"PING", MARK))
-            self.link = Link.ENDING
-        self.to_client.append(reply)
+            if has_run and command.role is not Role.ORDINARY:
+                self.remember(command, is_transaction)
 
     def _answer(self) -> None:
         """Answers the next command itself."""
         command = self.commands[self.sent]
         del self.commands[self.sent]
+        # The server would give the number of this command to the next one.
+        self.is_counted &= command.number == 0
         answer = b"+OK\r\n"
         if command.role is Role.ANSWERED:
             answer = command.answer
@@ -533,7 +550,7 @@ class Relay(State):
             self.settings = Settings()
             self.commands = deque(list(self.commands)[self.sent :])
             self.sent = self.answered = 0
-            self.has_watched = self.is_collecting = self.is_counted = False
+            self.has_watched = self.is_collecting = self.is_counted = self.sends_transaction = False
             self.link = Link.CLOSED
             answer = b"+RESET\r\n"
         if not command.is_silent:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from enum import Enum, auto
 from typing import Union
 
@@ -11,9 +12,13 @@ from .frames import texts
 TEMPORARY = (b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT")
 # A proxy has given up a command before it was sent.
 NOT_SENT = b"ERR the command was not sent"
+# A proxy knows that no attempt has run, because the session has no part in the group of the command.
+NEVER_RUN = b"SESSIONEXPIRED nothing has run from this command on"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
 # The client caches keys, and may have missed changes: it must forget all of them.
 FORGET = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
+# The answer to a command that begins or ends a subscription: its name, the channel, and the number of subscriptions.
+_confirmation = re.compile(rb"[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n")
 
 
 class NoReply(Enum):
@@ -28,10 +33,6 @@ class NoReply(Enum):
 Answer = Union[bytes, NoReply]
 
 
-# The text of the question after which no message can follow.
-MARK = b"no more messages"
-
-
 class Link(Enum):
     """What the next answer on this connection belongs to."""
 
@@ -40,6 +41,8 @@ class Link(Enum):
     PREPARING = auto()
     # `SESSION OPEN`
     OPENING = auto()
+    # `SESSION CLOSE`, for a session that cannot be saved.
+    CLOSING = auto()
     # `SESSION USE`
     USING = auto()
     # The question which entry of a stream is the last one.
@@ -59,12 +62,16 @@ def error_of(reply: bytes) -> bytes:
     return reply[1:-2] if reply[:1] == b"-" else next(texts(reply))
 
 
-def is_sent_again(error: bytes, link: Link) -> bool:
-    """A proxy's refusal is an answer only for the client: the relay cannot go on without its own commands."""
-    is_own = link not in (Link.TALKING, Link.LISTENING)
-    return error.startswith(TEMPORARY) or (is_own and error.startswith(NOT_SENT))
+def length_of(reply: bytes) -> int | None:
+    """The number of its items, if it is a list."""
+    length = int(reply[1 : reply.index(b"\r")]) if reply[:1] == b"*" else -1
+    return length if length >= 0 else None
 
 
-def ends_listening(reply: bytes) -> bool:
-    """Whether the client has no subscriptions left."""
-    return reply.endswith(b":0\r\n") and next(texts(reply), b"").endswith(b"unsubscribe")
+def subscriptions_in(reply: bytes) -> tuple[bool, int] | None:
+    """If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has."""
+    found = _confirmation.match(reply)
+    if found is None:
+        return None
+    count = reply[found.end() + (int(found[2]) + 2 if found[2] else 0) :]
+    return (found[1] == b"s", int(count[1:])) if count[:1] == b":" else None

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum, auto
+from itertools import islice
 
-from .order import Command, Settings
+from .order import Command, Role, Settings
 from .reply import Answer, Link
 
 # An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost.
@@ -43,6 +44,11 @@ class State:
         self.is_subscribing = False
         # Of a client that listens: whether the first message has come, and whether the last command ends a subscription.
         self.has_begun = self.is_ending = False
+        # Whether it has channels or patterns, and whether it has sharded channels, which a server counts separately.
+        self.has_channels = self.has_shards = False
+        # It has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so it
+        # cannot continue on another connection, even after the last subscription.
+        self.is_bound = False
         self.session: bytes | None = None
         # The highest number that was sent in this session, …
         self.latest = 0
@@ -116,3 +122,19 @@ class State:
         if self.link is Link.TALKING:
             return self.answered < self.sent
         return self.link is not Link.CLOSED
+
+    def end_of_transaction(self, place: int) -> int | None:
+        """The place of the first command from this place on that ends a transaction."""
+        ends = (Role.EXEC, Role.DISCARD, Role.RESET)
+        rest = enumerate(islice(self.commands, place, None), place)
+        return next((at for at, command in rest if command.role in ends), None)
+
+    def remember(self, command: Command, is_in_transaction: bool) -> None:
+        """This command has run. If it is a setting, each connection begins with it from now on."""
+        if command.role not in (Role.SETTING, Role.LOGIN):
+            return
+        if not (is_in_transaction and command.selects_no_database):
+            self.settings.remember(command)
+        if command.role is Role.LOGIN:
+            # A session belongs to one user.
+            self.session, self.latest, self.is_counted = None, 0, False

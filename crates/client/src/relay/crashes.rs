@@ -78,12 +78,16 @@ impl Relay {
                 place += 1;
                 continue;
             }
-            let ends = |command: &Command| command.order.ends_transaction();
-            let end = self.commands.iter().skip(place).position(ends).map(|length| place + length);
-            let has_perhaps_run = end.is_some_and(|end| self.commands[end].is_sent_exec());
+            let end = self.end_of_transaction(place);
+            let sent_exec = end.filter(|end| self.commands[*end].is_sent_exec());
+            let transaction: Vec<Command> =
+                sent_exec.map(|end| self.commands.range(place..end).cloned().collect()).unwrap_or_default();
             let next = end.map_or(self.commands.len(), |end| end + 1);
             for command in self.commands.range_mut(place..next) {
-                command.stop_in_transaction(has_perhaps_run);
+                command.stop_in_transaction(sent_exec.is_some());
+            }
+            if let Some(end) = sent_exec {
+                self.keep_transaction(end, transaction);
             }
             if end.is_some() {
                 self.has_watched = false;
@@ -93,6 +97,31 @@ impl Relay {
             place = next;
         }
         self.commands.retain(|command| !command.is_answered);
+    }
+
+    /// The `EXEC` at this place was stopped, and these are the commands before it.
+    fn keep_transaction(&mut self, end: usize, transaction: Vec<Command>) {
+        let exec = &mut self.commands[end];
+        if exec.has_run {
+            // Its reply is lost, but its settings hold.
+            exec.order.role = Role::Refused(IN_DOUBT);
+            transaction.iter().for_each(|command| self.remember(&command.order, true));
+        } else {
+            exec.transaction = transaction;
+        }
+    }
+
+    /// The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies to its commands on keys, and
+    /// none for commands such as `SELECT` or `PING`. So the transaction is sent again after `SESSION USE … WATCHED`. Then the server runs
+    /// no command on keys, adds the missing replies to the stored ones, and changes the settings of the connection.
+    fn repeat_transaction(&mut self) {
+        let exec = &mut self.commands[self.sent];
+        (exec.order.role, exec.has_run, exec.crashes) = (Role::Exec, true, CRASHES_MAX - 1);
+        for command in std::mem::take(&mut exec.transaction).into_iter().rev() {
+            let command = Command { is_answered: true, crashes: CRASHES_MAX - 1, ..command };
+            self.commands.insert(self.sent, command);
+        }
+        (self.has_watched, self.has_moved) = (true, true);
     }
 
     /// Asks whether the next command has run.
@@ -114,13 +143,16 @@ impl Relay {
             Question::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
-        self.link = Link::Settling(question);
+        // If the server counts the commands on this connection, it counts the question, too.
+        (self.link, self.is_counted) = (Link::Settling(question), false);
     }
 
     pub(super) fn settled<R: Reply>(&mut self, reply: R, question: Question, out: &mut Output<R>) {
         self.link = Link::Talking;
         let is_ok = reply.text().is_some_and(|text| text == "OK");
         let error = reply.error().unwrap_or_default();
+        let transaction = &self.commands[self.sent].transaction;
+        let lacks_replies = reply.length().is_some_and(|length| length + 1 < transaction.len());
         let refusal = match question {
             Question::IsFree if error.is_empty() => STOPPED,
             Question::IsFree => {
@@ -131,6 +163,7 @@ impl Relay {
             Question::Answer(Okay::Either) if is_ok => IN_DOUBT,
             // There was no memory to note that it never runs.
             Question::Answer(_) if error.starts_with(b"OOM") => IN_DOUBT,
+            Question::Answer(_) if lacks_replies => return self.repeat_transaction(),
             Question::Answer(_) => return self.take_next(reply, out),
         };
         self.commands[self.sent].order.role = Role::Refused(refusal);
@@ -150,17 +183,23 @@ impl Command {
     /// Only a write can have run, and it has a number.
     fn stop(&mut self) {
         let is_write = self.number > 0 && self.order.role == Role::Ordinary && !self.order.is_read();
-        self.order.role =
-            if is_write { Role::Stopped { is_transaction: false } } else { Role::Refused(STOPPED) };
+        self.order.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
+    }
+
+    /// The role of a write that may have run. `ONCE` has a number of the client, which only the client may ask about.
+    fn stopped(&self, is_transaction: bool) -> Role {
+        if self.order.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
     }
 
     fn stop_in_transaction(&mut self, has_perhaps_run: bool) {
         let role = self.order.role;
-        self.order.role = if self.order.ends_transaction() {
+        self.order.role = if self.order.is_for_relay() {
+            role
+        } else if self.order.ends_transaction() {
             if role == Role::Discard || !has_perhaps_run {
                 return self.order.abort();
             }
-            Role::Stopped { is_transaction: true }
+            self.stopped(true)
         } else if !has_perhaps_run {
             Role::Refused(STOPPED)
         } else {

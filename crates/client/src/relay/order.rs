@@ -47,6 +47,8 @@ const NO_NOTIFICATIONS: &str =
     "ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS";
 /// Otherwise, the server would count in another way than the relay.
 const OWN_NUMBERS: &str = "ERR SESSION AT must follow SESSION USE";
+/// How many databases a server has.
+const DATABASES: u8 = 16;
 /// The changes of keys are a stream. Its positions are not those of entries.
 const FEED: &[u8] = b"__changes@";
 
@@ -55,7 +57,7 @@ const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mg
     hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen";
 
 /// A command as a client sends it, and what it means.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Order {
     pub(crate) bytes: Bytes,
     pub(crate) role: Role,
@@ -71,6 +73,7 @@ impl Order {
         order.role = match &*name {
             b"multi" => Role::Multi,
             b"exec" => Role::Exec,
+            b"once" if order.wraps_exec() => Role::Exec,
             b"discard" => Role::Discard,
             b"watch" => Role::Watch,
             b"unwatch" => Role::Unwatch,
@@ -103,9 +106,34 @@ impl Order {
         self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
     }
 
+    fn is_named(&self, name: &[u8]) -> bool {
+        words(&self.bytes).next().is_some_and(|own| own.eq_ignore_ascii_case(name))
+    }
+
     /// Whether it runs in a session that the client has opened, and not in that of the relay.
+    pub(crate) fn is_once(&self) -> bool {
+        self.is_named(b"once")
+    }
+
+    /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay.
     pub(crate) fn names_session(&self) -> bool {
-        words(&self.bytes).next().is_some_and(|name| name.eq_ignore_ascii_case(b"once"))
+        self.is_once() || self.is_named(b"session")
+    }
+
+    /// Whether the command in `ONCE <session> <sequence> <acknowledged> <command>` is `EXEC`.
+    fn wraps_exec(&self) -> bool {
+        words(&self.bytes).nth(4).is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
+    }
+
+    /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run.
+    pub(crate) fn selects_no_database(&self) -> bool {
+        let is_database = |word: &[u8]| (0..DATABASES).any(|number| word == number.to_string().as_bytes());
+        self.is_named(b"select") && !words(&self.bytes).nth(1).is_some_and(is_database)
+    }
+
+    /// Whether it changes how the commands after it run.
+    pub(crate) fn changes_settings(&self) -> bool {
+        matches!(self.role, Role::Setting { .. } | Role::Reset)
     }
 
     /// Whether it can wait for hours, so that servers crash meanwhile for other reasons.

@@ -1,12 +1,14 @@
 //! What a relay does with what a server sends.
 
 use bytes::Bytes;
-use quorate_resp::encode_command;
 
 use super::crashes::STOPPED;
-use super::order::Role;
+use super::order::{Order, Role, words};
 use super::reply::Reply;
-use super::{Answer, Leave, Link, MARK, Output, Relay, Setting};
+use super::{Answer, Leave, Link, Output, Relay, Setting, UNSENT};
+
+/// A proxy knows that no attempt has run, because the session has no part in the group of the command.
+const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
 
 impl Relay {
     /// The server has sent this.
@@ -17,11 +19,17 @@ impl Relay {
         if reply.is_push() && !matches!(self.link, Link::Listening { .. }) {
             // Before the connection is prepared, it is for the client that has used it before.
             if !matches!(self.link, Link::Preparing(_)) {
+                self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
             }
             return Ok(());
         }
         if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
+            let is_last = self.link == Link::Talking && self.answered + 1 == self.sent;
+            if is_last && self.is_counted && error.starts_with(UNSENT.as_bytes()) {
+                // This attempt has not reached a server.
+                self.commands[self.answered].sends -= 1;
+            }
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
         match self.link {
@@ -43,11 +51,7 @@ impl Relay {
             Link::Settling(question) => self.settled(reply, question, out),
             Link::Talking => self.talked(reply, out)?,
             Link::Listening { has_begun, is_ending } => self.heard(reply, has_begun, is_ending, out),
-            // Without the permission for `PING`, this is an error.
-            Link::Ending if reply.error().is_some() || reply.text().is_some_and(|text| text == MARK) => {
-                self.link = Link::Talking;
-            }
-            Link::Ending => out.client.push(Answer::Reply(reply)),
+            Link::Ending => self.heard_last(reply, out),
         }
         self.send(out);
         Ok(())
@@ -91,12 +95,36 @@ impl Relay {
 
     /// The next command gets this answer instead of being sent.
     pub(super) fn take_next<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
-        if let Some(command) = self.commands.remove(self.sent)
-            && !command.is_answered
-            && !command.is_silent
-        {
+        let Some(command) = self.commands.remove(self.sent) else { return };
+        if let Some(error) = reply.error().filter(|_| command.order.role == Role::Multi) {
+            self.refuse_transaction(&Bytes::copy_from_slice(error), command.is_answered);
+        }
+        if !command.is_answered && !command.is_silent {
             out.client.push(Answer::Reply(reply));
         }
+    }
+
+    /// `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one.
+    fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
+        let end = self.end_of_transaction(0);
+        let count = end.map_or(self.commands.len(), |end| end + 1);
+        for command in self.commands.range_mut(..count).filter(|command| !command.order.is_for_relay()) {
+            (command.order.role, command.refusal) = (Role::Refused(STOPPED), Some(error.clone()));
+        }
+        self.commands.retain(|command| !command.is_answered);
+        if end.is_some() {
+            self.has_watched = false;
+        } else if has_begun || count > 0 {
+            self.is_aborted = true;
+        } else {
+            self.is_in_transaction = false;
+        }
+    }
+
+    /// The place of the first command from this place on that ends a transaction.
+    pub(super) fn end_of_transaction(&self, place: usize) -> Option<usize> {
+        let ends = |order: &Order| order.ends_transaction() || order.role == Role::Reset;
+        (place..self.commands.len()).find(|place| ends(&self.commands[*place].order))
     }
 
     /// An answer to a command.
@@ -108,7 +136,9 @@ impl Relay {
         let is_failed = reply.error().is_some();
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
             && !command.order.names_session()
-            && (command.sends == 1 || self.is_collecting && command.order.role != Role::Exec)
+            && (command.sends == 1
+                || self.is_collecting && command.order.role != Role::Exec
+                || error.starts_with(NEVER_RUN))
         {
             // The session had ended before this command was sent, or nothing of its transaction has run.
             let error = Leave(Bytes::copy_from_slice(error));
@@ -117,14 +147,13 @@ impl Relay {
         }
         let is_nil = reply.is_nil();
         let is_wanted = !command.is_answered && !command.is_silent;
-        match command.refusal.take() {
-            Some(refusal) => out.client.push(Answer::Refused(refusal)),
-            None if is_wanted => out.client.push(Answer::Reply(reply)),
-            None => {}
+        if is_wanted {
+            out.client.push(command.refusal.take().map_or(Answer::Reply(reply), Answer::Refused));
         }
         command.is_answered = true;
         let role = command.order.role;
-        let has_ended = command.order.ends_transaction();
+        // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
+        let has_ended = command.order.ends_transaction() && self.is_collecting;
         self.answered += 1;
         self.has_watched |= role == Role::Watch && !is_failed;
         self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_collecting);
@@ -133,6 +162,10 @@ impl Relay {
         if !self.is_collecting {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
             self.finish(has_run);
+            if role == Role::Multi && self.commands.iter().all(|other| other.order.role != Role::Multi) {
+                // The server has refused it, so no transaction has begun.
+                (self.is_in_transaction, self.sends_transaction) = (false, false);
+            }
         }
         Ok(())
     }
@@ -140,78 +173,52 @@ impl Relay {
     /// Forgets the commands that never have to be sent again, and remembers what they have set.
     fn finish(&mut self, has_run: bool) {
         self.sent -= self.answered;
-        for command in self.commands.drain(..std::mem::take(&mut self.answered)) {
-            let Role::Setting { is_login } = command.order.role else { continue };
-            if !has_run {
-                continue;
-            }
-            let setting = Setting { name: command.order.setting(), bytes: command.order.bytes, is_login };
-            if setting.name == b"client tracking off" {
-                self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
-                continue;
-            }
-            if setting.name == b"hello auth" {
-                // It replaces both.
-                self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
-            }
-            match self.settings.iter_mut().find(|other| other.name == setting.name) {
-                Some(other) => *other = setting,
-                None => self.settings.push(setting),
-            }
-            if is_login {
-                // A session belongs to one user.
-                (self.session, self.latest, self.is_counted) = (None, 0, false);
+        let is_transaction = self.answered > 1;
+        for _ in 0..std::mem::take(&mut self.answered) {
+            if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
+                self.remember(&command.order, is_transaction);
             }
         }
     }
 
-    /// How many commands at the beginning of the queue are subscriptions.
-    pub(super) fn subscriptions(&self) -> usize {
-        self.commands.iter().take_while(|command| command.order.role == Role::Listen).count()
-    }
-
-    /// Sends the next commands without numbers. Returns whether the last one ends a subscription.
-    pub(super) fn pass<R>(&self, count: usize, out: &mut Output<R>) -> bool {
-        let mut is_ending = false;
-        for command in self.commands.iter().take(count) {
-            out.server.extend_from_slice(&command.order.bytes);
-            is_ending = command.order.ends_subscription();
+    /// This command has run. If it is a setting, each connection begins with it from now on.
+    pub(super) fn remember(&mut self, order: &Order, is_in_transaction: bool) {
+        let Role::Setting { is_login } = order.role else { return };
+        // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+        if words(&order.bytes).nth(1).is_none() {
+            return;
         }
-        is_ending
-    }
-
-    /// A message for a client that listens.
-    fn heard<R: Reply>(&mut self, reply: R, has_begun: bool, mut is_ending: bool, out: &mut Output<R>) {
-        let (mut has_ended, mut is_refused) = (is_ending && reply.ends_listening(), false);
-        if !has_begun {
-            let count = self.subscriptions();
-            is_refused = count == 1 && reply.error().is_some();
-            has_ended |= is_refused;
-            self.commands.drain(..count);
-            self.is_counted = false;
-            // They were not sent before, because they could not be repeated.
-            if !has_ended && !self.commands.is_empty() {
-                is_ending = self.pass(self.commands.len(), out);
-                self.commands.clear();
-            }
+        if is_in_transaction && order.selects_no_database() {
+            return;
         }
-        out.client.push(Answer::Reply(reply));
-        self.link = if is_refused {
-            Link::Talking
-        } else if has_ended {
-            // More than one command may have ended subscriptions, and each gets messages.
-            encode_command(&mut out.server, &[b"PING", MARK]);
-            Link::Ending
-        } else {
-            Link::Listening { has_begun: true, is_ending }
-        };
+        let setting = Setting { name: order.setting(), bytes: order.bytes.clone(), is_login };
+        if setting.name == b"client tracking off" {
+            self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
+            return;
+        }
+        if setting.name == b"hello auth" {
+            // It replaces both.
+            self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
+        }
+        match self.settings.iter_mut().find(|other| other.name == setting.name) {
+            Some(other) => *other = setting,
+            None => self.settings.push(setting),
+        }
+        if is_login {
+            // A session belongs to one user.
+            (self.session, self.latest, self.is_counted) = (None, 0, false);
+        }
     }
 
     /// Answers the next command itself.
     pub(super) fn answer<R>(&mut self, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         let mut answer = Answer::Status("OK");
-        if let Role::Refused(error) = command.order.role {
+        // The server would give the number of this command to the next one.
+        self.is_counted &= command.number == 0;
+        if let Some(refusal) = command.refusal {
+            answer = Answer::Refused(refusal);
+        } else if let Role::Refused(error) = command.order.role {
             answer = Answer::Refused(Bytes::from_static(error.as_bytes()));
         } else if matches!(command.order.role, Role::Stopped { .. }) {
             answer = Answer::Refused(Bytes::from_static(STOPPED.as_bytes()));
@@ -225,6 +232,7 @@ impl Relay {
             self.commands.drain(..self.sent);
             (self.sent, self.answered, self.has_watched) = (0, 0, false);
             (self.link, self.is_collecting, self.is_counted) = (Link::Closed, false, false);
+            self.sends_transaction = false;
             answer = Answer::Status("RESET");
         }
         if !command.is_silent {

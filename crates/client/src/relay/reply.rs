@@ -1,7 +1,7 @@
 //! What a relay must know about a reply, and replies that are passed on without being decoded.
 
 use bytes::{Bytes, BytesMut};
-use memchr::memchr;
+use memchr::{memchr, memmem};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits};
 
 /// What a relay must know about a reply.
@@ -16,8 +16,17 @@ pub trait Reply {
     fn text(&self) -> Option<Bytes>;
     /// The second text in it, at any depth.
     fn second_text(&self) -> Option<Bytes>;
-    /// Whether it says that the client has no subscriptions left.
+    /// Whether it says that the client has no subscriptions of one kind left.
     fn ends_listening(&self) -> bool;
+    /// If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has.
+    /// Sharded channels are counted separately from the others.
+    fn subscriptions(&self) -> Option<(bool, i64)> {
+        None
+    }
+    /// The number of its items, if it is a list.
+    fn length(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl Reply for Frame {
@@ -42,9 +51,21 @@ impl Reply for Frame {
     }
 
     fn ends_listening(&self) -> bool {
-        let (Self::Array(items) | Self::Push(items)) = self else { return false };
-        let is_end = texts(self).next().is_some_and(|kind| kind.ends_with(b"unsubscribe"));
-        is_end && items.last() == Some(&Self::Integer(0))
+        self.subscriptions().is_some_and(|(_, count)| count == 0)
+    }
+
+    fn subscriptions(&self) -> Option<(bool, i64)> {
+        let (Self::Array(items) | Self::Push(items)) = self else { return None };
+        let [kind, _, Self::Integer(count)] = &items[..] else { return None };
+        match &**kind.as_text()? {
+            b"ssubscribe" | b"sunsubscribe" => Some((true, *count)),
+            b"subscribe" | b"unsubscribe" | b"psubscribe" | b"punsubscribe" => Some((false, *count)),
+            _ => None,
+        }
+    }
+
+    fn length(&self) -> Option<usize> {
+        if let Self::Array(items) = self { Some(items.len()) } else { None }
     }
 }
 
@@ -66,6 +87,9 @@ fn texts(frame: &Frame) -> Box<dyn Iterator<Item = &Bytes> + '_> {
         | Frame::BigNumber(_) => Box::new(frame.as_text().into_iter()),
     }
 }
+
+/// The length of the longest name in a confirmation, and that name.
+const CONFIRMATION_START_BYTES: usize = "12\r\npunsubscribe\r\n".len();
 
 /// A reply as the server has sent it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +132,19 @@ impl Reply for RawReply {
     }
 
     fn ends_listening(&self) -> bool {
-        self.0.ends_with(b":0\r\n") && self.decoded().ends_listening()
+        self.subscriptions().is_some_and(|(_, count)| count == 0)
+    }
+
+    fn subscriptions(&self) -> Option<(bool, i64)> {
+        // Every reply for a package passes here, so only those that can be a confirmation are decoded.
+        let rest = self.0.strip_prefix(b"*3\r\n$").or_else(|| self.0.strip_prefix(b">3\r\n$"))?;
+        memmem::find(&rest[..rest.len().min(CONFIRMATION_START_BYTES)], b"subscribe\r\n")?;
+        self.decoded().subscriptions()
+    }
+
+    fn length(&self) -> Option<usize> {
+        let line = self.0.strip_prefix(b"*")?;
+        length(&line[..memchr(b'\r', line)?]).ok()?
     }
 }
 

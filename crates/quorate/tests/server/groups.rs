@@ -3,6 +3,7 @@
 mod clients;
 mod importing;
 mod plain_port;
+mod relays;
 mod router;
 mod tools;
 

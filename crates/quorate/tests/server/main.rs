@@ -57,6 +57,7 @@ mod proxy;
 mod rebuilt;
 mod recover;
 mod redis_clients;
+mod relays;
 mod rolling;
 mod rust_client;
 mod scripts;

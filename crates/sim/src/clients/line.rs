@@ -119,7 +119,12 @@ impl Line {
             answers = self.lost(connection);
         }
         let mut out = Output::default();
+        let was_over = self.relay.is_over();
         self.relay.give_up(&mut out);
+        if self.relay.is_over() && !was_over {
+            // A setting was given up, so the application is disconnected, and connects again.
+            self.relay = Relay::new(self.prng.between(2, 20));
+        }
         answers.append(&mut out.client);
         if let Some((session, latest)) = self.bugs.session.take()
             && is_on("number-used-again")

@@ -1,0 +1,124 @@
+//! While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at
+//! which the last subscription has ended, because it numbers the commands again from then on.
+
+use quorate_resp::encode_command;
+
+use super::order::{Order, Role};
+use super::reply::Reply;
+use super::{Answer, Link, Output, Relay, UNSENT};
+
+/// The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
+const MARK: &[u8] = b"no more messages";
+
+/// What the server knows about a client that listens.
+#[derive(Debug, Default)]
+pub(super) struct Listener {
+    /// The client has channels or patterns.
+    has_channels: bool,
+    /// The client has sharded channels, which a server counts separately.
+    has_shards: bool,
+    /// The client has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so
+    /// it cannot continue on another connection, even after the last subscription.
+    is_bound: bool,
+}
+
+impl Listener {
+    /// Sends a command without a number. Returns whether it ends a subscription.
+    pub(super) fn pass<R>(&mut self, order: &Order, out: &mut Output<R>) -> bool {
+        out.server.extend_from_slice(&order.bytes);
+        self.is_bound |= order.changes_settings()
+            || matches!(order.role, Role::Multi | Role::Watch | Role::Silence { .. });
+        order.ends_subscription()
+    }
+
+    /// The server has sent this, which may confirm that a subscription begins or ends.
+    pub(super) fn note(&mut self, reply: &impl Reply) {
+        match reply.subscriptions() {
+            Some((true, count)) => self.has_shards = count > 0,
+            Some((false, count)) => self.has_channels = count > 0,
+            None => {}
+        }
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.has_channels || self.has_shards
+    }
+}
+
+impl Relay {
+    /// How many commands at the beginning of the queue are subscriptions.
+    pub(super) fn subscriptions(&self) -> usize {
+        self.commands.iter().take_while(|command| command.order.role == Role::Listen).count()
+    }
+
+    /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent again.
+    pub(super) fn listen<R>(&mut self, out: &mut Output<R>) {
+        self.listener = Listener::default();
+        let mut is_ending = false;
+        for command in self.commands.range(..self.subscriptions()) {
+            is_ending = self.listener.pass(&command.order, out);
+        }
+        self.link = Link::Listening { has_begun: false, is_ending };
+    }
+
+    /// Sends the commands that have waited, and goes on listening.
+    fn listen_on<R>(&mut self, mut is_ending: bool, out: &mut Output<R>) {
+        for command in self.commands.drain(..) {
+            is_ending = self.listener.pass(&command.order, out);
+        }
+        self.link = Link::Listening { has_begun: true, is_ending };
+    }
+
+    /// A reply or a message for a client that listens.
+    pub(super) fn heard<R: Reply>(
+        &mut self,
+        reply: R,
+        has_begun: bool,
+        is_ending: bool,
+        out: &mut Output<R>,
+    ) {
+        self.listener.note(&reply);
+        let mut is_refused = false;
+        if !has_begun {
+            let count = self.subscriptions();
+            is_refused = count == 1 && reply.error().is_some();
+            self.commands.drain(..count);
+            self.is_counted = false;
+        }
+        let is_free = !self.listener.is_subscribed() && !self.listener.is_bound;
+        if is_refused {
+            self.link = Link::Talking;
+        } else if is_ending && is_free && reply.ends_listening() {
+            // More than one command may have ended subscriptions, and each gets messages.
+            encode_command(&mut out.server, &[b"PING", MARK]);
+            self.link = Link::Ending;
+        } else {
+            self.listen_on(is_ending, out);
+        }
+        out.client.push(Answer::Reply(reply));
+    }
+
+    /// A reply that comes while the relay waits for the answer to its `PING`.
+    pub(super) fn heard_last<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+        if !is_answer_to_mark(&reply) {
+            self.listener.note(&reply);
+            out.client.push(Answer::Reply(reply));
+        } else if self.listener.is_subscribed() {
+            // A command that was already on its way has subscribed again.
+            self.listen_on(false, out);
+        } else {
+            self.link = Link::Talking;
+        }
+    }
+}
+
+fn is_answer_to_mark(reply: &impl Reply) -> bool {
+    if let Some(error) = reply.error() {
+        // Other errors answer commands of the client, because `PING` fails only for these reasons.
+        let is_refusal = |word: &&str| error.starts_with(word.as_bytes());
+        return Relay::is_temporary(error) || ["NOPERM", "NOAUTH", UNSENT].iter().any(is_refusal);
+    }
+    // In RESP2, a subscriber gets a list of `pong` and the text.
+    let text = if reply.length() == Some(2) { reply.second_text() } else { reply.text() };
+    text.is_some_and(|text| text == MARK)
+}

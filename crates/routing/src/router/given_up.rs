@@ -1,0 +1,29 @@
+//! Libraries send `SELECT` or a login without looking at the answer. If no server has answered such a command, the client is disconnected.
+//! Otherwise, its next commands would run in another database, or as another user.
+
+use super::{Expected, Router};
+use crate::target::Target;
+
+/// How a relay begins its answer to a command that it has given up.
+const GIVEN_UP: [&[u8]; 2] = [b"-INDOUBT", b"-ERR the command was not sent"];
+
+impl Router {
+    /// A line has sent this reply, and the router has expected it for this reason.
+    pub(super) fn end_if_setting_is_given_up(&mut self, expected: &Expected, reply: &[u8]) {
+        if !GIVEN_UP.iter().any(|start| reply.starts_with(start)) {
+            return;
+        }
+        if let Expected::Any(_, changes) | Expected::Exec(changes) = expected {
+            self.is_ending |= !changes.is_empty();
+        } else if matches!(expected, Expected::Setting(setting) if setting.is_needed()) {
+            // The next command gets this error.
+            self.is_ending |= self.round.is_none() && self.transaction.is_none() && self.next_is_setting();
+        }
+    }
+
+    fn next_is_setting(&self) -> bool {
+        let words = self.next_words();
+        !words.is_empty()
+            && matches!(Target::of(words, self.settings.database(), self.groups), Target::Change(_))
+    }
+}
