@@ -168,4 +168,4 @@ function settled(relay, reply, error) {
   }
 }
 
-module.exports = { STOPPED, ask, countCrash, refuseTransaction, settled, stop };
+module.exports = { STOPPED, ask, countCrash, refuseTransaction, settled, stop, waits };

@@ -90,7 +90,7 @@ for (const name of Object.keys(ROLES)) SPECIAL[hash(name.length, name.charCodeAt
 const READS = new Set(
   (
     "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall " +
-    "hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen"
+    "hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen group"
   ).split(" "),
 );
 

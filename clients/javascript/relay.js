@@ -196,6 +196,15 @@ class Relay {
     this.isAborted = this.isInTransaction;
   }
 
+  /**
+   * The connection was idle for a while, so it may have ended unnoticed, and the session may have expired. The next command is sent only
+   * after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
+   */
+  wasIdle() {
+    // A saved session lives for a day, and the server must keep its answers until the next state is saved.
+    if (this.link === Link.TALKING && this.commands.length === 0 && !this.isSaved) this.kept = Math.max(this.kept, this.keptMax);
+  }
+
   // ---- a session that another process can continue -----------------------------------------------------------
 
   /**

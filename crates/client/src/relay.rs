@@ -14,6 +14,7 @@ mod listening;
 mod order;
 mod received;
 mod reply;
+mod waiting;
 
 use std::collections::VecDeque;
 

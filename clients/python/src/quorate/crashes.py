@@ -31,9 +31,9 @@ STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, *FOR_RELAY)
 SETTINGS = (Role.SETTING, Role.LOGIN)
 
 
-def _waits(command: Command) -> bool:
+def waits(command: bytes) -> bool:
     """Whether it can wait for hours, so that servers crash meanwhile for other reasons."""
-    name, *words = [word[:32].lower() for word in texts(command.data)]
+    name, *words = [word[:32].lower() for word in texts(command)]
     takes = name.startswith(b"b") and (b"pop" in name or b"move" in name)
     return takes or b"wait" in name or b"block" in words
 
@@ -43,7 +43,7 @@ def count_crash(commands: list[Command], is_soon: bool) -> None:
     for command in commands:
         if command.role in SETTINGS:
             continue
-        counts = is_soon or not _waits(command)
+        counts = is_soon or not waits(command.data)
         command.crashes = command.crashes + 1 if counts else 1
 
 

@@ -37,7 +37,7 @@ _special = re.compile(
 # Commands that change nothing, and are often the only ones of a client.
 _read = re.compile(
     rb"\*\d+\r\n\$\d+\r\n(?i:ping|echo|time|info|dbsize|exists|type|ttl|pttl|scan|get|mget|strlen|getrange|hget|hmget|hgetall"
-    rb"|hexists|hlen|lrange|llen|smembers|sismember|scard|zrange|zscore|zcard|xrange|xlen)\r\n"
+    rb"|hexists|hlen|lrange|llen|smembers|sismember|scard|zrange|zscore|zcard|xrange|xlen|group)\r\n"
 )
 
 

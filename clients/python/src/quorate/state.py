@@ -105,6 +105,15 @@ class State:
         """Whether the client waits for messages."""
         return self.is_subscribing or self.link in (Link.LISTENING, Link.ENDING)
 
+    def was_idle(self) -> None:
+        """The connection was idle for a while, so it may have ended unnoticed, and the session may have expired.
+
+        The next command is sent only after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
+        """
+        # A saved session lives for a day, and the server must keep its answers until the next state is saved.
+        if self.link is Link.TALKING and not self.commands and not self.is_saved:
+            self.kept = max(self.kept, self.kept_max)
+
     @property
     def _gets_messages(self) -> bool:
         return self.link is Link.ENDING or self.link is Link.LISTENING and self.has_begun

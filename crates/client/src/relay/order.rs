@@ -54,7 +54,7 @@ const FEED: &[u8] = b"__changes@";
 
 /// Commands that change nothing, and are often the only ones of a client.
 const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall \
-    hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen";
+    hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen group";
 
 /// A command as a client sends it, and what it means.
 #[derive(Debug, Clone)]

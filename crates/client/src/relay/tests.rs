@@ -118,6 +118,7 @@ impl Run {
                     self.relay.lost(false, &mut out);
                 }
             }
+            Some(("time", "idle")) => self.relay.was_idle(),
             Some(("time", "over")) => self.relay.give_up(&mut out),
             _ => panic!("{line}"),
         }

@@ -70,6 +70,7 @@ class Run {
     else if (subject === "state") lines.push(`→ ${this.relay.state() || "none"}`);
     else if (subject === "login") this.login = [command(what)];
     else if (subject === "client") this.relay.command(command(what));
+    else if (subject === "time" && what === "idle") this.relay.wasIdle();
     else if (subject === "time") this.relay.giveUp();
     else if (what === "connected") {
       this.isConnecting = false;

@@ -95,6 +95,8 @@ class Run:
             self.relay.lost(is_alive=what.endswith("alive"))
         elif subject == "server" and what.startswith("crashed"):
             self.relay.crashed(is_soon=what == "crashed")
+        elif subject == "time" and what == "idle":
+            self.relay.was_idle()
         elif subject == "time":
             self.relay.give_up()
         else:
