@@ -150,6 +150,16 @@ impl Conversation {
         }
     }
 
+    /// Whether the oldest command without an answer waits for an element.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.relay.is_blocked()
+    }
+
+    /// The connection was idle for a while, so the server must confirm the session before the next command is sent.
+    pub(crate) fn was_idle(&mut self) {
+        self.relay.was_idle();
+    }
+
     /// Whether it uses a connection. `RESET` ends it.
     pub(crate) fn is_connected(&self) -> bool {
         self.relay.is_connected()

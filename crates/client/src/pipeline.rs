@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +21,13 @@ use crate::message::Refusal;
 use crate::pause::Pauses;
 use crate::servers::Servers;
 use crate::tcp::{now, seed};
-use crate::upstream::{SILENCE, Socket, Upstream};
+use crate::time_limit::{TimeLimit, milliseconds};
+use crate::upstream::{Condition, IDLE_AFTER, SILENCE, Socket, Upstream};
 
 /// For how long commands are sent again by default.
 pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE_MS: (u64, u64) = (20, 500);
-/// A server answers within 4 seconds, if only with an error. So a connection that has lasted longer was good, although a command still waits.
-const GOOD_AFTER: Duration = Duration::from_secs(5);
 /// A command that makes a server crash does so soon.
 const CRASHED_SOON: Duration = Duration::from_secs(1);
 /// Encoded bytes that may wait for the socket. Above this limit, commands wait in the queue.
@@ -129,8 +129,10 @@ impl Pipeline {
 
 /// Why a connection has ended.
 enum Ended {
-    /// Another one may answer.
+    /// The server cannot be reached, has crashed, or is not well. Another one may answer.
     Failed(String),
+    /// The server runs, but has answered with a temporary error or closed the connection. Another one may answer.
+    Unavailable(String),
     /// Every server would refuse the commands.
     Refused(Bytes),
     /// Nothing uses the connection any more.
@@ -148,6 +150,16 @@ impl Ended {
     }
 }
 
+/// What the questions to a silent server and to the others have shown.
+enum Finding {
+    /// The condition of the silent server.
+    Condition(Condition),
+    /// Another server whose condition is better, if there is one.
+    Better(Option<Arc<str>>),
+}
+
+type Question<'a> = Pin<Box<dyn Future<Output = Finding> + Send + 'a>>;
+
 /// The background task.
 struct Driver {
     config: Config,
@@ -156,13 +168,13 @@ struct Driver {
     answers: BTreeMap<u64, Answer>,
     servers: Servers,
     pauses: Pauses,
-    retry_for: Duration,
+    limit: TimeLimit,
+    started_at: Instant,
     /// See [`Pipeline::in_one_session`], …
     has_one_session: bool,
     /// … and the error with which that one has ended.
     expiry: Option<Bytes>,
     failures: u32,
-    failing_since: Option<Instant>,
 }
 
 impl Driver {
@@ -174,11 +186,11 @@ impl Driver {
             conversation: Conversation::default(),
             answers: BTreeMap::new(),
             pauses: Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()),
-            retry_for: RETRY_FOR,
+            limit: TimeLimit::new(milliseconds(RETRY_FOR)),
+            started_at: now(),
             has_one_session: false,
             expiry: None,
             failures: 0,
-            failing_since: None,
         }
     }
 
@@ -189,32 +201,41 @@ impl Driver {
                 self.take(order);
             }
             let server = self.servers.preferred();
-            let began_at = now();
             let ended = self.visit(&server).await;
-            if began_at.elapsed() > GOOD_AFTER {
-                (self.failures, self.failing_since) = (0, None);
-            }
             self.conversation.disconnected();
-            match ended {
+            let cause = match ended {
                 Ended::Closed => return,
                 Ended::Refused(text) => {
                     let unknown = self.late(String::from_utf8_lossy(&text).into());
                     self.give_up(&Unanswered::Refused(text), &unknown);
+                    continue;
                 }
-                Ended::Failed(_) if self.conversation.is_idle() => {}
+                Ended::Failed(_) | Ended::Unavailable(_) if self.conversation.is_idle() => {
+                    self.limit.restart();
+                    continue;
+                }
                 Ended::Failed(cause) => {
-                    self.servers.avoid(&server);
-                    self.failures = self.failures.saturating_add(1);
-                    let since = *self.failing_since.get_or_insert_with(now);
-                    if now().duration_since(since) < self.retry_for {
-                        sleep(Duration::from_millis(self.pauses.next_ms(self.failures))).await;
-                        continue;
-                    }
-                    let unknown = self.late(cause);
-                    self.give_up(&unknown, &unknown);
+                    self.limit.server_failed(self.now_ms());
+                    cause
                 }
+                Ended::Unavailable(cause) => {
+                    self.limit.server_refused(self.now_ms());
+                    cause
+                }
+            };
+            self.servers.avoid(&server);
+            self.failures = self.failures.saturating_add(1);
+            if self.limit.is_over(self.now_ms()) {
+                let unknown = self.late(cause);
+                self.give_up(&unknown, &unknown);
+            } else {
+                sleep(Duration::from_millis(self.pauses.next_ms(self.failures))).await;
             }
         }
+    }
+
+    fn now_ms(&self) -> u64 {
+        milliseconds(now() - self.started_at)
     }
 
     fn late(&self, cause: String) -> Unanswered {
@@ -223,7 +244,7 @@ impl Driver {
 
     /// Ends all commands: `refused` is the error of those that were never sent.
     fn give_up(&mut self, refused: &Unanswered, unknown: &Unanswered) {
-        self.failing_since = None;
+        self.limit.restart();
         for (batch, was_sent) in self.conversation.give_up() {
             self.answer(batch, Err(if was_sent { unknown.clone() } else { refused.clone() }));
         }
@@ -245,7 +266,7 @@ impl Driver {
 
     fn take(&mut self, order: Order) {
         match order {
-            Order::RetryFor(time) => self.retry_for = time,
+            Order::RetryFor(time) => self.limit.set_limit_ms(milliseconds(time)),
             Order::InOneSession => self.has_one_session = true,
             Order::Send { answer, .. } if let Some(error) = &self.expiry => {
                 drop(answer.send(Err(Unanswered::Refused(error.clone()))));
@@ -281,11 +302,12 @@ impl Driver {
         let limits = ReplyLimits { reply_bytes_max: self.config.reply_bytes_max, ..ReplyLimits::default() };
         let mut decoder = ReplyDecoder::new(limits);
         self.conversation.connected(&mut output);
+        self.limit.connected(self.now_ms());
         // Encrypted bytes may wait after they were written.
         let mut is_flushed = true;
         let began_at = now();
         let mut heard_at = began_at;
-        // Whether another server is better, while this one is silent.
+        // The health check of this server while it is silent, and then that of the others.
         let mut question = None;
         loop {
             self.hand_out();
@@ -298,12 +320,7 @@ impl Driver {
                 biased;
                 read = reader.read_buf(&mut input) => {
                     if !matches!(read, Ok(1..)) {
-                        if is_waiting && upstream.has_ended(server).await {
-                            self.conversation.crashed(began_at.elapsed() < CRASHED_SOON);
-                            self.hand_out();
-                        }
-                        let reason = read.err().map(|error| error.to_string());
-                        return Ended::Failed(reason.unwrap_or_else(|| "the connection was closed".to_owned()));
+                        return self.closed(upstream, server, began_at, read.err()).await;
                     }
                     (heard_at, question) = (now(), None);
                     if let Err(ended) = self.read(&mut decoder, &mut input, &mut output) {
@@ -312,27 +329,73 @@ impl Driver {
                 }
                 sent = send(&mut writer, &mut output), if !output.is_empty() || !is_flushed => match sent {
                     Ok(bytes) => is_flushed = bytes == 0,
-                    Err(error) => return Ended::Failed(error.to_string()),
+                    Err(error) => return Ended::Unavailable(error.to_string()),
                 },
                 order = self.orders.recv(), if output.len() < OUTPUT_BYTES_MAX => {
                     if !is_waiting {
-                        heard_at = now();
+                        let idle_since = std::mem::replace(&mut heard_at, now());
+                        if heard_at - idle_since > IDLE_AFTER {
+                            self.conversation.was_idle();
+                        }
                     }
                     let Some(order) = order else { return Ended::Closed };
                     self.take(order);
                     self.conversation.send(&mut output);
                 }
                 () = sleep_until(heard_at + SILENCE), if is_waiting && question.is_none() => {
-                    question = Some(Box::pin(upstream.is_worse(server)));
+                    question = Some(Box::pin(async { Finding::Condition(upstream.condition(server).await) }));
                 }
-                is_worse = answer_to(&mut question) => {
-                    if is_worse {
-                        return Ended::Failed(format!("{server} does not answer"));
-                    }
-                    (heard_at, question) = (now(), None);
-                }
+                finding = answer_to(&mut question) => match self.on_finding(finding, upstream, server) {
+                    Ok(next) => (heard_at, question) = (now(), next),
+                    Err(ended) => return ended,
+                },
             }
         }
+    }
+
+    /// The server has closed the connection, or it has broken.
+    async fn closed(
+        &mut self,
+        upstream: &Upstream,
+        server: &Arc<str>,
+        began_at: Instant,
+        error: Option<io::Error>,
+    ) -> Ended {
+        let reason = error.map_or_else(|| "the connection was closed".to_owned(), |error| error.to_string());
+        if self.conversation.patience().is_none() || !upstream.has_ended(server).await {
+            return Ended::Unavailable(reason);
+        }
+        self.conversation.crashed(began_at.elapsed() < CRASHED_SOON);
+        self.hand_out();
+        Ended::Failed(reason)
+    }
+
+    /// Decides whether to stay with a silent server. Returns the next question, if one follows.
+    fn on_finding<'a>(
+        &mut self,
+        finding: Finding,
+        upstream: &'a Upstream,
+        server: &'a Arc<str>,
+    ) -> Result<Option<Question<'a>>, Ended> {
+        let silent = || Ended::Failed(format!("{server} does not answer"));
+        let condition = match finding {
+            Finding::Condition(condition) => condition,
+            Finding::Better(Some(other)) => {
+                self.servers.prefer(&other);
+                return Err(silent());
+            }
+            Finding::Better(None) if self.limit.is_over(self.now_ms()) => return Err(silent()),
+            Finding::Better(None) => return Ok(None),
+        };
+        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+        if condition == Condition::Well
+            || condition == Condition::LacksGroups && self.conversation.is_blocked()
+        {
+            self.limit.server_is_well();
+        } else {
+            self.limit.server_failed(self.now_ms());
+        }
+        Ok(Some(Box::pin(async move { Finding::Better(upstream.better_than(server, condition).await) })))
     }
 
     fn read(
@@ -341,7 +404,9 @@ impl Driver {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> Result<(), Ended> {
-        while let Some(frame) = decoder.decode(input).map_err(|error| Ended::Failed(error.to_string()))? {
+        while let Some(frame) =
+            decoder.decode(input).map_err(|error| Ended::Unavailable(error.to_string()))?
+        {
             if matches!(frame, Frame::Push(_)) {
                 continue;
             }
@@ -354,12 +419,13 @@ impl Driver {
             match self.conversation.received(frame, output) {
                 Received::Nothing => {}
                 Received::Answers { batch, answers } => {
-                    (self.failures, self.failing_since) = (0, None);
+                    self.failures = 0;
+                    self.limit.restart();
                     self.answer(batch, Ok(answers));
                     self.hand_out();
                 }
                 Received::Unavailable(text) => {
-                    return Err(Ended::Failed(String::from_utf8_lossy(&text).into()));
+                    return Err(Ended::Unavailable(String::from_utf8_lossy(&text).into()));
                 }
                 Received::Refused(text) => return Err(Ended::refused(text)),
             }
@@ -370,7 +436,7 @@ impl Driver {
 }
 
 /// The answer, if there is a question.
-async fn answer_to<F: Future<Output = bool> + Unpin>(question: &mut Option<F>) -> bool {
+async fn answer_to(question: &mut Option<Question<'_>>) -> Finding {
     match question {
         Some(question) => question.await,
         None => std::future::pending().await,

@@ -11,7 +11,8 @@ use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::connection::{Stream, Target, connect};
 use crate::event::Login;
@@ -21,6 +22,26 @@ use crate::tls::Tls;
 
 /// How long a server may be silent before it is asked whether it is well, and how long it may take to answer that.
 pub const SILENCE: Duration = Duration::from_secs(1);
+
+/// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
+pub const IDLE_AFTER: Duration = Duration::from_secs(5);
+
+/// How a proxy begins its answer to `DBSIZE` while one of its groups is down.
+const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
+/// How a server without a majority begins its answer to `GROUP VERDICT`.
+const NOT_SERVING: &str = "Not serving";
+/// The pause before such a server is asked again. An election may be about to end.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// The result of a health check, from the worst to the best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    /// The server hangs, cannot be reached, or has no majority.
+    Unwell,
+    /// It is a proxy that works, but cannot reach all of its groups.
+    LacksGroups,
+    Well,
+}
 
 /// A connection, encrypted or not.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -86,36 +107,72 @@ impl Upstream {
 
     /// Whether to leave a server that is silent: it is not well, and another one is.
     pub async fn is_worse(&self, server: &Arc<str>) -> bool {
-        if self.check(server, SILENCE).await.is_ok() {
-            return false;
-        }
-        for other in self.servers.iter().filter(|other| *other != server) {
-            if self.check(other, SILENCE).await.is_ok() {
-                return true;
-            }
-        }
-        false
+        self.better_than(server, self.condition(server).await).await.is_some()
     }
 
-    /// Reads something. The server needs a majority for that.
+    pub(crate) async fn condition(&self, server: &Arc<str>) -> Condition {
+        match timeout(SILENCE, self.ask(server)).await {
+            Ok(Ok(Ok(Frame::Error(text)))) if text.starts_with(NEEDS_ALL_GROUPS) => Condition::LacksGroups,
+            Ok(Ok(Ok(Frame::Error(text)))) if Relay::is_temporary(&text) => Condition::Unwell,
+            Ok(Ok(Err(Refusal { text, .. }))) if Relay::is_temporary(text.as_bytes()) => Condition::Unwell,
+            Ok(Ok(_)) => Condition::Well,
+            Ok(Err(_)) | Err(_) => Condition::Unwell,
+        }
+    }
+
+    /// Asks the other servers at once, and returns the first one whose condition is better than that of this server.
+    pub(crate) async fn better_than(&self, server: &Arc<str>, condition: Condition) -> Option<Arc<str>> {
+        if condition == Condition::Well {
+            return None;
+        }
+        let mut checks = JoinSet::new();
+        for other in self.servers.iter().filter(|other| *other != server).cloned() {
+            let upstream = self.clone();
+            checks.spawn(async move { (upstream.condition(&other).await > condition).then_some(other) });
+        }
+        while let Some(check) = checks.join_next().await {
+            if let Ok(Some(other)) = check {
+                return Some(other);
+            }
+        }
+        None
+    }
+
+    /// Reads something, for which a server needs a majority. The question names no key, because a proxy would only ask the group of that key.
     async fn ask(&self, server: &Arc<str>) -> io::Result<Result<Frame, Refusal>> {
         let mut socket = match self.connect(server).await? {
             Ok(socket) => socket,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let mut bytes = BytesMut::new();
-        encode_command(&mut bytes, &["EXISTS", "health"]);
-        socket.write_all_buf(&mut bytes).await?;
-        socket.flush().await?;
-        let mut decoder = ReplyDecoder::new(ReplyLimits::default());
+        let answer = call(&mut socket, &["DBSIZE"]).await?;
+        if !matches!(&answer, Frame::Error(text) if !Relay::is_temporary(text)) {
+            return Ok(Ok(answer));
+        }
+        // The user has no permission for it, and a server says that with or without a majority. The next question needs no permission.
+        // An old server does not know it, and then counts as well because it answers.
         loop {
-            match decoder.decode(&mut bytes).map_err(io::Error::other)? {
-                Some(frame) => return Ok(Ok(frame)),
-                None if socket.read_buf(&mut bytes).await? == 0 => {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                None => {}
+            let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
+            if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {
+                return Ok(Ok(verdict));
             }
+            sleep(ASK_AGAIN_AFTER).await;
+        }
+    }
+}
+
+async fn call(socket: &mut Box<dyn Socket>, words: &[&str]) -> io::Result<Frame> {
+    let mut bytes = BytesMut::new();
+    encode_command(&mut bytes, words);
+    socket.write_all_buf(&mut bytes).await?;
+    socket.flush().await?;
+    let mut decoder = ReplyDecoder::new(ReplyLimits::default());
+    loop {
+        match decoder.decode(&mut bytes).map_err(io::Error::other)? {
+            Some(frame) => return Ok(frame),
+            None if socket.read_buf(&mut bytes).await? == 0 => {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            None => {}
         }
     }
 }

@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Leave, NotRedis, Output, RawReplies, RawReply, Relay, UNSENT};
-use quorate_client::upstream::Socket;
+use quorate_client::time_limit::{TimeLimit, milliseconds};
+use quorate_client::upstream::{IDLE_AFTER, SILENCE, Socket};
+use quorate_keyspace::commands::is_word;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::Shared;
+use crate::attempt::{self, Attempt, Outcome};
 use crate::health::Choice;
 use crate::memory::Share;
 use crate::spare::Left;
 
-const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// Pauses between attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Commands that may wait for an answer. Above this limit, the client waits.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 << 20;
 /// Memory for a command, besides its bytes.
@@ -29,8 +28,6 @@ const COMMAND_OVERHEAD_BYTES: usize = 256;
 pub(crate) const LAST_WAIT: Duration = Duration::from_secs(3);
 /// A command that makes servers close the connection, or crash, does so soon.
 const CLOSED_SOON: Duration = Duration::from_secs(1);
-/// A server answers within 4 seconds, if only with an error. So a connection that has lasted longer was good.
-const GOOD_AFTER: Duration = Duration::from_secs(5);
 /// Free space for each read: little as long as little comes, because most clients are idle.
 const READ_BYTES: (usize, usize) = (512, 64 << 10);
 
@@ -79,8 +76,10 @@ struct Link {
 /// Why a connection to a server has ended.
 #[derive(Clone, Copy)]
 enum End {
-    /// For a reason that has nothing to do with the commands.
+    /// The server has failed a health check, or another one is better.
     Left,
+    /// The server runs, but has answered with a temporary error, or has closed the connection.
+    Refused,
     /// The server is well, and has closed it instead of an answer.
     ClosedByCommand,
     /// The server has crashed.
@@ -90,6 +89,7 @@ enum End {
 /// The client must be disconnected.
 pub(crate) struct Over;
 
+#[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct Client {
     shared: Arc<Shared>,
     choice: watch::Receiver<Choice>,
@@ -104,8 +104,16 @@ struct Client {
     link: Option<Link>,
     /// The client sends nothing any more.
     is_leaving: bool,
+    attempt: Option<Attempt>,
+    /// Failed attempts since the last answer. The pause before the next one grows with them.
     failures: u32,
-    failing_since: Option<Instant>,
+    limit: TimeLimit,
+    /// When the client sent its last commands.
+    used_at: Instant,
+    /// No server has passed the last health check.
+    is_down: bool,
+    /// The client has asked for `CLIENT TRACKING`. The relay does not know that if it only passes the commands on.
+    may_cache: bool,
     /// Why the last attempt has failed.
     reason: String,
     /// The client must connect again, because it has missed something.
@@ -115,8 +123,10 @@ struct Client {
 /// Serves a client until it leaves.
 pub(crate) async fn serve(shared: Arc<Shared>, socket: Box<dyn Socket>) {
     shared.metrics.clients.inc();
+    let mut choice = shared.health.choice();
+    let is_down = !choice.borrow_and_update().is_well;
     let mut client = Client {
-        choice: shared.health.choice(),
+        choice,
         shared: shared.clone(),
         relay: Relay::default().behind_router(shared.health.is_of_group()),
         out: Output::default(),
@@ -127,8 +137,12 @@ pub(crate) async fn serve(shared: Arc<Shared>, socket: Box<dyn Socket>) {
         share: shared.memory.share(),
         link: None,
         is_leaving: false,
+        attempt: None,
         failures: 0,
-        failing_since: None,
+        limit: TimeLimit::new(milliseconds(shared.settings.wait)),
+        used_at: Instant::now(),
+        is_down,
+        may_cache: false,
         reason: "no server has answered yet".to_owned(),
         has_missed: false,
     };
@@ -146,6 +160,7 @@ impl Client {
     /// Waits until something happens, and handles it.
     async fn step(&mut self, reader: &mut Reader, writer: &mut Writer) -> Result<(), Over> {
         self.answer();
+        let deadline = self.check_time();
         if !self.relay.is_connected() {
             self.link = None;
         }
@@ -155,12 +170,15 @@ impl Client {
             return Err(Over);
         }
         self.count_bytes()?;
-        if self.relay.needs_connection() {
-            self.connect().await;
-            return Ok(());
+        if !self.relay.needs_connection() {
+            self.attempt = None;
+        } else if self.attempt.is_none() {
+            self.attempt = Some(attempt::begin(self.shared.clone(), self.failures, self.relay.is_new()));
         }
+        // Commands that were read must reach a server before the client's end is noticed, or they would never run.
+        let may_read = self.attempt.is_none() || self.relay.is_idle();
         let ends_link = self.is_leaving && self.relay.has_sent_all() && self.out.server.is_empty();
-        let has_room = !self.is_leaving && self.pending_bytes < self.room();
+        let has_room = may_read && !self.is_leaving && self.pending_bytes < self.room();
         let server = self.link.as_ref().map(|link| link.server);
         let (replies, commands) = match &mut self.link {
             Some(link) => (Some(&mut link.replies), Some(&mut link.commands)),
@@ -187,15 +205,65 @@ impl Client {
                 Ok(_) => self.on_commands()?,
             },
             // The sender lives as long as the proxy.
-            _ = self.choice.changed() => {
-                let choice = *self.choice.borrow_and_update();
-                // If the proxy stops, the next step notices it.
-                if choice.is_well && server.is_some_and(|server| server != choice.server) {
-                    self.end_link(End::Left);
-                }
-            }
+            _ = self.choice.changed() => self.on_choice(),
+            outcome = attempt::outcome_of(&mut self.attempt) => self.on_attempt(outcome),
+            // The next step gives up.
+            () = until(deadline) => {}
         }
         Ok(())
+    }
+
+    // ---- time -------------------------------------------------------------------------------------------------
+
+    /// Gives up the commands if their time is over. Otherwise, returns when it will be.
+    fn check_time(&mut self) -> Option<Instant> {
+        // A subscriber and a client with its own session are always waiting: the relay does not count their answers.
+        if self.relay.is_idle() && !self.relay.is_waiting() {
+            self.limit.restart();
+            return None;
+        }
+        if self.is_down {
+            // The commands for other groups wait behind this one, so each of many must not wait for long.
+            let since = self.shared.health.group_is_down_since().unwrap_or_else(Instant::now);
+            self.limit.server_failed(self.shared.clock_ms(since));
+        }
+        let deadline_ms = self.limit.deadline_ms()?;
+        if !self.limit.is_over(self.shared.clock_ms(Instant::now())) {
+            return self.shared.started_at.checked_add(Duration::from_millis(deadline_ms));
+        }
+        if self.is_down {
+            self.reason = self.shared.health.trouble();
+        }
+        if self.link.is_some() {
+            self.end_link(End::Left);
+        }
+        self.relay.give_up(&mut self.out);
+        (self.failures, self.attempt) = (0, None);
+        self.limit.restart();
+        self.answer();
+        None
+    }
+
+    /// The health check has found another server, or none. If the proxy stops, the next step notices it.
+    fn on_choice(&mut self) {
+        let choice = *self.choice.borrow_and_update();
+        match self.link.as_ref().map(|link| link.server) {
+            None => {}
+            Some(server) if choice.is_well && server != choice.server => self.end_link(End::Left),
+            Some(_) if choice.is_well && self.is_down => self.limit.server_is_well(),
+            Some(_) if choice.is_well => {}
+            // The other servers may go on without this proxy, and the client would not hear of their changes.
+            Some(_) if self.may_cache => self.end_link(End::Left),
+            Some(_) => self.credit_link(),
+        }
+        self.is_down = !choice.is_well;
+    }
+
+    /// Tells the time limit if the server was well for long enough to have passed a health check during this connection.
+    fn credit_link(&mut self) {
+        if !self.is_down && self.link.as_ref().is_some_and(|link| link.since.elapsed() > SILENCE) {
+            self.limit.server_is_well();
+        }
     }
 
     // ---- memory -----------------------------------------------------------------------------------------------
@@ -223,9 +291,19 @@ impl Client {
     // ---- the client -------------------------------------------------------------------------------------------
 
     fn on_commands(&mut self) -> Result<(), Over> {
+        let now = Instant::now();
+        if now - std::mem::replace(&mut self.used_at, now) > IDLE_AFTER {
+            self.relay.was_idle();
+        }
         loop {
             match self.commands.decode(&mut self.input.bytes) {
                 Ok(Some(Incoming::Command(command))) => {
+                    if let [name, first, mode, ..] = command.arguments()
+                        && is_word(name, "client")
+                        && is_word(first, "tracking")
+                    {
+                        self.may_cache |= is_word(mode, "on");
+                    }
                     let mut bytes = BytesMut::new();
                     encode_command(&mut bytes, command.arguments());
                     self.pending_bytes += bytes.len() + COMMAND_OVERHEAD_BYTES;
@@ -250,7 +328,8 @@ impl Client {
         for answer in self.out.client.drain(..) {
             match answer {
                 Answer::Reply(RawReply(bytes)) => {
-                    (self.failures, self.failing_since) = (0, None);
+                    self.failures = 0;
+                    self.limit.restart();
                     self.answers.extend_from_slice(&bytes);
                 }
                 Answer::Status(text) => self.answers.extend_from_slice(format!("+{text}\r\n").as_bytes()),
@@ -291,49 +370,19 @@ impl Client {
 
     // ---- the server -------------------------------------------------------------------------------------------
 
-    /// Connects to the server that answers, or gives up.
-    async fn connect(&mut self) {
-        // The commands for other groups wait behind this one, so each of many must not wait for long.
-        if let Some(since) = self.shared.health.group_is_down_since().filter(|_| !self.relay.is_idle()) {
-            self.failing_since = Some(self.failing_since.map_or(since, |own| own.min(since)));
-            self.reason = self.shared.health.trouble();
-        }
-        let deadline = self.failing_since.map(|since| since + self.shared.settings.wait);
-        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            self.relay.give_up(&mut self.out);
-            (self.failures, self.failing_since) = (0, None);
-            return;
-        }
-        let Choice { server, is_well, .. } = *self.choice.borrow_and_update();
-        if !is_well {
-            let since = *self.failing_since.get_or_insert_with(Instant::now);
-            let _ = timeout_at(since + self.shared.settings.wait, self.choice.changed()).await;
-            return;
-        }
-        if self.failures > 0 {
-            let pause = PAUSE_MIN.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
-            sleep(pause.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
-        }
-        let spare = if self.relay.is_new() { self.shared.spare.take(server) } else { None };
-        if let Some(Left { socket, server, session }) = spare {
-            self.relay.continue_session(session);
-            let first = self.clean_up();
-            self.begin(socket, server, &first);
-            return;
-        }
-        // The semaphore is never closed.
-        let shared = self.shared.clone();
-        let _place = shared.connecting.acquire().await;
-        match timeout(CONNECT_WAIT, shared.health.connect(server)).await {
-            Ok(Ok(Ok(socket))) => self.begin(socket, server, &[]),
-            Ok(Ok(Err(refusal))) => {
-                self.reason = format!("the login of the proxy was refused: {}", refusal.text);
-                self.has_failed();
+    fn on_attempt(&mut self, outcome: Outcome) {
+        self.attempt = None;
+        match outcome {
+            Outcome::Spare(Left { socket, server, session }) => {
+                self.relay.continue_session(session);
+                let first = self.clean_up();
+                self.begin(socket, server, &first);
             }
-            Ok(Err(_)) | Err(_) => {
-                self.reason = format!("no connection to {}", self.shared.health.server(server));
-                self.has_failed();
-                self.shared.health.is_well(server).await;
+            Outcome::Connected { socket, server } => self.begin(socket, server, &[]),
+            Outcome::Failed(reason) => {
+                self.reason = reason;
+                self.limit.server_failed(self.shared.clock_ms(Instant::now()));
+                self.count_failure();
             }
         }
     }
@@ -357,8 +406,11 @@ impl Client {
             server,
             since: Instant::now(),
         });
+        self.limit.connected(self.shared.clock_ms(Instant::now()));
         self.out.server.clear();
         self.relay.connected(first, &mut self.out);
+        // The choice may have changed during the attempt.
+        self.choice.mark_changed();
     }
 
     async fn on_read(&mut self, read: io::Result<usize>) {
@@ -383,7 +435,7 @@ impl Client {
             };
             if let Err(Leave(reason)) = received {
                 self.reason = String::from_utf8_lossy(&reason).into_owned();
-                self.end_link(End::Left);
+                self.end_link(End::Refused);
             }
         }
         Ok(())
@@ -401,33 +453,43 @@ impl Client {
             let is_alive = health.is_well(server).await;
             if has_crashed {
                 end = End::Crashed { is_soon };
-            } else if is_alive && is_soon {
-                end = End::ClosedByCommand;
+            } else if is_alive {
+                end = if is_soon { End::ClosedByCommand } else { End::Refused };
             }
         }
         self.end_link(end);
     }
 
     fn end_link(&mut self, end: End) {
-        if self.link.as_ref().is_some_and(|link| link.since.elapsed() > GOOD_AFTER) {
-            (self.failures, self.failing_since) = (0, None);
+        self.credit_link();
+        let now_ms = self.shared.clock_ms(Instant::now());
+        match end {
+            End::Left | End::Crashed { .. } => self.limit.server_failed(now_ms),
+            End::Refused | End::ClosedByCommand => self.limit.server_refused(now_ms),
         }
-        if !self.relay.is_idle() {
-            self.has_failed();
+        // A client that caches connects again at once, also without a command. It must pause, too, if it is refused again and again.
+        if !self.relay.is_idle() || matches!(end, End::Refused) {
+            self.count_failure();
         }
         self.link = None;
         self.out.server.clear();
         match end {
-            End::Left => self.relay.lost(false, &mut self.out),
+            End::Left | End::Refused => self.relay.lost(false, &mut self.out),
             End::ClosedByCommand => self.relay.lost(true, &mut self.out),
             End::Crashed { is_soon } => self.relay.crashed(is_soon, &mut self.out),
         }
     }
 
-    fn has_failed(&mut self) {
+    fn count_failure(&mut self) {
         self.shared.metrics.lost_connections.inc();
-        self.failures += 1;
-        self.failing_since.get_or_insert_with(Instant::now);
+        self.failures = self.failures.saturating_add(1);
+    }
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }
 

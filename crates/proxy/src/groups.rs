@@ -8,6 +8,7 @@ use quorate_routing::{ClientIds, GroupSet, SharedScripts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::cross_slots::CrossSlots;
 use crate::health::Health;
@@ -60,6 +61,7 @@ impl Groups {
                 metrics,
                 connecting,
                 memory: memory.clone(),
+                started_at: Instant::now(),
             })
         };
         let count = u8::try_from(settings.groups.len()).expect("there are few groups");

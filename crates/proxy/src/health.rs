@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
-use quorate_basis::groups::NOT_SERVING;
 use quorate_client::Refusal;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
 use tokio::sync::{Notify, watch};
@@ -80,6 +79,12 @@ impl Health {
         self.choice.subscribe()
     }
 
+    /// Waits until a server answers, and returns its place.
+    pub(crate) async fn well_server(&self) -> usize {
+        let mut choice = self.choice();
+        choice.wait_for(|choice| choice.is_well).await.expect("the sender is part of `self`").server
+    }
+
     pub(crate) fn server(&self, place: usize) -> &Arc<str> {
         &self.servers[place]
     }
@@ -117,16 +122,7 @@ impl Health {
         let (upstream, name, claim) = (self.upstream(), self.server(server).clone(), self.claim.clone());
         async move {
             if let Some(claim) = claim {
-                let ask = async {
-                    let mut socket = questions::connect(&upstream, &name).await?;
-                    claim.verify(&mut socket).await?;
-                    // Without a login, a server may refuse the read below at once, with or without a majority.
-                    while upstream.login.is_none() && questions::verdict(&mut socket).await?.0 == NOT_SERVING
-                    {
-                        sleep(LEAD).await;
-                    }
-                    io::Result::Ok(())
-                };
+                let ask = async { claim.verify(&mut questions::connect(&upstream, &name).await?).await };
                 let late = || {
                     io::Error::new(io::ErrorKind::TimedOut, format!("it does not serve within {patience:?}"))
                 };

@@ -5,6 +5,7 @@
 //! | module | task |
 //! |---|---|
 //! | `client` | one client: moves bytes between it, its [`Relay`], and a server |
+//! | `attempt` | connects to a server for one client |
 //! | `groups`, `routed` | several groups, and one client of them |
 //! | `cross_slots` | tells the operator about commands whose keys are in several slots |
 //! | `questions` | what servers and other proxies say about themselves |
@@ -22,6 +23,7 @@
 
 #![forbid(unsafe_code)]
 
+mod attempt;
 mod client;
 mod cross_slots;
 mod groups;
@@ -44,12 +46,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_basis::address::Address as HostAndPort;
+use quorate_client::time_limit::milliseconds;
 use quorate_client::upstream::Upstream;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use groups::Groups;
@@ -111,6 +114,14 @@ struct Shared {
     /// Places for clients that connect to a server now: more at once than it accepts would wait for a second and longer.
     connecting: Semaphore,
     memory: Arc<Memory>,
+    started_at: Instant,
+}
+
+impl Shared {
+    /// A time as the time limits of the clients count it.
+    fn clock_ms(&self, time: Instant) -> u64 {
+        milliseconds(time - self.started_at)
+    }
 }
 
 /// Clients that connect to a server at the same time.

@@ -78,9 +78,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Otherwise an answer may wait for the next command.
-                stream.set_nodelay(true)?;
-                rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+                // Without its TCP keepalive, a client that has lost power could take an element from a list two hours later.
+                quorate_sockets::listener::prepare(&stream)?;
                 Ok(Arrival::Tcp(stream))
             }
             Self::Unix(listener) => Ok(Arrival::Unix(listener.accept().await?.0)),
