@@ -3,14 +3,17 @@
 const { Duplex } = require("node:stream");
 const { performance } = require("node:perf_hooks");
 const { Frames, join, encode } = require("./frames.js");
-const { Health, adviceFor, explain, hasEnded, open, SILENCE_MS } = require("./health.js");
+const { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENCE_MS } = require("./health.js");
 const { Relay, UNKNOWN, UNSENT, line } = require("./relay.js");
+const { TimeLimit } = require("./time_limit.js");
 
 /** Pauses between attempts are random, and at most as long as this. */
 const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
 /** A command that makes a server crash does so soon. */
 const CRASHED_SOON_MS = 1_000;
+/** After this time without a command, a connection may have ended unnoticed (`Relay.wasIdle`). */
+const IDLE_AFTER_MS = 5_000;
 
 /** No server has answered in time. The message says whether the command may have run. */
 class NoAnswer extends Error {
@@ -50,9 +53,10 @@ class Connection extends Duplex {
     this.at = Math.floor(Math.random() * servers.length);
     /** The socket is connected. */
     this.isOpen = false;
-    /** An answer is missing, and when the server was heard last. */
-    this.isWaiting = false;
+    /** The server must not be silent, and when it was heard last. */
+    this.isWatched = false;
     this.heardAt = 0;
+    this.limit = new TimeLimit(retryFor);
     this.pause = PAUSE_MIN_MS;
     /** Those who want to save the state. */
     this.savers = [];
@@ -62,6 +66,7 @@ class Connection extends Duplex {
   // ---- the library --------------------------------------------------------------------------------------------
 
   _write(chunk, _encoding, done) {
+    if (this.relay.isIdle && performance.now() - this.heardAt > IDLE_AFTER_MS) this.relay.wasIdle();
     for (const command of this.commands.read(chunk)) this.relay.command(command);
     this.stepSoon();
     done();
@@ -185,6 +190,8 @@ class Connection extends Duplex {
     const socket = open(this.servers[this.at], this.options, () => {
       this.isOpen = true;
       this.openedAt = performance.now();
+      this.limit.connected(this.openedAt);
+      this.setDeadline();
       this.relay.connected();
       this.step();
     });
@@ -195,7 +202,7 @@ class Connection extends Duplex {
         this.receive(replies.read(chunk));
       } catch (error) {
         if (error.code !== "NOT_REDIS") throw error;
-        this.fail(error);
+        this.refuse(error);
       }
     });
     socket.on("error", (error) => {
@@ -206,7 +213,8 @@ class Connection extends Duplex {
       const hasCrashed = socket === this.socket && this.relay.isWaiting && (await hasEnded(this.servers[this.at]));
       if (socket !== this.socket) return;
       if (hasCrashed) this.relay.crashed(performance.now() - this.openedAt < CRASHED_SOON_MS);
-      this.fail(error);
+      if (this.isOpen && !hasCrashed) this.refuse(error);
+      else this.fail(error);
     });
   }
 
@@ -219,11 +227,14 @@ class Connection extends Duplex {
       // This answers no command, but the wish to continue a session.
       if (isSaved && !relay.isSaved) this.refuseToSave(new Error(String(relay.toClient.pop()).slice(1).trimEnd()));
       if (reason) {
-        this.fail(new Error(reason));
+        this.refuse(new Error(reason));
         return;
       }
     }
-    if (relay.toClient.length > 0) this.succeed();
+    if (relay.toClient.length > 0) {
+      this.limit.restart();
+      this.succeed();
+    }
     this.step();
   }
 
@@ -231,10 +242,8 @@ class Connection extends Duplex {
   succeed() {
     this.hasAnswered = true;
     this.unusable = 0;
-    if (!this.deadline) return;
-    clearTimeout(this.deadline);
-    this.deadline = undefined;
     this.pause = PAUSE_MIN_MS;
+    this.setDeadline();
   }
 
   close() {
@@ -245,6 +254,12 @@ class Connection extends Duplex {
     this.health = undefined;
   }
 
+  /** The server runs, but has answered with a temporary error or closed the connection. */
+  refuse(cause) {
+    this.limit.serverRefused(performance.now());
+    this.fail(cause);
+  }
+
   /** The connection has ended, or is of no use any more. Another server may answer, after a pause if it is not known. */
   fail(cause, other) {
     const advice = this.hasAnswered ? undefined : adviceFor(cause);
@@ -253,7 +268,7 @@ class Connection extends Duplex {
     this.close();
     this.relay.lost(false);
     this.at = other ?? (this.at + 1) % this.servers.length;
-    if (this.relay.needsConnection) this.expire(cause);
+    this.expire(cause);
     if (this.relay.needsConnection && this.unusable >= this.servers.length) {
       this.giveUp();
       return;
@@ -271,14 +286,23 @@ class Connection extends Duplex {
   /** After the first failure, an answer must come in time if somebody waits for one. */
   expire(cause) {
     this.cause = cause;
-    if (this.relay.isIdle && this.savers.length === 0) return;
-    this.deadline ??= setTimeout(() => this.giveUp(), this.retryFor);
+    const { relay, limit } = this;
+    // The relay does not count the commands of a subscriber, so a subscriber is always waiting.
+    if (relay.isIdle && !relay.getsMessages && this.savers.length === 0) limit.restart();
+    else limit.serverFailed(performance.now());
+    this.setDeadline();
+  }
+
+  setDeadline() {
+    const { deadline } = this.limit;
+    clearTimeout(this.deadline);
+    this.deadline = deadline === undefined ? undefined : setTimeout(() => this.giveUp(), Math.max(0, deadline - performance.now()));
   }
 
   giveUp() {
     const { relay, servers } = this;
-    clearTimeout(this.deadline);
-    this.deadline = undefined;
+    this.limit.restart();
+    this.setDeadline();
     this.pause = PAUSE_MIN_MS;
     this.close();
     relay.giveUp();
@@ -298,49 +322,57 @@ class Connection extends Duplex {
 
   // ---- silence ------------------------------------------------------------------------------------------------
 
-  /** Watches the server while an answer is missing. */
+  /** Watches the server while an answer is missing. A client that caches depends on its messages, also without a command. */
   watch() {
-    const isWaiting = this.isOpen && this.relay.isWaiting;
-    if (isWaiting && !this.isWaiting) this.heardAt = performance.now();
-    this.isWaiting = isWaiting;
-    if (isWaiting) this.silenceTimer ??= setTimeout(() => this.check(), SILENCE_MS);
+    const isWatched = this.isOpen && (this.relay.isWaiting || this.relay.caches);
+    if (isWatched && !this.isWatched) this.heardAt = performance.now();
+    this.isWatched = isWatched;
+    if (isWatched) this.silenceTimer ??= setTimeout(() => this.check(), SILENCE_MS);
   }
 
   async check() {
-    const { heardAt, socket } = this;
-    const isSilent = () => this.isWaiting && this.heardAt === heardAt && this.socket === socket;
-    const rest = heardAt + SILENCE_MS - performance.now();
-    if (this.isWaiting && rest <= 0) {
-      const { login } = this.relay;
-      if (!this.health || this.health.isClosed) this.health = new Health(this.servers[this.at], this.options, login);
-      if (await this.health.isWell()) {
-        this.succeed();
-        if (isSilent()) this.heardAt = performance.now();
-      } else {
-        this.health?.close();
-        this.health = undefined;
-        const other = isSilent() ? await this.findOther(login) : undefined;
-        const cause = new Error(`${nameOf(this.servers[this.at])} is silent`);
-        if (isSilent() && other !== undefined) this.fail(cause, other);
-        // The others are slow, too.
-        else if (isSilent()) this.expire(cause);
-      }
-    } else if (!this.isWaiting) {
+    const rest = this.heardAt + SILENCE_MS - performance.now();
+    if (this.isWatched && rest <= 0) {
+      await this.lookAfterTheServer();
+    } else if (!this.isWatched) {
       this.health?.close();
       this.health = undefined;
     }
     this.silenceTimer = undefined;
-    if (this.isWaiting && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), rest > 0 ? rest : SILENCE_MS);
+    if (this.isWatched && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), rest > 0 ? rest : SILENCE_MS);
   }
 
-  /** Another server that is well. */
-  findOther(login) {
+  /** The server is silent. Another one is used only if that is better. */
+  async lookAfterTheServer() {
+    const { heardAt, socket, relay } = this;
+    const isSilent = () => this.isWatched && this.heardAt === heardAt && this.socket === socket;
+    const name = nameOf(this.servers[this.at]);
+    if (!this.health || this.health.isClosed) this.health = new Health(this.servers[this.at], this.options, relay.login);
+    const condition = await this.health.check();
+    if (!isSilent()) return;
+    const cause = new Error(`${name} ${condition === Condition.UNWELL ? "is silent" : "cannot reach all groups"}`);
+    // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+    if (condition === Condition.WELL || (condition === Condition.LACKS_GROUPS && isBlocked(relay))) {
+      this.limit.serverIsWell();
+      this.succeed();
+    } else {
+      this.expire(cause);
+    }
+    const other = condition === Condition.WELL ? undefined : await this.findBetter(condition);
+    if (!isSilent()) return;
+    // The other servers may go on without a client that caches, and it would not hear of their changes.
+    if (other !== undefined || (condition === Condition.UNWELL && relay.caches)) this.fail(cause, other);
+    else if (condition === Condition.WELL) this.heardAt = performance.now();
+  }
+
+  /** Another server whose condition is better than this one. */
+  findBetter(condition) {
     const checks = this.servers.map(async (server, at) => {
       if (at === this.at) throw new Error("is silent");
-      const health = new Health(server, this.options, login);
-      const isWell = await health.isWell();
+      const health = new Health(server, this.options, this.relay.login);
+      const isBetter = (await health.check()) > condition;
       health.close();
-      if (!isWell) throw new Error("is silent, too");
+      if (!isBetter) throw new Error("is no better");
       return at;
     });
     return Promise.any(checks).catch(() => undefined);

@@ -2,14 +2,31 @@
 
 const net = require("node:net");
 const tls = require("node:tls");
-const { Frames, encode } = require("./frames.js");
-const { isTemporary } = require("./relay.js");
+const { waits } = require("./crashes.js");
+const { Frames, encode, texts } = require("./frames.js");
+const { errorOf, isTemporary } = require("./reply.js");
 
 /** How long a server may be silent before it is asked whether it is well, and how long it may take to answer that. */
 const SILENCE_MS = 1_000;
 const CONNECT_TIMEOUT_MS = 3_000;
 const KEEP_ALIVE_MS = 10_000;
-const QUESTION = encode(["EXISTS", "health"]);
+/** A server needs a majority for this read. It names no key, because a proxy would only ask the group of that key. */
+const READ = encode(["DBSIZE"]);
+/** A server refuses a user without the permission for `READ` with or without a majority. This question needs no permission. */
+const VERDICT = encode(["GROUP", "VERDICT"]);
+/** How a proxy begins its answer to `READ` while one of its groups is down. */
+const NEEDS_ALL_GROUPS = "CLUSTERDOWN this command needs all groups";
+/** How a server without a majority begins its answer to `VERDICT`. */
+const NOT_SERVING = "Not serving";
+
+/** The result of a health check, from the worst to the best. */
+const Condition = {
+  /** The server hangs, cannot be reached, or has no majority. */
+  UNWELL: 0,
+  /** It is a proxy that works, but cannot reach all of its groups. */
+  LACKS_GROUPS: 1,
+  WELL: 2,
+};
 
 /** Connects to a server, which is `{ host, port }` or `{ path }`. */
 function open(server, { tls: security, connectTimeout = CONNECT_TIMEOUT_MS }, connected) {
@@ -61,6 +78,14 @@ function hasEnded(server) {
   });
 }
 
+/** Whether the client of a relay is waiting for an element or a message, so that a long silence says nothing about the server. */
+function isBlocked({ commands }) {
+  for (let place = 0; place < commands.length; place += 1) {
+    if (!commands.at(place).isAnswered) return waits(commands.at(place));
+  }
+  return true;
+}
+
 /** Asks a server an easy question on a connection of its own. A command may take as long as it needs, but the answer to this may not. */
 class Health {
   /** `login` are the commands with which the client has logged in. */
@@ -68,14 +93,13 @@ class Health {
     this.settle = () => {};
     this.socket = open(server, options, () => {});
     this.socket.on("error", () => {});
-    this.socket.on("close", () => this.settle(false));
+    this.socket.on("close", () => this.settle());
     const answers = new Frames();
     let missing = login.length;
     this.socket.on("data", (chunk) => {
       for (const answer of answers.read(chunk)) {
         if (missing > 0) missing -= 1;
-        // Without a permission, it is well all the same.
-        else this.settle(!isTemporary(answer));
+        else this.settle(answer);
       }
     });
     for (const command of login) this.socket.write(command.bytes);
@@ -85,21 +109,36 @@ class Health {
     return this.socket.destroyed;
   }
 
-  isWell() {
+  /** Finds out the `Condition` of the server. */
+  async check() {
+    const timer = setTimeout(() => this.close(), SILENCE_MS);
+    try {
+      const read = await this.ask(READ);
+      if (read && errorOf(read).startsWith(NEEDS_ALL_GROUPS)) return Condition.LACKS_GROUPS;
+      if (!read || isTemporary(read)) return Condition.UNWELL;
+      if (!errorOf(read)) return Condition.WELL;
+      const verdict = await this.ask(VERDICT);
+      // An old server does not know the question, and counts as well because it answers.
+      const isUnwell = !verdict || isTemporary(verdict) || String(texts(verdict)[0]) === NOT_SERVING;
+      return isUnwell ? Condition.UNWELL : Condition.WELL;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /** The answer, or `undefined` if the connection ends before it. */
+  ask(question) {
     return new Promise((resolve) => {
-      const timer = setTimeout(() => this.close(), SILENCE_MS);
-      this.settle = (isWell) => {
-        clearTimeout(timer);
-        resolve(isWell);
-      };
-      this.socket.write(QUESTION.bytes);
+      this.settle = resolve;
+      if (this.isClosed) resolve();
+      else this.socket.write(question.bytes);
     });
   }
 
   close() {
     this.socket.destroy();
-    this.settle(false);
+    this.settle();
   }
 }
 
-module.exports = { Health, adviceFor, explain, hasEnded, open, SILENCE_MS };
+module.exports = { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENCE_MS };

@@ -87,6 +87,15 @@ class Relayed(Connection):
             self.disconnect()
             raise
 
+    def can_read(self, timeout: float = 0) -> bool:
+        parser: Any = self._parser
+        reader = getattr(parser, "_reader", None)
+        # With hiredis, redis-py 8 would wait for the socket itself. The relay could then not leave a silent server, and its own answers
+        # would look like messages. Older versions keep the next answer in the parser, and read as the parser in Python does.
+        if reader is None or hasattr(parser, "_next_response"):
+            return super().can_read(timeout)
+        return bool(reader.has_data() or parser.read_from_socket(timeout, raise_on_timeout=False))
+
     def _connect(self) -> Any:
         if self._channel is not None:
             self._state = self._channel.relay.state() or self._state

@@ -15,10 +15,13 @@ from typing import Any
 from redis.exceptions import RedisError
 
 from .frames import Commands, NotRedis, Replies, encoded
+from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict, logins
 from .reply import FORGET
-from .servers import SILENCE, Attempts, has_ended, is_well, missing_file, question
+from .servers import IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
 
 READ_BYTES = 1 << 16
+# After a pause of this many seconds, a command first looks whether the server has closed the connection. A busy client saves the system call.
+LOOK_AFTER = 0.005
 WOULD_BLOCK = (BlockingIOError, SSLWantReadError, SSLWantWriteError)
 
 
@@ -42,6 +45,20 @@ def read(source: socket.socket) -> bytes | None:
         return data
     except WOULD_BLOCK:
         return None
+
+
+def last_answer(connection: socket.socket, commands: list[bytes], deadline: float) -> bytes:
+    """Sends short commands, and returns the answer to the last one."""
+    connection.send(b"".join(commands))
+    replies, answers = Replies(), list[bytes]()
+    while len(answers) < len(commands):
+        if not wait_for(connection, False, max(0.0, deadline - time.monotonic())):
+            raise socket.timeout("it does not answer")
+        data = read(connection)
+        if data == b"":
+            raise ConnectionResetError("it has closed the connection")
+        answers += [part for part, count in replies.feed(data or b"") for _ in range(count)]
+    return answers[-1]
 
 
 class Channel:
@@ -87,7 +104,7 @@ class Channel:
         try:
             with self._lock:
                 if not self.relay.is_waiting:
-                    self._silent_since = time.monotonic()
+                    self._end_pause()
                 for part, count in self._commands.feed(data):
                     self.relay.command(part, count)
                 self._is_subscriber = self.relay.is_listening
@@ -98,7 +115,7 @@ class Channel:
 
     def recv(self, size: int, flags: int = 0) -> bytes:
         try:
-            return self._receive(size)
+            return self._receive(size, bool(flags & socket.MSG_PEEK))
         except (socket.timeout, RedisError):
             raise
         except BaseException:
@@ -107,7 +124,7 @@ class Channel:
             raise
 
     def recv_into(self, buffer: Any, size: int = 0, flags: int = 0) -> int:
-        data = self.recv(size or len(buffer))
+        data = self.recv(size or len(buffer), flags)
         buffer[: len(data)] = data
         return len(data)
 
@@ -161,7 +178,19 @@ class Channel:
 
     # ---- the work -------------------------------------------------------------------------------
 
-    def _receive(self, size: int) -> bytes:
+    def _end_pause(self) -> None:
+        """A command follows. If it went to a connection that has ended, it would count as one that may have run."""
+        now = time.monotonic()
+        pause, self._silent_since = now - self._silent_since, now
+        if pause < LOOK_AFTER or not self.relay.is_idle:
+            return
+        self._attempts.limit.restart()
+        if self._socket is not None and wait_for(self._socket, False, 0):
+            self._read()
+        if pause > IDLE_AFTER:
+            self.relay.was_idle()
+
+    def _receive(self, size: int, is_peek: bool) -> bytes:
         is_quiet = not (self._inbox or self.relay.commands or self.relay.caches or self.relay.is_over)
         if self._timeout == 0 and is_quiet and not (self._is_subscriber or self._is_closed):
             # The usual case: the pool looks whether something was left over.
@@ -175,7 +204,7 @@ class Channel:
                     # It was, because a command was interrupted.
                     return b""
                 if self._inbox:
-                    return self._take(size)
+                    return self._take(size, is_peek)
                 if self._is_closed or self.relay.is_over:
                     if is_owed and not self._is_subscriber:
                         raise self._attempts.closed_error()
@@ -193,7 +222,7 @@ class Channel:
                 self._connect()
             now = time.monotonic()
             ends = [] if deadline is None else [deadline]
-            if self.relay.is_waiting:
+            if self._is_watched:
                 ends.append(self._silent_since + SILENCE)
             wait = max(0.0, min(ends) - now) if ends else None
             connection = self._socket
@@ -205,17 +234,22 @@ class Channel:
             with self._lock:
                 self._read()
             return True
-        elif self.relay.is_waiting and time.monotonic() >= self._silent_since + SILENCE:
+        elif self._is_watched and time.monotonic() >= self._silent_since + SILENCE:
             with self._lock:
                 self._look_after_the_server()
-        return deadline is None or time.monotonic() < deadline
+        return bool(self._inbox) or deadline is None or time.monotonic() < deadline
+
+    @property
+    def _is_watched(self) -> bool:
+        """Whether the server must not be silent. A client that caches depends on its messages, also without a command."""
+        return self.relay.is_waiting or self.relay.caches and self._socket is not None
 
     @property
     def _has_message(self) -> bool:
         first = self._inbox[0]
         return isinstance(first, bytes) and first.startswith(b">")
 
-    def _take(self, size: int) -> bytes:
+    def _take(self, size: int, is_peek: bool) -> bytes:
         first = self._inbox[0]
         if isinstance(first, RedisError):
             self._inbox.popleft()
@@ -223,6 +257,8 @@ class Channel:
         data = (
             first[self._taken : self._taken + size] if self._taken or len(first) > size else first
         )
+        if is_peek:
+            return data
         self._taken += len(data)
         if self._taken == len(first):
             self._inbox.popleft()
@@ -331,7 +367,7 @@ class Channel:
 
     def _leave(self, reason: object) -> None:
         """This server cannot go on."""
-        self._attempts.failed(reason)
+        self._attempts.refused(reason)
         self._attempts.use_next()
         self._disconnect()
 
@@ -342,35 +378,34 @@ class Channel:
             return
         attempts = self._attempts
         has_crashed = self.relay.is_waiting and has_ended(*attempts.address)
-        is_alive = not has_crashed and attempts.is_soon and self._is_well(attempts.at)
-        attempts.failed(reason)
+        is_alive = not has_crashed and attempts.is_soon and self._check(attempts.at) is Condition.WELL
+        if has_crashed:
+            attempts.failed(reason)
+        else:
+            attempts.refused(reason)
         attempts.use_next()
         self._disconnect(is_alive, has_crashed)
 
     def _look_after_the_server(self) -> None:
         """The server is silent although it owes an answer. Another one is used only if that is better."""
         attempts = self._attempts
-        if self._is_well(attempts.at):
-            attempts.succeeded()
-            self._silent_since = time.monotonic()
-            return
-        host, port = attempts.address
-        attempts.failed(f"{host}:{port} does not answer")
-        for place in attempts.others():
+        condition = self._check(attempts.at)
+        attempts.checked(condition, self.relay)
+        for place in [] if condition is Condition.WELL else attempts.others():
             if self._socket is None or wait_for(self._socket, False, 0):
                 return
-            if self._is_well(place):
+            if self._check(place) > condition:
                 attempts.at = place
                 self._disconnect()
                 return
-        if attempts.is_late:
+        # The other servers may go on without this client, which would not hear of their changes.
+        if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
         self._silent_since = time.monotonic()
 
-    def _is_well(self, place: int) -> bool:
+    def _check(self, place: int) -> Condition:
         """Asks on a second connection."""
         deadline = time.monotonic() + SILENCE
-        commands = question(self.relay)
         is_new = self._second is None or self._second[0] != place
         try:
             if is_new:
@@ -378,23 +413,17 @@ class Channel:
                 connection = self._open(*self._attempts.servers[place], SILENCE)
                 connection.setblocking(False)
                 self._second = place, connection
-            else:
-                commands = commands[-1:]
             assert self._second is not None
             _, connection = self._second
-            connection.send(b"".join(commands))
-            replies, answers = Replies(), list[bytes]()
-            while len(answers) < len(commands):
-                if not wait_for(connection, False, max(0.0, deadline - time.monotonic())):
-                    raise socket.timeout("it does not answer")
-                data = read(connection)
-                if data == b"":
-                    raise ConnectionResetError("it has closed the connection")
-                answers += [part for part, count in replies.feed(data or b"") for _ in range(count)]
-            return is_well(answers[-1])
+            commands = [*logins(self.relay), READ] if is_new else [READ]
+            condition = condition_after_read(last_answer(connection, commands, deadline))
+            if condition is None:
+                return condition_after_verdict(last_answer(connection, [VERDICT], deadline))
+            return condition
         except (OSError, RedisError, NotRedis) as error:
             self._close_second()
-            return not is_new and not isinstance(error, socket.timeout) and self._is_well(place)
+            is_final = is_new or isinstance(error, socket.timeout)
+            return Condition.UNWELL if is_final else self._check(place)
 
     def _close_second(self) -> None:
         if self._second is not None:

@@ -15,14 +15,18 @@ from redis.backoff import NoBackoff
 from redis.connection import DefaultParser, parse_url
 from redis.exceptions import ConnectionError, RedisError, ResponseError
 
-from .frames import NotRedis, encoded, texts
+from .frames import NotRedis
+from .health import Condition, is_blocked
 from .relay import Relay
-from .reply import TEMPORARY, Answer, NoReply
+from .reply import Answer, NoReply
+from .time_limit import TimeLimit
 
 # A command may take as long as it wants, but after this time without a sign, the client asks on another connection whether the
 # server is well. That answer may take as long.
 SILENCE = 1.0
 CONNECT_TIMEOUT = 3.0
+# After this time without a command, in seconds, a connection may have ended unnoticed (`Relay.was_idle`).
+IDLE_AFTER = 5.0
 # A command that makes a server close the connection, or crash, does so within this time, in seconds.
 CLOSED_SOON = 1.0
 # A session lives for this much longer than commands are repeated, in seconds. So those of killed processes end soon.
@@ -245,8 +249,7 @@ class Attempts:
         self.retry_for = retry_for
         self.pause = 0.0
         self.connected_at = 0.0
-        # The first failure since an answer.
-        self.failed_at: float | None = None
+        self.limit = TimeLimit(retry_for)
         self.reason = ""
         # How many servers in a row cannot be used with these settings.
         self.unusable = 0
@@ -266,8 +269,28 @@ class Attempts:
         return [(self.at + step) % count for step in range(1, count)]
 
     def failed(self, reason: object) -> None:
-        if self.failed_at is None:
-            self.failed_at = time.monotonic()
+        """The server cannot be reached, has crashed, or has failed a health check."""
+        self.limit.server_failed(time.monotonic())
+        self._explain(reason)
+
+    def refused(self, reason: object) -> None:
+        """The server runs, but has answered with a temporary error or closed the connection."""
+        self.limit.server_refused(time.monotonic())
+        self._explain(reason)
+
+    def checked(self, condition: Condition, relay: Relay) -> None:
+        """The server is silent, and a health check has found this."""
+        host, port = self.address
+        if condition is Condition.UNWELL:
+            self.failed(f"{host}:{port} does not answer")
+        elif condition is Condition.LACKS_GROUPS and not is_blocked(relay):
+            self.failed(f"{host}:{port} cannot reach all groups")
+        else:
+            # A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+            self.limit.server_is_well()
+            self.pause, self.unusable, self.servers.have_answered = 0.0, 0, True
+
+    def _explain(self, reason: object) -> None:
         self.reason = str(reason) or type(reason).__name__
         help = advice(reason)
         self.unusable = 0 if help is None else self.unusable + 1
@@ -277,6 +300,7 @@ class Attempts:
 
     def connected(self) -> None:
         self.connected_at = time.monotonic()
+        self.limit.connected(self.connected_at)
 
     @property
     def is_soon(self) -> bool:
@@ -297,7 +321,8 @@ class Attempts:
 
     def begin(self) -> None:
         """The next command has its own time."""
-        self.failed_at, self.pause, self.unusable = None, 0.0, 0
+        self.limit.restart()
+        self.pause, self.unusable = 0.0, 0
 
     @property
     def is_hopeless(self) -> bool:
@@ -306,9 +331,7 @@ class Attempts:
 
     @property
     def is_late(self) -> bool:
-        if self.failed_at is None:
-            return False
-        return self.is_hopeless or time.monotonic() > self.failed_at + self.retry_for
+        return self.is_hopeless or self.limit.is_over(time.monotonic())
 
     def error(self, answer: Answer) -> RedisError | None:
         """The exception for an answer that the library cannot read."""
@@ -332,14 +355,3 @@ class Attempts:
             f"servers that are well have closed the connection instead of an answer, at last {host}:{port}. "
             f"The command may have run. Their logs say why"
         )
-
-
-def question(relay: Relay) -> list[bytes]:
-    """Commands that show whether a server is well. Each gets one answer, and the last one counts."""
-    logins = [data for data, is_login in relay.settings.values() if is_login]
-    return [*logins, encoded(b"EXISTS", b"quorate")]
-
-
-def is_well(reply: bytes) -> bool:
-    """Whether the answer comes from a server that works. It may refuse the command."""
-    return not (reply[:1] in (b"-", b"!") and next(texts(b"+" + reply[1:])).startswith(TEMPORARY))

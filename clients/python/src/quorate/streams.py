@@ -9,12 +9,26 @@ from typing import Any
 from redis.exceptions import RedisError
 
 from .frames import Commands, NotRedis, Replies, encoded
+from .health import READ, VERDICT, Condition, condition_after_read, condition_after_verdict, logins
 from .reply import FORGET
-from .servers import SILENCE, Attempts, has_ended, is_well, missing_file, question
+from .servers import IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
 
 READ_BYTES = 1 << 16
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+async def last_answer(streams: Streams, commands: list[bytes]) -> bytes:
+    """Sends short commands, and returns the answer to the last one."""
+    reader, writer = streams
+    writer.write(b"".join(commands))
+    replies, answers = Replies(), list[bytes]()
+    while len(answers) < len(commands):
+        data = await reader.read(READ_BYTES)
+        if not data:
+            raise ConnectionResetError("it has closed the connection")
+        answers += [part for part, count in replies.feed(data) for _ in range(count)]
+    return answers[-1]
 
 
 class Link(asyncio.Protocol):
@@ -75,7 +89,7 @@ class Channel:
         if self._is_closed:
             raise BrokenPipeError("the connection was closed")
         if not self.relay.is_waiting:
-            self._silent_since = self._loop.time()
+            self._end_pause()
         for part in parts:
             for commands, count in self._commands.feed(part):
                 self.relay.command(commands, count)
@@ -130,6 +144,18 @@ class Channel:
         await self._beginning
 
     # ---- the connection -------------------------------------------------------------------------
+
+    def _end_pause(self) -> None:
+        """A command follows. If it went to a connection that has ended, it would count as one that may have run."""
+        now = self._loop.time()
+        pause, self._silent_since = now - self._silent_since, now
+        if not self.relay.is_idle:
+            return
+        self._attempts.limit.restart()
+        if self._loss is not None:
+            self._disconnect()
+        elif pause > IDLE_AFTER:
+            self.relay.was_idle()
 
     def read(self, data: bytes) -> None:
         self._silent_since = self._loop.time()
@@ -186,7 +212,7 @@ class Channel:
             return
         if self._task is None and (self._loss is not None or self.relay.needs_connection):
             self._task = self._loop.create_task(self._work())
-        if self._timer is None and self.relay.is_waiting:
+        if self._timer is None and self._is_watched:
             self._timer = self._loop.call_at(self._silent_since + SILENCE, self._ring)
 
     def _ring(self) -> None:
@@ -196,8 +222,13 @@ class Channel:
         self._wake()
 
     @property
+    def _is_watched(self) -> bool:
+        """Whether the server must not be silent. A client that caches depends on its messages, also without a command."""
+        return self.relay.is_waiting or self.relay.caches and self.link is not None
+
+    @property
     def _is_silent(self) -> bool:
-        return self.relay.is_waiting and self._loop.time() >= self._silent_since + SILENCE
+        return self._is_watched and self._loop.time() >= self._silent_since + SILENCE
 
     # ---- servers --------------------------------------------------------------------------------
 
@@ -253,7 +284,7 @@ class Channel:
 
     def _leave(self, reason: object) -> None:
         """This server cannot go on."""
-        self._attempts.failed(reason)
+        self._attempts.refused(reason)
         self._attempts.use_next()
         self._disconnect()
 
@@ -264,33 +295,35 @@ class Channel:
         if not self.relay.is_idle:
             if self.relay.is_waiting:
                 has_crashed = await self._loop.run_in_executor(None, has_ended, *attempts.address)
-            is_alive = not has_crashed and attempts.is_soon and await self._is_well(attempts.at)
-            attempts.failed(reason)
+            if has_crashed:
+                attempts.failed(reason)
+            else:
+                is_alive = attempts.is_soon and await self._check(attempts.at) is Condition.WELL
+                attempts.refused(reason)
             attempts.use_next()
         self._disconnect(is_alive, has_crashed)
 
     async def _look_after_the_server(self) -> None:
         """The server is silent although it owes an answer. Another one is used only if that is better."""
         attempts = self._attempts
-        if await self._is_well(attempts.at):
-            attempts.succeeded()
-            self._silent_since = self._loop.time()
+        condition = await self._check(attempts.at)
+        if not self._is_silent or self.link is None:
             return
-        host, port = attempts.address
-        attempts.failed(f"{host}:{port} does not answer")
-        for place in attempts.others():
-            is_better = await self._is_well(place)
+        attempts.checked(condition, self.relay)
+        for place in [] if condition is Condition.WELL else attempts.others():
+            is_better = await self._check(place) > condition
             if not self._is_silent or self.link is None:
                 return
             if is_better:
                 attempts.at = place
                 self._disconnect()
                 return
-        if attempts.is_late:
+        # The other servers may go on without this client, which would not hear of their changes.
+        if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
         self._silent_since = self._loop.time()
 
-    async def _is_well(self, place: int) -> bool:
+    async def _check(self, place: int) -> Condition:
         """Asks on a second connection."""
         is_new = self._second is None or self._second[0] != place
         try:
@@ -300,25 +333,19 @@ class Channel:
         except (OSError, RedisError, NotRedis):
             pass
         self._close_second()
-        return not is_new and await self._is_well(place)
+        return Condition.UNWELL if is_new else await self._check(place)
 
-    async def _ask(self, place: int, is_new: bool) -> bool:
-        commands = question(self.relay)
+    async def _ask(self, place: int, is_new: bool) -> Condition:
         if is_new:
             self._close_second()
             self._second = place, await self._open(*self._attempts.servers[place], SILENCE)
-        else:
-            commands = commands[-1:]
         assert self._second is not None
-        reader, writer = self._second[1]
-        writer.write(b"".join(commands))
-        replies, answers = Replies(), list[bytes]()
-        while len(answers) < len(commands):
-            data = await reader.read(READ_BYTES)
-            if not data:
-                raise ConnectionResetError("it has closed the connection")
-            answers += [part for part, count in replies.feed(data) for _ in range(count)]
-        return is_well(answers[-1])
+        _, streams = self._second
+        commands = [*logins(self.relay), READ] if is_new else [READ]
+        condition = condition_after_read(await last_answer(streams, commands))
+        if condition is None:
+            return condition_after_verdict(await last_answer(streams, [VERDICT]))
+        return condition
 
     def _close_second(self) -> None:
         if self._second is not None:

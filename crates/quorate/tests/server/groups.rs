@@ -2,6 +2,7 @@
 
 mod clients;
 mod importing;
+mod outages;
 mod plain_port;
 mod relays;
 mod router;

@@ -47,6 +47,7 @@ mod obstacles;
 mod old_sentinels;
 mod old_server;
 mod old_sources;
+mod outages;
 mod packages_javascript;
 mod packages_python;
 mod peer_certificates;

@@ -1,0 +1,64 @@
+"use strict";
+
+/** A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer has accepted it. */
+const ACCEPTED_AFTER_MS = 5_000;
+
+/** What is known about the server that should answer. */
+const Prospect = {
+  /** There is no connection, or its server has failed the last health check. */
+  FAILING: "failing",
+  /** There is a new connection. The attempt may finish, even if the time is over meanwhile. */
+  TRYING: "trying",
+  /** The server of the connection has passed the last health check. */
+  WELL: "well",
+};
+
+/**
+ * Decides when commands without an answer are given up. `crates/client/src/time_limit.rs` is the same in Rust. All times are milliseconds.
+ *
+ * A command may take as long as it needs while its server is well, because it may wait for an element. So the limit is not the age of a
+ * command. It is the time since the first failure that no answer has followed.
+ */
+class TimeLimit {
+  constructor(limit) {
+    this.limit = limit;
+    this.failingSince = undefined;
+    this.connectedAt = 0;
+    this.prospect = Prospect.TRYING;
+  }
+
+  /** A command has got its answer, or none is waiting. The next command gets the whole time. */
+  restart() {
+    this.failingSince = undefined;
+  }
+
+  connected(now) {
+    this.connectedAt = now;
+    this.prospect = Prospect.TRYING;
+  }
+
+  /** The server of the connection has passed a health check while a command was waiting. */
+  serverIsWell() {
+    this.prospect = Prospect.WELL;
+  }
+
+  /** The server cannot be reached, has crashed, or has failed a health check. */
+  serverFailed(now) {
+    if (this.failingSince === undefined || this.prospect === Prospect.WELL) this.failingSince = now;
+    this.prospect = Prospect.FAILING;
+  }
+
+  /** The server runs, but has answered with a temporary error or closed the connection. */
+  serverRefused(now) {
+    // A server can pass every health check and still refuse every write. Its health must not extend the time again and again.
+    if (now - this.connectedAt <= ACCEPTED_AFTER_MS) this.prospect = Prospect.FAILING;
+    this.serverFailed(now);
+  }
+
+  /** When the time is over if nothing else happens. `undefined` as long as the commands may wait. */
+  get deadline() {
+    return this.failingSince !== undefined && this.prospect === Prospect.FAILING ? this.failingSince + this.limit : undefined;
+  }
+}
+
+module.exports = { TimeLimit };
