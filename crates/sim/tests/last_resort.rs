@@ -129,6 +129,16 @@ fn no_write_is_skipped_while_one_server_runs_an_older_program() {
     assert!(ends >= 40 && skips >= 20, "{ends} ends, {skips} skips");
 }
 
+/// In these seeds, a leader asks the wall clocks, and then waits 25 s for the operator. Meanwhile, its steady clock and the wall clocks of
+/// the majority drift apart. Without drift, the replicated time is not ahead of that majority.
+#[test]
+fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
+    passes_with([2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));
+    passes_with([2_000, 2_003], |options, poison, _| {
+        (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3))
+    });
+}
+
 #[test]
 fn the_operator_decides_if_a_server_never_returns() {
     let (ends, skips, _) = passes_with(401..=420, |options, poison, prng| {

@@ -188,7 +188,7 @@ impl ReplicatedTime {
                 );
                 return violation("replicated time", details);
             }
-            return self.check_wall_clocks(stamp, before, members);
+            return self.check_wall_clocks(stamp, (before, began), members);
         }
         let early = lead.saturating_sub(self.lowest_lead);
         self.lowest_lead = self.lowest_lead.min(lead);
@@ -214,7 +214,7 @@ impl ReplicatedTime {
     fn check_wall_clocks(
         &self,
         stamp: Stamp,
-        before: Option<Stamp>,
+        (before, began): (Option<Stamp>, Began),
         members: &Members,
     ) -> Result<(), Violation> {
         let Stamp { made, stamp_ms, .. } = stamp;
@@ -227,7 +227,10 @@ impl ReplicatedTime {
             .iter()
             .map(|members| members.reached(|id| self.latest_shown(host_of(id), made)));
         let reached_ms = reached.max().unwrap_or_default();
-        if stamp_ms > continued_ms.max(reached_ms + COMPARED_MS) {
+        // A leader that has stopped before a write asks the wall clocks long before its next entry. Its steady clock may have been fast
+        // since then, and the clocks of the majority slow.
+        let drifted_ms = made.saturating_sub(began.at) * 2 * self.drift_ppm / 1_000_000 / MS;
+        if stamp_ms > continued_ms.max(reached_ms + COMPARED_MS + drifted_ms) {
             let details = format!(
                 "the log says {stamp_ms} ms, but the clocks of a majority have only reached {reached_ms} ms"
             );
