@@ -31,8 +31,11 @@ pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 pub const SCRIPTS_BYTES_MAX: u64 = 16 << 20;
 /// Scripts that `EVAL` has run and that are still known. Those that were not used for the longest time are forgotten first.
 pub const REMEMBERED_MAX: usize = 500;
+/// The answer to `SCRIPT DEBUG YES`, from a server or a proxy.
+pub const DEBUGGER_REFUSED: &str =
+    "ERR scripts run on all servers and cannot be stopped at a line: return values instead";
 /// The answer to the first script after `SCRIPT DEBUG YES`, from a server or a proxy.
-pub const NO_DEBUGGER: &str = "ERR the script was not executed: this connection has sent SCRIPT DEBUG, but there is no debugger that could \
+pub const SCRIPT_FOR_DEBUGGER: &str = "ERR the script was not executed: this connection has sent SCRIPT DEBUG, but there is no debugger that could \
                                roll its writes back. To run it for real, send it again without --ldb";
 /// Memory of a script besides its text: its compiled form is about as long as the text.
 const OVERHEAD_BYTES: u64 = 500;

@@ -12,6 +12,7 @@
 //! | `transaction` | its first key decides the group |
 //! | `round` | commands for all groups, and how their answers become one |
 //! | `scripts` | a script that one group has got goes to the others |
+//! | `debugger` | the script after `SCRIPT DEBUG YES` is refused |
 //! | `client_ids` | one id for a client, although it has a connection to each group |
 //! | `subscriptions` | subscribers listen in all groups |
 //! | `session` | a client that numbers its commands itself, as the packages do |
@@ -38,6 +39,7 @@ mod claim;
 mod client_ids;
 mod cluster_map;
 mod command_name;
+mod debugger;
 mod group_set;
 mod node;
 mod replies;

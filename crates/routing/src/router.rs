@@ -25,6 +25,7 @@ use quorate_resp::Protocol;
 
 use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
+use crate::debugger::Debugger;
 use crate::node::{Node, of_node};
 use crate::replies::{OK, command, encoded, error, is_error};
 use crate::round::{Round, Unsettled, scanned};
@@ -160,6 +161,7 @@ pub struct Router {
     /// What the last `ONCE … EXISTS` has found out.
     unsettled: Option<Unsettled>,
     scripts: SentScripts,
+    debugger: Debugger,
     id: ClientId,
     settings: Settings,
     subscriptions: Subscriptions,
@@ -207,6 +209,7 @@ impl Router {
             rounds: 0,
             unsettled: None,
             scripts: SentScripts::default(),
+            debugger: Debugger::default(),
             id: ClientId::default(),
             settings: Settings::default(),
             subscriptions: Subscriptions::default(),
@@ -255,6 +258,8 @@ impl Router {
 
     /// The client has sent this; or something that gets this error.
     pub fn command(&mut self, words: Result<Words, String>, out: &mut Output) {
+        let words = words
+            .and_then(|words| self.debugger.refusal(&words).map_or(Ok(words), |text| Err(text.to_owned())));
         let command = Waiting::new(words.map_err(|text| error(&text)));
         self.waiting_bytes += command.bytes;
         self.waiting.push_back(command);
@@ -489,7 +494,7 @@ impl Router {
         let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
         let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
         let (scripts, id) = (std::mem::take(&mut self.scripts), std::mem::take(&mut self.id));
-        *self = Self { waiting, waiting_bytes, scripts, id, ..new };
+        *self = Self { waiting, waiting_bytes, scripts, id, debugger: self.debugger, ..new };
         out.client.extend_from_slice(b"+RESET\r\n");
         true
     }

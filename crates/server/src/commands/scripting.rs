@@ -1,6 +1,7 @@
 //! The commands about scripts that need no keys and no log. The others are in `quorate-keyspace`.
 
 use quorate_keyspace::Spec;
+use quorate_keyspace::scripts::{DEBUGGER_REFUSED, SCRIPT_FOR_DEBUGGER};
 
 use super::{Call, CommandError, Outcome, is_word};
 
@@ -16,9 +17,7 @@ pub(super) fn debug(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         call.ok()
     } else if is_word(mode, "yes") || is_word(mode, "sync") {
         call.client.expects_debugger = true;
-        Err(CommandError::err(
-            "scripts run on all servers and cannot be stopped at a line: return values instead",
-        ))
+        Err(CommandError::Text(DEBUGGER_REFUSED.to_owned()))
     } else {
         Err(CommandError::err("Use SCRIPT DEBUG YES/SYNC/NO"))
     }
@@ -31,5 +30,5 @@ pub(super) fn check_debugger(call: &mut Call<'_>, spec: &Spec) -> Result<(), Com
         return Ok(());
     }
     call.client.expects_debugger = false;
-    Err(CommandError::Text(quorate_keyspace::scripts::NO_DEBUGGER.to_owned()))
+    Err(CommandError::Text(SCRIPT_FOR_DEBUGGER.to_owned()))
 }

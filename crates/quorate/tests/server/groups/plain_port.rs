@@ -136,3 +136,13 @@ fn the_log_and_the_page_name_the_commands_that_have_got_crossslot() {
         "<code>EVAL</code> (1), <code>EXEC</code> (1), <code>MGET</code> (2), <code>SWAPDB</code> (1)";
     assert!(page.contains(names) && page.contains("the same {tag}") && !page.contains("secret"), "{page}");
 }
+
+/// `SCRIPT DEBUG` would go to group 1, and the script to group 2.
+#[test]
+fn a_script_that_was_sent_to_the_debugger_runs_in_no_group() {
+    let machines = Machines::start(1, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    let said = crate::small_differences::debug_a_script(proxy.port);
+    assert!(said.contains("SCRIPT DEBUG"), "{said}");
+    answers(&mut proxy.client(), &[("exists a", ":0")]);
+}
