@@ -133,7 +133,7 @@ impl Location {
     /// Begins an upload in parts, and returns its id.
     fn begin(&self, name: &str) -> anyhow::Result<String> {
         let key = self.key(name);
-        let sign = |by: &Credentials| signed(&self.bucket.create_multipart_upload(Some(by), &key));
+        let sign = |by: &Credentials| signed(self.bucket.create_multipart_upload(Some(by), &key));
         let answer = self.text(&sign, Some(b""), name)?;
         let answer = CreateMultipartUpload::parse_response(&answer).with_context(|| self.malformed(name))?;
         Ok(answer.upload_id().to_owned())
@@ -142,10 +142,12 @@ impl Location {
     /// Uploads a part, and returns its tag. The first part is 1.
     fn put(&self, name: &str, id: &str, number: u16, bytes: &[u8]) -> anyhow::Result<String> {
         let key = self.key(name);
-        let sign = |by: &Credentials| signed(&self.bucket.upload_part(Some(by), &key, number, id));
         // A bucket with Object Lock refuses parts without it.
         let checksum = BASE64_STANDARD.encode(Md5::digest(bytes));
-        let answer = self.send(&sign, Some(bytes), &[("content-md5", &checksum)], name)?;
+        let headers = [("content-md5", &*checksum)];
+        let sign =
+            |by: &Credentials| signed_with(self.bucket.upload_part(Some(by), &key, number, id), &headers);
+        let answer = self.send(&sign, Some(bytes), name)?;
         let tag = answer.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
         tag.map(str::to_owned).with_context(|| self.malformed(name))
     }
@@ -156,7 +158,7 @@ impl Location {
         let tags = tags.iter().map(String::as_str);
         let body = self.bucket.complete_multipart_upload(None, &key, id, tags.clone()).body();
         let sign = |by: &Credentials| {
-            signed(&self.bucket.complete_multipart_upload(Some(by), &key, id, tags.clone()))
+            signed(self.bucket.complete_multipart_upload(Some(by), &key, id, tags.clone()))
         };
         let patient = Self {
             bucket: self.bucket.clone(),
@@ -185,8 +187,8 @@ impl Location {
     /// Deletes the parts of an upload that is not complete.
     fn abort(&self, name: &str, id: &str) -> anyhow::Result<()> {
         let key = self.key(name);
-        let sign = |by: &Credentials| signed(&self.bucket.abort_multipart_upload(Some(by), &key, id));
-        self.send(&sign, None, &[], name).map(drop)
+        let sign = |by: &Credentials| signed(self.bucket.abort_multipart_upload(Some(by), &key, id));
+        self.send(&sign, None, name).map(drop)
     }
 
     /// Reads a file. With a tag, only if it was not replaced since.
@@ -202,17 +204,17 @@ impl Location {
     /// The file from this byte on.
     fn get(&self, name: &str, tag: Option<&str>, from: u64) -> anyhow::Result<Response<Body>> {
         let key = self.key(name);
-        let sign = |by: &Credentials| signed(&self.bucket.get_object(Some(by), &key));
         let range = format!("bytes={from}-");
         let headers = tag.map(|tag| ("if-match", tag)).into_iter();
         let headers: Vec<_> = headers.chain((from > 0).then_some(("range", &*range))).collect();
-        self.send(&sign, None, &headers, name)
+        let sign = |by: &Credentials| signed_with(self.bucket.get_object(Some(by), &key), &headers);
+        self.send(&sign, None, name)
     }
 
     pub(super) fn delete(&self, name: &str) -> anyhow::Result<()> {
         let key = self.key(name);
-        let sign = |by: &Credentials| signed(&self.bucket.delete_object(Some(by), &key));
-        self.send(&sign, None, &[], name).map(drop)
+        let sign = |by: &Credentials| signed(self.bucket.delete_object(Some(by), &key));
+        self.send(&sign, None, name).map(drop)
     }
 
     /// The names of all files whose names begin like this.
@@ -226,7 +228,7 @@ impl Location {
                 if let Some(next) = &next {
                     action.with_continuation_token(next.clone());
                 }
-                signed(&action)
+                signed(action)
             };
             let answer = self.text(&sign, None, "")?;
             let answer = ListObjectsV2::parse_response(&answer).with_context(|| self.malformed(""))?;
@@ -245,7 +247,7 @@ impl Location {
         body: Option<&[u8]>,
         name: &str,
     ) -> anyhow::Result<String> {
-        let mut answer = self.send(sign, body, &[], name)?;
+        let mut answer = self.send(sign, body, name)?;
         let text = answer.body_mut().read_to_string().with_context(|| self.malformed(name))?;
         Ok(in_namespace(&text).into_owned())
     }
@@ -255,16 +257,15 @@ impl Location {
         &self,
         sign: &dyn Fn(&Credentials) -> SignedRequest,
         body: Option<&[u8]>,
-        headers: &[(&str, &str)],
         name: &str,
     ) -> anyhow::Result<Response<Body>> {
         let mut pause = RETRY_AFTER;
         for attempt in 1.. {
             let credentials = self.credentials.get();
-            let (method, url) = sign(&credentials);
+            let SignedRequest { method, url, headers } = sign(&credentials);
             let mut request = Request::builder().method(method.to_str()).uri(url);
             for (header, value) in headers {
-                request = request.header(*header, *value);
+                request = request.header(header, value);
             }
             let answer = match body {
                 Some(body) => self.agent.run(request.body(body)?),
@@ -315,11 +316,25 @@ impl Location {
     }
 }
 
-/// The method and the address of a request.
-type SignedRequest = (Method, String);
+/// A request without its body. Its signature covers all of its headers, because Amazon refuses a request with a `Content-MD5`,
+/// `Content-Type` or `x-amz-…` that is not signed.
+struct SignedRequest {
+    method: Method,
+    url: String,
+    headers: Vec<(&'static str, String)>,
+}
 
-fn signed<'a, A: S3Action<'a>>(action: &A) -> SignedRequest {
-    (A::METHOD, action.sign(SIGNATURE_LIFETIME).into())
+fn signed<'a>(action: impl S3Action<'a>) -> SignedRequest {
+    signed_with(action, &[])
+}
+
+/// The names of the headers must be in lower case.
+fn signed_with<'a, A: S3Action<'a>>(mut action: A, headers: &[(&'static str, &str)]) -> SignedRequest {
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+    for (name, value) in &headers {
+        action.headers_mut().insert(*name, value.clone());
+    }
+    SignedRequest { method: A::METHOD, url: action.sign(SIGNATURE_LIFETIME).into(), headers }
 }
 
 /// The answer with the namespace of S3, because other stores have other ones.

@@ -2,13 +2,16 @@
 
 After the line "damage", it stores files with one wrong byte. After "troubles", each of the troubles below happens again. From "away"
 to "back", it breaks every connection. After "expire KEY", these credentials are refused. After "google", its lists are those of Google Cloud
-Storage. Every line prints all names."""
+Storage. Every line prints all names.
+
+Like Amazon S3, it refuses a request with a header that should have been signed."""
 
 import os
 import re
 import socket
 import sys
 from collections import Counter
+from urllib.parse import parse_qs
 
 os.environ |= {
     "AWS_ACCESS_KEY_ID": "key",
@@ -57,9 +60,19 @@ def happens(trouble):
     return troubles[trouble] >= 0
 
 
-def refuse(start_response, status, code):
+def refuse(start_response, status, code, message="Please try again"):
     start_response(status, [("Content-Type", "application/xml")])
-    return [f"<Error><Code>{code}</Code><Message>Please try again</Message></Error>".encode()]
+    return [f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()]
+
+
+def has_unsigned_header(environ):
+    """Whether a presigned request has a header that Amazon accepts only if the signature covers it."""
+    signed = parse_qs(environ["QUERY_STRING"]).get("X-Amz-SignedHeaders")
+    if signed is None:
+        return False
+    sent = {name.removeprefix("HTTP_").lower().replace("_", "-") for name in environ if name.startswith(("HTTP_", "CONTENT_TYPE"))}
+    needed = {name for name in sent if name in ("host", "content-md5", "content-type") or name.startswith("x-amz-")}
+    return not needed <= set(signed[0].split(";"))
 
 
 def half(chunks):
@@ -74,6 +87,8 @@ def answer_with_troubles(self, environ, start_response):
         environ["werkzeug.socket"].shutdown(socket.SHUT_RDWR)
         raise ConnectionResetError
     method, query = environ["REQUEST_METHOD"], environ["QUERY_STRING"]
+    if has_unsigned_header(environ):
+        return refuse(start_response, "403 Forbidden", "AccessDenied", "There were headers present in the request which were not signed")
     if method == "PUT" and "partNumber" in query:
         if "HTTP_CONTENT_MD5" not in environ and happens("without checksum"):
             return refuse(start_response, "400 Bad Request", "InvalidRequest")
