@@ -29,14 +29,10 @@ impl<'a> Progress<'a> {
         self.step = step;
     }
 
-    /// `done` of `total` bytes are done. The total is 0 if it is not known.
+    /// `done` of `total` bytes are done. The total may be an estimate, and is 0 if it is not known.
     pub fn at(&mut self, done: u64, total: u64) {
         if self.is_due() {
-            let how_far = match total {
-                0 => format!("{} MiB", done >> 20),
-                _ => percent(done >> 20, total >> 20, " MiB"),
-            };
-            self.show(&format!("{}: {how_far}", self.step), done, total);
+            self.show(&format!("{}: {}", self.step, bytes_done(done, total)), done, total);
         }
     }
 
@@ -87,7 +83,17 @@ impl Drop for Progress<'_> {
     }
 }
 
+/// Once more is done than was estimated, the total is not known.
+fn bytes_done(done: u64, total: u64) -> String {
+    if total == 0 || done > total {
+        return format!("{} MiB", done >> 20);
+    }
+    percent(done >> 20, total >> 20, " MiB")
+}
+
+/// Never more than 100 %, even if the total was too low.
 fn percent(done: u64, total: u64, unit: &str) -> String {
+    let total = if total == 0 { 0 } else { total.max(done) };
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(0);
     format!("{percent} %, {done} of {total}{unit}")
 }
@@ -100,5 +106,12 @@ mod tests {
     fn progress_is_a_percentage_and_two_numbers() {
         assert_eq!(percent(0, 0, ""), "0 %, 0 of 0");
         assert_eq!(percent(5, 20, " MiB"), "25 %, 5 of 20 MiB");
+    }
+
+    #[test]
+    fn progress_is_never_above_100_percent() {
+        assert_eq!(bytes_done(2 << 20, 4 << 20), "50 %, 2 of 4 MiB");
+        assert_eq!(bytes_done(7 << 20, 3 << 20), "7 MiB");
+        assert_eq!(percent(7, 3, ""), "100 %, 7 of 7");
     }
 }
