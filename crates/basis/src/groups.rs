@@ -19,6 +19,12 @@ impl Address {
             .ok_or_else(|| format!("group {group} adds {more} to the port of {self}: choose a lower one"))?;
         Ok(Self { host: self.host.clone(), port })
     }
+
+    /// The reverse of [`Self::of_group`]: the address for `--servers` if this is the address of that group.
+    pub fn machine_of(&self, group: u8) -> Option<Self> {
+        let port = self.port.checked_sub(GROUP_PORT_STEP * u16::from(group))?;
+        Some(Self { host: self.host.clone(), port })
+    }
 }
 
 /// The name of the folder of this group.

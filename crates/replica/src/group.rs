@@ -38,6 +38,7 @@ use replicated_clock::ReplicatedClock;
 use turns::Turn;
 
 pub(crate) mod admission;
+mod archivers;
 mod backups;
 mod checks;
 mod eviction;
@@ -69,6 +70,7 @@ pub(crate) struct Group {
     connections: Connections,
     reads: Reads,
     pub(crate) backups: Backups,
+    archiver: Option<archivers::HeardArchiver>,
     // What a leader proposes and confirms.
     proposals: Proposals,
     founding: FoundingProposal,
@@ -116,6 +118,7 @@ impl Group {
             held: Held::new(config, machine.applied(), base),
             transfers: Transfers::new(config, machine.now_ms()),
             backups: Backups::default(),
+            archiver: None,
             machine,
             checks: Checks::new(config.check_interval_ms),
             memory_limit: MemoryLimit::new(config.memory_bytes_max),

@@ -40,5 +40,5 @@ pub use machine::Machine;
 pub use machine::memory::Memory;
 pub use machine::snapshot::{Image, Loader};
 pub use replica::{Replica, Standing};
-pub use status::Status;
+pub use status::{ArchiveStatus, Status};
 pub use transfer::SnapshotStatus;

@@ -2,6 +2,7 @@
 //! the same entries have the same state. It does not know which clients wait: it reports each reply to an
 //! [`ApplyObserver`].
 
+pub mod archive;
 pub(crate) mod batch;
 pub(crate) mod clients;
 pub mod disk_shortage;
@@ -30,6 +31,7 @@ use quorate_storage::{ClusterId, WritePlace};
 
 use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MOVES};
 use crate::command::{Reply, ReplyError, Seq, SessionId, SessionKey};
+use crate::machine::archive::ArchiveMark;
 pub(crate) use crate::machine::batch::Batch;
 use crate::machine::entry::{
     Bundle, DISCARDED, EntryPayload, FoundingEntry, Item, LoggedWrite, OnceName, StateLimits, UserWrite,
@@ -108,6 +110,7 @@ pub struct Machine {
     pub(crate) past_work: PastWork,
     pub(crate) import: Option<Import>,
     pub(crate) moves: Moves,
+    pub(crate) archive: ArchiveMark,
 }
 
 impl std::fmt::Debug for Machine {
@@ -138,6 +141,7 @@ impl Machine {
         self.keyspace.forget_time();
         self.set_import(None);
         self.forget_moves();
+        self.archive = self.archive.inherited();
         let mut new = Self { cluster, sessions: Sessions::default(), membership: None, ..self };
         new.remember(Vec::new());
         new
@@ -211,6 +215,7 @@ impl Machine {
         let placement = self.keyspace.placement();
         let moves = import
             ^ self.moves.digest()
+            ^ self.archive.digest()
             ^ u64::from(placement.group() - 1) << 8
             ^ u64::from(placement.groups() - 1);
         let state = data.wrapping_add(mix(limits ^ level << 48)).wrapping_add(self.users.digest() ^ moves);
@@ -239,6 +244,7 @@ impl Machine {
             placement: self.keyspace.placement(),
             import: self.import.clone(),
             moves: self.moves.clone(),
+            archive: self.archive,
             gateways,
             clients,
             keyspace: self.keyspace.image(),
@@ -273,6 +279,7 @@ impl Machine {
             past_work,
             import,
             moves,
+            archive: ArchiveMark::default(),
         }
     }
 
@@ -528,6 +535,8 @@ impl Machine {
             LoggedWrite::EndImport { number } => self.end_import(*number),
             LoggedWrite::Move(step) => self.take_step(batch, caller, step, limits),
             LoggedWrite::ChangeUsers(change) => self.change_users(change),
+            LoggedWrite::NoteArchive { stored_ms } => self.note_archive(*stored_ms),
+            LoggedWrite::ForgetArchive => self.forget_archive(),
             LoggedWrite::KeepAlive => Reply::OK,
             LoggedWrite::Refused { shortage, once } => self.refuse(shortage, once.as_ref(), limits),
             LoggedWrite::Skipped { once } => self.skip(once.as_ref(), limits),

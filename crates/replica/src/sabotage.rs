@@ -203,6 +203,11 @@ pub(crate) fn archive_end(node: &Node) -> Option<Position> {
     is_on("archive-of-received-entries").then(|| node.last())
 }
 
+/// Only the server that an archiver asks knows the archive.
+pub(crate) fn must_note_archive() -> Option<bool> {
+    is_on("archive-only-in-memory").then_some(false)
+}
+
 /// A backup begins without a read index.
 pub(crate) fn confirm_backup(backups: &mut Backups, to: (ConnectionId, u64)) -> Option<()> {
     is_on("backup-without-round").then(|| {

@@ -74,10 +74,8 @@ pub struct Status {
     pub log_memory_bytes: u64,
     /// Backups in progress.
     pub backups: u64,
-    /// Everything until this replicated time in ms is in an archive. `None` if no archive has asked this server since its start.
-    pub archived_ms: Option<u64>,
-    /// The replicated time at which an archiver last asked for the log; 0 if none has.
-    pub archiver_ms: u64,
+    /// How far the archive has come; `None` if no archive is expected.
+    pub archive: Option<ArchiveStatus>,
     /// The databases into which an import copies data.
     pub imported: Vec<u8>,
     /// Moves of data from other servers, and back.
@@ -103,7 +101,36 @@ pub struct Status {
     pub dropped_messages: u64,
 }
 
+/// What a server knows of the archive of its cluster. All times are replicated times in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchiveStatus {
+    /// The replicated state knows the archive.
+    Remembered {
+        /// Everything until then is stored.
+        stored_ms: u64,
+    },
+    /// The cluster was restored or recovered from one with an archive, and has none of its own yet.
+    Inherited,
+    /// Only this process knows that an archiver has asked for the log.
+    Heard {
+        /// Everything until then is stored, unless this is the time of the first request.
+        stored_ms: u64,
+        /// The latest request.
+        asked_ms: u64,
+    },
+}
+
 impl Status {
+    /// The age of the newest moment in the archive in milliseconds; 0 if there is no archive.
+    pub fn archive_age_ms(&self) -> u64 {
+        match self.archive {
+            Some(ArchiveStatus::Remembered { stored_ms } | ArchiveStatus::Heard { stored_ms, .. }) => {
+                self.time_ms.saturating_sub(stored_ms)
+            }
+            Some(ArchiveStatus::Inherited) | None => 0,
+        }
+    }
+
     /// A server that has not read its data folder yet.
     pub fn loading(id: NodeId) -> Self {
         let identity = Identity::new(id, Incarnation(0));
@@ -148,8 +175,7 @@ impl Status {
             memory_bytes_max: group.map_or(0, |group| group.memory_limit.own),
             log_memory_bytes: node.map_or(0, |node| node.log_bytes() as u64),
             backups: group.map_or(0, |group| group.backups.count() as u64),
-            archived_ms: group.and_then(|group| group.backups.archived_ms),
-            archiver_ms: group.map_or(0, |group| group.backups.archiver_ms),
+            archive: group.and_then(Group::archive_status),
             imported: machine
                 .map_or_else(Vec::new, |machine| machine.keyspace().imported().numbers().collect()),
             moves: machine.map_or_else(Vec::new, |machine| machine.moves().cloned().collect()),

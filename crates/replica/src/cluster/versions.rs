@@ -26,6 +26,9 @@ pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 /// From this level on, the state knows how far moves from other servers have come.
 pub const LEVEL_OF_MOVES: u16 = 11;
 
+/// From this level on, the state remembers that the cluster has an archive, and how far it has come.
+pub const LEVEL_OF_ARCHIVES: u16 = 12;
+
 /// The level of a state that does not name one.
 pub(crate) const LEVEL_FIRST: u16 = 1;
 

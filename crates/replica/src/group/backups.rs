@@ -146,9 +146,7 @@ impl Group {
                 continue;
             }
             if let BackupCall::Log { after, count, stored_ms } = asked.call {
-                let began_ms = self.backups.archived_ms.unwrap_or(self.machine.now_ms());
-                self.backups.archived_ms = Some(began_ms.max(stored_ms));
-                self.backups.archiver_ms = self.machine.now_ms();
+                self.hear_archiver(stored_ms);
                 out.answer(asked.to, self.log_piece(after, count));
                 continue;
             }

@@ -50,7 +50,15 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
             }
+            LoggedWrite::NoteArchive { .. } | LoggedWrite::ForgetArchive
+                if !self.machine.remembers_archives() =>
+            {
+                let is_new = self.machine.limits().is_none();
+                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
+            }
             LoggedWrite::ExtendSession { .. }
+            | LoggedWrite::NoteArchive { .. }
+            | LoggedWrite::ForgetArchive
             | LoggedWrite::Move(_)
             | LoggedWrite::CloseSession { .. }
             | LoggedWrite::JoinImport { .. }

@@ -37,6 +37,8 @@
 //! | 29, join an import | session, its number (8), databases (2) |
 //! | 30, end an import | its number (8) |
 //! | 31, a step of a move | its kind (1), and its fields (`writes/moves.rs`) |
+//! | 40, note the archive | the replicated time in ms until which everything is stored (8) |
+//! | 41, forget the archive | |
 //!
 //! A write without a user is one of [`Caller::default`].
 
@@ -231,6 +233,13 @@ pub enum LoggedWrite {
     Move(Box<MoveStep>),
     /// Creates, changes or deletes users.
     ChangeUsers(UserChange),
+    /// An archiver has reported its progress. Since level 12.
+    NoteArchive {
+        /// Everything until this replicated time in ms is stored.
+        stored_ms: u64,
+    },
+    /// The operator has ended the archive on purpose. Since level 12.
+    ForgetArchive,
     /// Nothing: the gateway shows that it lives, or gives up a sequence it has never sent.
     KeepAlive,
     /// What the leader has put in the place of a write that it refused: the write's sequence is used, and answered with
@@ -294,6 +303,8 @@ impl LoggedWrite {
             | Self::OpenSession { .. }
             | Self::EndImport { .. }
             | Self::ChangeUsers(_)
+            | Self::NoteArchive { .. }
+            | Self::ForgetArchive
             | Self::KeepAlive => None,
         }
     }
@@ -310,6 +321,8 @@ impl LoggedWrite {
             | Self::EndImport { .. }
             | Self::Move(_)
             | Self::ChangeUsers(_)
+            | Self::NoteArchive { .. }
+            | Self::ForgetArchive
             | Self::KeepAlive
             | Self::Refused { .. }
             | Self::Skipped { .. } => None,
@@ -341,6 +354,8 @@ impl LoggedWrite {
             | Self::EndImport { .. }
             | Self::Move(_)
             | Self::ChangeUsers(_)
+            | Self::NoteArchive { .. }
+            | Self::ForgetArchive
             | Self::KeepAlive
             | Self::Refused { .. }
             | Self::Skipped { .. } => None,

@@ -27,6 +27,7 @@
 //! | n length, bytes | the scripts ([`quorate_keyspace::scripts::Scripts::to_bytes`]); missing if there are none |
 //! | n length, bytes | the import that is open (`import.rs`), from level 11 on all moves (`moves.rs`); missing if there is none |
 //! | 1, 1 | the number of this group, and of all groups; missing if there is only one |
+//! | n, n, 1 | the archive, in the order of [`ArchiveMark`]; missing below level 12 |
 //! | n | number of parts of the last changes; missing below level 7 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
@@ -67,6 +68,7 @@ pub use splitter::{Keys, Splitter};
 
 use crate::cluster::versions::LEVEL_OF_EXTENDED_SESSIONS;
 use crate::command::SessionKey;
+use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::Clients;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
@@ -110,6 +112,7 @@ pub struct Image {
     pub(crate) placement: Placement,
     pub(crate) import: Option<Import>,
     pub(crate) moves: Moves,
+    pub(crate) archive: ArchiveMark,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,
     pub(crate) keyspace: KeyspaceImage,

@@ -100,6 +100,7 @@ impl Action<'static> {
     pub const ONCE: Self = Self::of("once", SESSION);
     pub const SET_USER: Self = Self::of("acl|setuser", ADMIN);
     pub const BEGIN_BACKUP: Self = Self::of("backup|begin", ADMIN);
+    pub const FORGET_ARCHIVE: Self = Self::of("backup|forget", ADMIN);
     pub const DELETE_USERS: Self = Self::of("acl|deluser", ADMIN);
     pub const JOIN_IMPORT: Self = Self::of("import|join", ADMIN);
     pub const END_IMPORT: Self = Self::of("import|end", ADMIN);
@@ -363,6 +364,7 @@ impl User {
         let action = match write {
             LoggedWrite::Plain(command) | LoggedWrite::Once { command, .. } => return self.allows(command),
             LoggedWrite::KeepAlive
+            | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ExtendSession { .. }
             | LoggedWrite::Refused { .. }
             | LoggedWrite::Skipped { .. } => return true,
@@ -374,6 +376,7 @@ impl User {
             LoggedWrite::JoinImport { .. } => Action::JOIN_IMPORT,
             LoggedWrite::EndImport { .. } => Action::END_IMPORT,
             LoggedWrite::Move(_) => Action::MOVE,
+            LoggedWrite::ForgetArchive => Action::FORGET_ARCHIVE,
         };
         self.check(&action, &[]).is_ok()
     }

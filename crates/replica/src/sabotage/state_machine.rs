@@ -60,6 +60,12 @@ pub(crate) fn set_moves(machine: &mut Machine, moves: &Moves) -> Option<()> {
     is_on("expiry-during-import").then(|| machine.moves.clone_from(moves))
 }
 
+/// The state does not know when the archive was forgotten, so a report that was on its way brings it back.
+pub(crate) fn forget_archive(machine: &mut Machine) -> Option<crate::command::Reply> {
+    is_on("late-report-revives-archive")
+        .then(|| crate::command::Reply::integer(std::mem::take(&mut machine.archive).is_expected().into()))
+}
+
 /// A step is legal although another run has come between.
 pub(crate) fn may_change(it: &Move, from: Phase, next: Option<Phase>) -> Option<bool> {
     let is_known = it.phase == from || next != Some(from);

@@ -175,10 +175,6 @@ pub(crate) struct Backups {
     pub(crate) asked: Vec<BackupRequest>,
     pub(crate) open: BTreeMap<u64, Backup>,
     last: u64,
-    /// An archive follows the log: everything until this replicated time in ms is safe in it.
-    pub(crate) archived_ms: Option<u64>,
-    /// The replicated time at which an archiver last asked for the log; 0 if none has.
-    pub(crate) archiver_ms: u64,
 }
 
 impl Backups {

@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::command::{Operation, ReplyError};
+use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::transfer::backup::BackupCall;
 
 use super::{Call, CommandError, Outcome, integer};
@@ -53,6 +54,11 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let after = Position::new(Term(number(3)?), Index(number(2)?));
     let count = parse(call.argument(4)).ok_or(CommandError::NotAnInteger)?;
     ask(BackupCall::Log { after, count, stored_ms: number(5)? })
+}
+
+/// `BACKUP FORGET`: the archive was ended on purpose, so its age is no problem. Answers 1 if the cluster expected an archive.
+pub(super) fn forget(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    Ok(Outcome::ask(Operation::Write(LoggedWrite::ForgetArchive)))
 }
 
 fn ask(call: BackupCall) -> Result<Outcome, CommandError> {

@@ -369,11 +369,8 @@ fn quorate(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_backups", status.backups);
     let moves = status.moves.iter().map(|it| format!("{}={}", it.address(), it.phase.name()));
     line(text, "quorate_moves", moves.collect::<Vec<_>>().join(","));
-    line(
-        text,
-        "quorate_archive_age_ms",
-        status.archived_ms.map_or(0, |at| status.time_ms.saturating_sub(at)),
-    );
+    line(text, "quorate_archive_expected", u8::from(status.archive.is_some()));
+    line(text, "quorate_archive_age_ms", status.archive_age_ms());
     line(text, "quorate_gateway_waiting", status.gateway_waiting);
     line(text, "quorate_time_ms", status.time_ms);
     line(text, "quorate_dropped_messages", status.dropped_messages);

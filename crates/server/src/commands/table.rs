@@ -122,6 +122,7 @@ mod tests {
             Action::SET_USER,
             Action::DELETE_USERS,
             Action::BEGIN_BACKUP,
+            Action::FORGET_ARCHIVE,
         ];
         for action in all {
             let command = command(action.name.as_bytes()).unwrap().spec;

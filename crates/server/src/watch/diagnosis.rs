@@ -17,6 +17,7 @@ use crate::peers::OneWay;
 use crate::peers::reports::Heard;
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
+use crate::watch::archive_age::archive_late;
 use crate::watch::reach::Reach;
 
 /// Of the memory limit, this part may be used before there is a warning.
@@ -35,10 +36,6 @@ const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
 /// The same beside a server whose program is older than [`CLOCKS_DO_NOT_COUNT_SINCE`]. Clocks that are set over the network differ by
 /// less, and the fastest of some reports takes less time.
 const OLD_CLOCK_DIFFERENCE_MS_MAX: u64 = 100;
-/// An archive receives something new at least once a minute.
-const ARCHIVE_AGE_MS_MAX: u64 = 3 * 60_000;
-/// If no archiver asks for the log for a day, the archive was ended on purpose.
-const ARCHIVE_FORGOTTEN_MS: u64 = 24 * 3_600_000;
 /// Before this version, lifetimes followed the wall clock of the leader: they end early when another one leads.
 const CLOCKS_DO_NOT_COUNT_SINCE: [u64; 2] = [0, 2];
 
@@ -98,7 +95,7 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
                 sessions_full(server, status),
                 clock_wrong(server),
                 import_open(status),
-                archive_late(status),
+                archive_late(server, status),
                 snapshot_failed(status),
                 server.tls.notice().map(|text| Problem { kind: Kind::CertificateExpires, text }),
             ];
@@ -385,22 +382,6 @@ fn closed_by(it: &Move, now_ms: u64) -> String {
     }
 }
 
-/// No other server may know about the archive.
-fn archive_late(status: &Status) -> Option<Problem> {
-    let age_ms = status.time_ms.saturating_sub(status.archived_ms?);
-    let text = format!(
-        "the newest copy in the archive is {} minutes old. Look at the messages of `quorate backup --continuous --to ARCHIVE`, or start it again",
-        age_ms / 60_000
-    );
-    let silent_ms = status.time_ms.saturating_sub(status.archiver_ms);
-    is_archive_late(age_ms, silent_ms).then_some(Problem { kind: Kind::ArchiveLate, text })
-}
-
-/// `silent_ms`: since an archiver has asked for the log.
-fn is_archive_late(age_ms: u64, silent_ms: u64) -> bool {
-    age_ms >= ARCHIVE_AGE_MS_MAX && silent_ms < ARCHIVE_FORGOTTEN_MS
-}
-
 /// With only two servers, both report it: neither can know which clock is right.
 fn clock_wrong(server: &Server) -> Option<Problem> {
     let heard = server.peers.reports.all();
@@ -448,14 +429,6 @@ fn snapshot_failed(status: &Status) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_archive_is_late_as_long_as_an_archiver_tries() {
-        const DAYS_MS: u64 = 3 * 24 * 3_600_000;
-        assert!(is_archive_late(DAYS_MS, 0), "its disk has not been mounted for days");
-        assert!(!is_archive_late(DAYS_MS, DAYS_MS), "it was ended");
-        assert!(!is_archive_late(60_000, 0));
-    }
 
     #[test]
     fn the_documentation_explains_every_problem() {

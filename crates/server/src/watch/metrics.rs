@@ -145,6 +145,16 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
             "When the first certificate of this server expires, in seconds since 1970",
             server.tls.expires_s().unwrap_or(0),
         ),
+        one(
+            "archive_expected",
+            "1 if the cluster expects that an archive follows it",
+            status.archive.is_some().into(),
+        ),
+        one(
+            "archive_age_ms",
+            "Age of the newest moment in the archive; 0 without one",
+            status.archive_age_ms(),
+        ),
         one("peers_connected", "Other servers with a connection", server.peers.connected() as u64),
         one("keys", "Keys in all databases", status.keys),
         one("sessions", "Open sessions of clients", status.sessions),

@@ -182,6 +182,8 @@ impl ApplyObserver for Record {
                 | LoggedWrite::EndImport { .. }
                 | LoggedWrite::Move(_)
                 | LoggedWrite::ChangeUsers(_)
+                | LoggedWrite::NoteArchive { .. }
+                | LoggedWrite::ForgetArchive
                 | LoggedWrite::KeepAlive
                 | LoggedWrite::Refused { .. }
                 | LoggedWrite::Skipped { .. },

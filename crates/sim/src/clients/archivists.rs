@@ -1,9 +1,14 @@
 //! A program that archives the log: it asks one server after the other for the entries behind those that it has. Together they must be
 //! the committed log, with everything that was committed before the latest complete answer was requested.
+//!
+//! It also reports its progress. Now and then it stops, and the operator tells the cluster to forget the archive.
+
+mod reports;
 
 use quorate_keyspace::Reply as Data;
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::command::{Operation, Reply};
+use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::transfer::backup::BackupCall;
 use quorate_storage::entry_bytes;
 
@@ -14,6 +19,7 @@ use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
+use reports::{Reports, check_forgotten};
 
 /// How long it waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
@@ -23,6 +29,10 @@ const PAUSE_MAX: Micros = 100 * MS;
 const PIECE_BYTES_MAX: u64 = 8 << 10;
 /// The probability that it goes on with another server.
 const MOVES_ON: f64 = 0.1;
+/// Each run chooses one of these as the longest time for which the archive goes on without an end.
+const LIFETIMES_MAX: [Micros; 2] = [SECOND, 30 * SECOND];
+/// The longest time from the end of the archive until it goes on.
+const ENDED_MAX: Micros = SECOND;
 
 #[derive(Debug)]
 pub struct Archivist {
@@ -34,10 +44,27 @@ pub struct Archivist {
     chain: Chain,
     connection: Option<u64>,
     asked: Option<Asked>,
+    reports: Reports,
+    lifetime_max: Micros,
+    /// When the operator ends the archive next.
+    ends_at: Micros,
+    /// The cluster has forgotten the archive, and the archivist is silent until then.
+    silent_until: Option<Micros>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Question {
+    Log,
+    /// A write that shows that the server has passed on the report before it.
+    Round,
+    Forget,
+    /// The first request after the silence. It reports nothing, like an archiver that has just started.
+    LogAfterSilence,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Asked {
+    question: Question,
     tag: u64,
     at: Micros,
     /// The commit index at that time.
@@ -45,31 +72,53 @@ struct Asked {
 }
 
 impl Archivist {
-    pub fn new(client: ClientIndex, options: &Options, prng: Prng) -> Self {
+    pub fn new(client: ClientIndex, options: &Options, mut prng: Prng) -> Self {
         let (last, chain) = (Position::ZERO, Chain::EMPTY);
-        Self { client, prng, hosts: options.hosts(), last, chain, connection: None, asked: None }
+        let lifetime_max = LIFETIMES_MAX[prng.below(2) as usize];
+        let (ends_at, reports) = (prng.between(MS, lifetime_max), Reports::default());
+        Self {
+            client,
+            prng,
+            hosts: options.hosts(),
+            last,
+            chain,
+            connection: None,
+            asked: None,
+            reports,
+            lifetime_max,
+            ends_at,
+            silent_until: None,
+        }
     }
 
     pub(crate) fn wake(&mut self, world: &mut World) {
         let pause = self.prng.between(MS, PAUSE_MAX);
         world.schedule.after(pause, SimEvent::ClientWakes { client: self.client });
         let is_late = self.asked.is_some_and(|asked| world.now() > asked.at + PATIENCE);
-        if self.asked.is_some() && !is_late || world.phase == Phase::Draining {
+        let is_silent = self.silent_until.is_some_and(|until| world.now() < until);
+        if self.asked.is_some() && !is_late || is_silent || world.phase == Phase::Draining {
             return;
         }
         if let Some(connection) = self.connection.take_if(|_| is_late || self.prng.chance(MOVES_ON)) {
             world.hang_up(connection);
             self.asked = None;
         }
+        let (question, stored_ms) = match self.silent_until {
+            Some(_) => (Question::LogAfterSilence, 0),
+            None => (Question::Log, self.reports.stored_ms),
+        };
+        let count = self.prng.between(1, PIECE_BYTES_MAX) as usize;
+        self.ask(world, question, Operation::Backup(BackupCall::Log { after: self.last, count, stored_ms }));
+    }
+
+    fn ask(&mut self, world: &mut World, question: Question, operation: Operation) {
         let connection = match self.connection {
             Some(connection) => connection,
             None => world.dial(self.client, self.prng.below(self.hosts) as HostIndex),
         };
         self.connection = Some(connection);
-        let count = self.prng.between(1, PIECE_BYTES_MAX) as usize;
-        let call = BackupCall::Log { after: self.last, count, stored_ms: 0 };
         let (at, committed) = (world.now(), world.invariants.committed.index());
-        self.asked = world.ask(connection, Operation::Backup(call)).map(|tag| Asked { tag, at, committed });
+        self.asked = world.ask(connection, operation).map(|tag| Asked { question, tag, at, committed });
     }
 
     pub(crate) fn answered(
@@ -81,7 +130,43 @@ impl Archivist {
     ) -> Result<(), Violation> {
         let is_ours = self.connection == Some(connection);
         let Some(asked) = self.asked.take_if(|asked| is_ours && asked.tag == tag) else { return Ok(()) };
-        let Reply::Data(Data::Array(values)) = reply else { return Ok(()) };
+        let (Reply::Data(data), Some(effects)) = (reply, &world.effects) else { return Ok(()) };
+        let committed = effects.machine();
+        match asked.question {
+            Question::Log => {}
+            Question::Round => return self.reports.round_ended(committed),
+            Question::Forget => {
+                self.silent_until = Some(world.now() + self.prng.between(MS, ENDED_MAX));
+                return check_forgotten(committed);
+            }
+            Question::LogAfterSilence => {
+                check_forgotten(committed)?;
+                self.silent_until = None;
+            }
+        }
+        let Data::Array(values) = data else { return Ok(()) };
+        self.reports.stored_ms = committed.now_ms();
+        self.take_piece(world, asked, values)?;
+        if world.phase != Phase::Draining && matches!(asked.question, Question::Log) {
+            self.follow_report(world, connection);
+        }
+        Ok(())
+    }
+
+    /// A server has just answered a request with a report, which may still be on its way into the log.
+    fn follow_report(&mut self, world: &mut World, connection: u64) {
+        if world.now() >= self.ends_at {
+            self.ends_at = world.now() + self.prng.between(MS, self.lifetime_max);
+            // Through another server, the command can overtake the report.
+            world.hang_up(connection);
+            self.connection = None;
+            self.ask(world, Question::Forget, Operation::Write(LoggedWrite::ForgetArchive));
+        } else if self.reports.begins_round(world.now()) {
+            self.ask(world, Question::Round, Operation::Write(LoggedWrite::KeepAlive));
+        }
+    }
+
+    fn take_piece(&mut self, world: &mut World, asked: Asked, values: &[Data]) -> Result<(), Violation> {
         let Some((word, last)) = text(values, 0).zip(position(values)) else {
             return violation("archive", format!("a piece of the log is {values:?}"));
         };

@@ -381,6 +381,16 @@ pub const SABOTAGES: &[Sabotage] = &[
         conditions::archives,
     ),
     named(
+        "archive-only-in-memory",
+        "only the server that an archiver asks knows the archive, so no one misses it after a restart",
+        conditions::archives,
+    ),
+    named(
+        "late-report-revives-archive",
+        "a report of an archiver that was still on its way brings back an archive that the operator has ended",
+        conditions::archives,
+    ),
+    named(
         "refusal-not-final",
         "a command that was refused for lack of memory or disk space may still run, because another copy of it is on its way",
         conditions::refusals,

@@ -29,6 +29,8 @@ const WRITE_DISCARD_COUNTED: u8 = 28;
 const WRITE_JOIN_IMPORT: u8 = 29;
 const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MOVE: u8 = 31;
+const WRITE_NOTE_ARCHIVE: u8 = 40;
+const WRITE_FORGET_ARCHIVE: u8 = 41;
 /// Whether a refused write was one of a client's session, and whether a server had counted it.
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
@@ -149,6 +151,11 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u8(WRITE_MOVE);
             moves::put(out, step);
         }
+        LoggedWrite::NoteArchive { stored_ms } => {
+            out.put_u8(WRITE_NOTE_ARCHIVE);
+            out.put_u64_le(*stored_ms);
+        }
+        LoggedWrite::ForgetArchive => out.put_u8(WRITE_FORGET_ARCHIVE),
         LoggedWrite::KeepAlive => out.put_u8(WRITE_KEEP_ALIVE),
         LoggedWrite::Refused { shortage, once } => {
             out.put_u8(WRITE_REFUSED);
@@ -173,6 +180,8 @@ fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
             | LoggedWrite::CloseSession { .. }
             | LoggedWrite::ExtendSession { .. }
             | LoggedWrite::EndImport { .. }
+            | LoggedWrite::NoteArchive { .. }
+            | LoggedWrite::ForgetArchive
             | LoggedWrite::KeepAlive => 13,
             LoggedWrite::ChangeUsers(_) | LoggedWrite::Move(_) => 256,
             LoggedWrite::Refused { .. } | LoggedWrite::Skipped { .. } => REFUSED_BYTES_MAX,
@@ -255,6 +264,8 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
         }
         WRITE_END_IMPORT => Ok(LoggedWrite::EndImport { number: reader.u64()? }),
         WRITE_MOVE => Ok(LoggedWrite::Move(Box::new(moves::parse(reader)?))),
+        WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
+        WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),
         WRITE_REFUSED => {
             Ok(LoggedWrite::Refused { shortage: DiskShortage::parse(reader)?, once: parse_once(reader)? })

@@ -13,8 +13,9 @@ use super::{
     HAS_CHANGES, HAS_DEADLINE, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS,
     HAS_USERS, IMAGE_FORMAT, Image, KIND_SHIFT, have_refusals,
 };
-use crate::cluster::versions::LEVEL_FIRST;
+use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES};
 use crate::command::SessionKey;
+use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, ClientShard};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
@@ -233,6 +234,9 @@ fn put_head(out: &mut BytesMut, image: &Image) {
     if has_group != 0 {
         out.put_slice(&[image.placement.group(), image.placement.groups()]);
     }
+    if image.level >= LEVEL_OF_ARCHIVES {
+        put_archive(out, image.archive);
+    }
     let Image { gateways, clients, keyspace, .. } = image;
     if has_changes != 0 {
         put_number(out, keyspace.changes.len() as u64);
@@ -240,6 +244,12 @@ fn put_head(out: &mut BytesMut, image: &Image) {
     for count in [gateways.len() as u64, clients.count(), keyspace.heads.len() as u64, keyspace.keys] {
         put_number(out, count);
     }
+}
+
+fn put_archive(out: &mut BytesMut, ArchiveMark { stored_ms, forgotten_ms, is_inherited }: ArchiveMark) {
+    put_number(out, stored_ms);
+    put_number(out, forgotten_ms);
+    out.put_u8(u8::from(is_inherited));
 }
 
 fn put_key(out: &mut BytesMut, key: SessionKey) {

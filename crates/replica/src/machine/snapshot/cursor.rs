@@ -12,6 +12,7 @@ use quorate_raft::NodeId;
 
 use super::{HAS_DEADLINE, KIND_SHIFT};
 use crate::command::{Seq, SessionKey};
+use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::{IMPORT_BYTES_MAX, Import};
@@ -191,9 +192,25 @@ impl<'a> Cursor<'a> {
         Ok((key, gateway))
     }
 
+    pub(super) fn limits(&mut self) -> Result<StateLimits, Stop> {
+        let mut fields = [0; 8];
+        for field in &mut fields {
+            *field = self.number()?;
+        }
+        Ok(StateLimits::of_fields(fields))
+    }
+
     pub(super) fn placement(&mut self) -> Result<Placement, Stop> {
         let several = Placement::new(self.byte()?, self.byte()?).filter(|it| !it.is_alone());
         several.ok_or(Stop::Wrong("there is no such group"))
+    }
+
+    pub(super) fn archive(&mut self) -> Result<ArchiveMark, Stop> {
+        let (stored_ms, forgotten_ms) = (self.number()?, self.number()?);
+        match self.byte()? {
+            flag @ (0 | 1) => Ok(ArchiveMark { stored_ms, forgotten_ms, is_inherited: flag == 1 }),
+            _ => Err(Stop::Wrong("the archive has an unknown flag")),
+        }
     }
 
     pub(super) fn import(&mut self) -> Result<Import, Stop> {

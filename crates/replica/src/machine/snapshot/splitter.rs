@@ -20,9 +20,10 @@ use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
     IMAGE_FORMAT, MEMBERSHIP_BYTES_MAX,
 };
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MOVES};
+use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MOVES};
 use crate::command::{Seq, SessionKey};
 use crate::machine::Machine;
+use crate::machine::archive::ArchiveMark;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::moves::Moves;
@@ -79,6 +80,7 @@ struct Head {
     import: Option<Import>,
     moves: Moves,
     placement: Placement,
+    archive: ArchiveMark,
 }
 
 impl Splitter {
@@ -254,6 +256,7 @@ impl Splitter {
         machine.keyspace.set_placement(head.placement);
         machine.set_import(head.import);
         machine.set_moves(head.moves);
+        machine.archive = head.archive;
         machine.remember(self.history);
         let (recorded, computed) = (head.digest, machine.digest());
         if recorded == computed { Ok(machine) } else { Err(LoadError::OtherDigest { recorded, computed }) }
@@ -338,14 +341,7 @@ impl Splitter {
         let now_ms = cursor.number()?;
         let (seed, version) = (u64::from_le_bytes(cursor.array()?), cursor.number()?);
         let contents = cursor.byte()?;
-        let mut limits = None;
-        if contents & HAS_LIMITS != 0 {
-            let mut fields = [0; 8];
-            for field in &mut fields {
-                *field = cursor.number()?;
-            }
-            limits = Some(StateLimits::of_fields(fields));
-        }
+        let limits = if contents & HAS_LIMITS == 0 { None } else { Some(cursor.limits()?) };
         let mut membership = None;
         if contents & HAS_MEMBERSHIP != 0 {
             let bytes = cursor.bytes(MEMBERSHIP_BYTES_MAX, "the membership is too large")?;
@@ -373,6 +369,7 @@ impl Splitter {
             true => (Some(cursor.import()?), Moves::default()),
         };
         let placement = if contents & HAS_GROUP == 0 { Placement::ALONE } else { cursor.placement()? };
+        let archive = if level < LEVEL_OF_ARCHIVES { ArchiveMark::default() } else { cursor.archive()? };
         self.changes = if contents & HAS_CHANGES == 0 { 0 } else { cursor.number()? };
         let (gateways, clients) = (cursor.number()?, cursor.number()?);
         let (databases, keys) = (cursor.number()?, cursor.number()?);
@@ -396,6 +393,7 @@ impl Splitter {
             import,
             moves,
             placement,
+            archive,
         };
         self.head = Some(head);
         Ok(())

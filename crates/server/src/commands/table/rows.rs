@@ -277,6 +277,8 @@ pub(super) static ROWS: &[Row] = &[
     row("server", CHANGES, "backup|begin", 2, OURS, backup::begin).about("", "Begins a backup."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|end", 3, OURS, backup::end)
         .about("backup", "Ends a backup."),
+    row("server", CHANGES, "backup|forget", 2, "quorate 0.3.0", backup::forget)
+        .about("", "Makes the cluster forget that it has an archive."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|log", 6, OURS, backup::log)
         .about("index term count stored", "Returns entries of the log after this position."),
     row("server", ADMIN.and(NOT_IN_MULTI), "backup|read", 5, OURS, backup::read)

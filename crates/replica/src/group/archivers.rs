@@ -1,0 +1,63 @@
+//! An archiver says with each request for the log how much it has stored. The server that it asks writes this into the log
+//! ([`crate::machine::archive`]).
+
+use super::Group;
+use crate::machine::entry::LoggedWrite;
+use crate::machine::users::Caller;
+use crate::status::ArchiveStatus;
+
+/// A server writes the progress of the archive into the log at most once in this many milliseconds.
+const NOTE_EVERY_MS: u64 = 1_000;
+
+/// What this process has heard from archivers. It counts only while the replicated state knows no archive: below the level that
+/// remembers one, and until an archiver has stored its first file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeardArchiver {
+    /// The replicated time in ms until which everything is stored, or that of the first request if that is later.
+    stored_ms: u64,
+    /// The replicated time in ms of the latest request.
+    asked_ms: u64,
+    /// The uptime in ms from which on the progress may be written into the log again.
+    next_note_ms: u64,
+}
+
+impl Group {
+    /// An archiver has asked for the log. `stored_ms` is 0 if it has stored nothing since its start.
+    pub(super) fn hear_archiver(&mut self, stored_ms: u64) {
+        let asked_ms = self.machine.now_ms();
+        let first = HeardArchiver { stored_ms: asked_ms, asked_ms, next_note_ms: 0 };
+        let before = self.heard_archiver().unwrap_or(first);
+        let mut heard = HeardArchiver { stored_ms: before.stored_ms.max(stored_ms), asked_ms, ..before };
+        // If the write is lost, the next request repeats it.
+        if self.uptime_ms >= heard.next_note_ms && self.must_note_archive(stored_ms) {
+            heard.next_note_ms = self.uptime_ms + NOTE_EVERY_MS;
+            self.gateway.push((&Caller::owner(), &LoggedWrite::NoteArchive { stored_ms }), None, Vec::new());
+        }
+        self.archiver = Some(heard);
+    }
+
+    fn must_note_archive(&self, stored_ms: u64) -> bool {
+        sabotage!(must_note_archive());
+        self.machine.remembers_archives()
+            && self.machine.archive().is_behind(stored_ms)
+            && self.gateway.has_room()
+    }
+
+    /// `BACKUP FORGET` also ends what each server has heard before.
+    fn heard_archiver(&self) -> Option<HeardArchiver> {
+        self.archiver.filter(|heard| heard.asked_ms > self.machine.archive().forgotten_ms)
+    }
+
+    /// `None` if no archive is expected.
+    pub(crate) fn archive_status(&self) -> Option<ArchiveStatus> {
+        let mark = self.machine.archive();
+        if mark.is_inherited {
+            return Some(ArchiveStatus::Inherited);
+        }
+        if mark.is_expected() {
+            return Some(ArchiveStatus::Remembered { stored_ms: mark.stored_ms });
+        }
+        let HeardArchiver { stored_ms, asked_ms, .. } = self.heard_archiver()?;
+        Some(ArchiveStatus::Heard { stored_ms, asked_ms })
+    }
+}
