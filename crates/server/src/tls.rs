@@ -44,6 +44,8 @@ struct Files {
 struct Current {
     peers: PeerTls,
     clients: TlsAcceptor,
+    /// See [`Tls::installation`].
+    installation: Vec<u8>,
     modified: Vec<Option<SystemTime>>,
     read: Instant,
     /// When the first certificate expires, in seconds since 1970, and the setting that it comes from.
@@ -69,6 +71,12 @@ impl Tls {
 
     pub(crate) fn clients(&self) -> TlsAcceptor {
         self.current.borrow().clients.clone()
+    }
+
+    /// The name and the first authority by which the servers recognise each other. All groups share their settings, so they have the
+    /// same bytes here, and other installations have different ones.
+    pub(crate) fn installation(&self) -> Vec<u8> {
+        self.current.borrow().installation.clone()
     }
 
     /// When the first certificate expires, in seconds since 1970.
@@ -145,6 +153,8 @@ impl Files {
         for_peers.check(&config.peer_name)?;
         let mut expiry = for_peers.expires_s().map(|expires| (expires, "peer-certs"));
         let peers = PeerTls::new(&for_peers, &config.peer_name)?;
+        let authority = for_peers.authorities.first().map_or(&[][..], |authority| authority);
+        let installation = [authority, config.peer_name.as_bytes()].concat();
         let for_clients = match client_source {
             Some(source) => source.read(config).context("the certificate for clients")?,
             None => for_peers,
@@ -154,7 +164,7 @@ impl Files {
             expiry = expiry.into_iter().chain(other).min();
         }
         let clients = clients::acceptor(for_clients, config.client_ca.as_deref())?;
-        let current = Current { peers, clients, modified, read: Instant::now(), expiry };
+        let current = Current { peers, clients, installation, modified, read: Instant::now(), expiry };
         if let Some(notice) = current.notice() {
             warn!("{notice}");
         }

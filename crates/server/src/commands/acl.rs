@@ -141,7 +141,7 @@ pub(super) fn log_in(call: &Call<'_>, name: &[u8], password: &[u8]) -> Result<Id
 
 /// Creates the user of `--admin-password-file`, unless users were changed before. All servers may do this: the first one counts.
 pub(crate) async fn create_admin(server: Rc<Server>, secret: [u8; 32]) {
-    let Ok(salt) = passwords::new_salt() else { return };
+    let Ok(salt) = first_salt(&server, ADMIN.as_bytes()) else { return };
     let Ok(hash) = server.users.passwords.hash(HashJob { secret, salt }, None).await else { return };
     let rules =
         ["on", "~*", "&*", "+@all", &hash].map(|rule| Bytes::copy_from_slice(rule.as_bytes())).to_vec();
@@ -157,6 +157,14 @@ pub(crate) async fn create_admin(server: Rc<Server>, secret: [u8; 32]) {
             server.inbox.requests([request].into_iter(), 0);
         }
         sleep(TRY_EVERY).await;
+    }
+}
+
+/// The salt for the first password of a user.
+fn first_salt(server: &Server, name: &[u8]) -> anyhow::Result<Arc<str>> {
+    match server.config.placement().is_alone() {
+        true => passwords::new_salt(),
+        false => Ok(passwords::shared_salt(&server.tls.installation(), name)),
     }
 }
 
@@ -236,9 +244,12 @@ fn hash_rule(
         // With one salt for all passwords of a user, a login needs one hash, and the same password is not added twice. If
         // this function runs again, it must choose the same salt.
         let asked = || call.known.hashes.iter().map(|(job, _)| Arc::clone(&job.salt)).next();
-        let like = match known.next().or_else(asked) {
+        // After a reset, the old passwords are gone, and each group may have had another salt for them.
+        let resets = |rule: &Bytes| is_word(rule, "reset") || is_word(rule, "resetpass");
+        let replaced = user.filter(|_| earlier.iter().any(resets)).map_or(0, |user| user.passwords().len());
+        let like = match known.nth(replaced).or_else(asked) {
             Some(like) => like,
-            None => passwords::new_salt().map_err(CommandError::err)?,
+            None => first_salt(call.server, call.argument(2)).map_err(CommandError::err)?,
         };
         return Ok(Bytes::copy_from_slice(call.hash(secret, &like, None)?.as_bytes()));
     }

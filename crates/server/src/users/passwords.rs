@@ -162,6 +162,12 @@ pub(crate) fn new_salt() -> anyhow::Result<Arc<str>> {
     Ok(beginning(&salt))
 }
 
+/// The beginning of a hash with the salt that this user has in all groups, so that `quorate status` can compare their hashes.
+pub(crate) fn shared_salt(installation: &[u8], user: &[u8]) -> Arc<str> {
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, installation);
+    beginning(&ring::hmac::sign(&key, user).as_ref()[..SALT_BYTES])
+}
+
 fn beginning(salt: &[u8]) -> Arc<str> {
     let salt = SaltString::encode_b64(salt).expect("16 bytes are a valid salt");
     format!("$argon2id$v=19$m={MEMORY_KIB},t={PASSES},p=1${salt}").into()
