@@ -317,15 +317,20 @@ function overview() {
 function actions() {
   // Anything else could be a command of its own.
   const isAddress = ({ report }) => /^[\w.:[\]-]+$/.test(report?.address ?? "");
-  const addresses = cluster.servers.filter(isAddress).map(({ report }) => report.address).join(",");
+  // With several groups, the commands take the ports of the settings, and add the offset of each group themselves.
+  const { placement } = cluster;
+  const ofMachine = ({ report }) => report.address.replace(/\d+$/, (port) => port - (placement?.port_offset ?? 0));
+  const servers = `--servers ${cluster.servers.filter(isAddress).map(ofMachine).join(",")}`;
+  const allGroups = placement ? `--groups ${placement.groups} ${servers}` : servers;
+  const thisGroup = placement ? `--group ${placement.group} ${servers}` : servers;
   const follower = cluster.servers.find(({ id, is_voter, is_connected, is_silent, report }) =>
     is_voter && is_connected && !is_silent && report && report.leader !== id);
   const down = cluster.servers.find(({ is_voter, is_connected, is_silent }) => is_voter && (!is_connected || is_silent));
   const list = [
-    ["Show the same in a terminal", `quorate status --watch --servers ${addresses}`],
-    ["Take a backup", `quorate backup --out backup.snap --servers ${addresses}`],
-    follower && [`Make server ${follower.id} the leader`, `quorate members transfer ${follower.id} --servers ${addresses}`],
-    down && [`Only if server ${down.id} has lost its data: start it with an empty folder, then`, `quorate members rebuild ${down.id} --servers ${addresses}`],
+    ["Show the same in a terminal", `quorate status --watch ${allGroups}`],
+    [placement ? "Take a backup of all groups" : "Take a backup", `quorate backup --out backup.snap ${allGroups}`],
+    follower && [`Make server ${follower.id} the leader`, `quorate members transfer ${follower.id} ${thisGroup}`],
+    down && [`Only if server ${down.id} has lost its data: start it with an empty folder, then`, `quorate members rebuild ${down.id} ${thisGroup}`],
   ];
   return h("ul", { class: "commands" }, list.filter(Boolean).map(([title, text]) => h("li", {}, title, command(text))));
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_basis::clock::now_ms;
+use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_basis::log_output;
 use quorate_raft::NodeId;
 use quorate_replica::Replica;
@@ -24,9 +25,20 @@ struct View {
     /// Such as `group 2 of 3`, if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
+    /// The same for programs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<PlacementView>,
     sentence: String,
     is_serving: bool,
     servers: Vec<ServerView>,
+}
+
+#[derive(Serialize)]
+struct PlacementView {
+    group: u8,
+    groups: u8,
+    /// How much higher the ports of this group are than those in the settings.
+    port_offset: u16,
 }
 
 #[derive(Serialize)]
@@ -118,11 +130,17 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             report: own.or_else(|| heard.map(|heard| heard.report.clone())),
         }
     };
+    let placement = Some(server.config.placement()).filter(|it| !it.is_alone());
     let view = View {
         id: status.id.get(),
         time_ms: now_ms(),
         cluster: status.cluster.clone(),
-        group: Some(server.config.placement()).filter(|it| !it.is_alone()).map(|it| it.to_string()),
+        group: placement.map(|it| it.to_string()),
+        placement: placement.map(|it| PlacementView {
+            group: it.group(),
+            groups: it.groups(),
+            port_offset: GROUP_PORT_STEP * u16::from(it.group()),
+        }),
         sentence,
         is_serving,
         servers: all.into_iter().map(describe).collect(),
