@@ -12,6 +12,7 @@ mod spool;
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
@@ -99,6 +100,11 @@ pub fn is_archive(text: &str) -> bool {
     contents.is_ok_and(|contents| !contents.is_empty())
 }
 
+/// The end of the archive in this folder, in seconds since 1970. `None` if it has no part of the log. Reads only the names of its files.
+pub(crate) fn end_s(text: &str) -> anyhow::Result<Option<i64>> {
+    Ok(Contents::of(&open_place(text)?)?.logs.iter().map(|log| log.until_s).max())
+}
+
 /// Follows the cluster until this process is stopped.
 pub(super) fn keep(
     target: &Target,
@@ -121,6 +127,7 @@ pub(super) fn keep(
         keep,
         encrypt: encrypt.map(Filter),
         target,
+        substitute: Mutex::default(),
         stored_ms: AtomicU64::new(0),
         now_ms: AtomicU64::new(0),
         takes_snapshot: AtomicBool::new(false),

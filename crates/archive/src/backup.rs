@@ -1,5 +1,6 @@
 //! `quorate backup`: downloads a snapshot of all data, checks it, and writes it to a file or a bucket.
 
+mod forget;
 mod output;
 mod series;
 
@@ -17,6 +18,7 @@ use quorate_basis::units::parse_bytes;
 use quorate_raft::{Index, Position, Term};
 use quorate_resp::Frame;
 use quorate_storage::{ClusterId, SnapshotFile, StreamCheck};
+use quorate_tool::groups::expected::is_wrong_group;
 use quorate_tool::groups::{for_each, of_group};
 
 use super::backup_file::{self, describe_damage};
@@ -37,7 +39,7 @@ const SWITCH_AFTER: Duration = Duration::from_secs(2);
 pub struct BackupArgs {
     /// The file to write, or `-` for standard output. An existing file is replaced once the backup is
     /// complete
-    #[arg(long, value_name = "FILE", required_unless_present = "to", conflicts_with = "to")]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["to", "forget_archive"], conflicts_with = "to")]
     out: Option<String>,
     /// The folder for a new backup with the time in its name: a path, or `s3://BUCKET/FOLDER`
     #[arg(long, value_name = "DIR")]
@@ -59,6 +61,9 @@ pub struct BackupArgs {
     /// With --continuous, how large these files can become together
     #[arg(long, value_name = "SIZE", requires = "continuous", default_value = "10GiB", value_parser = parse_bytes)]
     spool_max: u64,
+    /// Takes no backup, but tells the cluster that its archive was ended on purpose, so that `archive-late` is not reported. Deletes no files
+    #[arg(long, conflicts_with_all = ["out", "to"])]
+    forget_archive: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -85,7 +90,7 @@ enum Miss {
     Retry(String),
     /// The data is wrong, or this server will not send it: try another one.
     OtherServer(String),
-    /// No server will send it to this user.
+    /// No server will send it to this user, or the addresses are those of another group.
     Refused(String),
     /// The output cannot be written.
     Output(Failed),
@@ -93,7 +98,7 @@ enum Miss {
 
 impl From<io::Error> for Miss {
     fn from(error: io::Error) -> Self {
-        let is_refused = error.kind() == io::ErrorKind::PermissionDenied;
+        let is_refused = error.kind() == io::ErrorKind::PermissionDenied || is_wrong_group(&error);
         if is_refused { Self::Refused(error.to_string()) } else { Self::Retry(error.to_string()) }
     }
 }
@@ -142,6 +147,9 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
         (Some(_) | None, _) => {}
     }
     let targets = args.target.each_group()?;
+    if args.forget_archive {
+        return forget::forget_archives(&targets);
+    }
     let out = args.out.as_deref().unwrap_or("-");
     match (&targets[..], &args.to) {
         ([target], Some(place)) if args.continuous => keep_archive(args, target, place),

@@ -11,7 +11,11 @@ use quorate_keyspace::Placement;
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_replica::Machine;
 
+use crate::archive::{end_s, time_of};
 use crate::s3::Location;
+
+/// The archives of two groups may end this many seconds apart. An archiver stores something for each group at least once a minute.
+const ENDS_APART_S_MAX: i64 = 3 * 60;
 
 /// The folder of this group in a folder or a bucket.
 pub fn place_of(group: u8, place: &str) -> String {
@@ -52,12 +56,45 @@ pub fn count_in(path: &Path) -> u8 {
 }
 
 /// Fails unless this is the state of this group, with this number of groups.
-pub fn check(machine: &Machine, (group, groups): (u8, u8)) -> anyhow::Result<()> {
-    let found = machine.keyspace().placement();
+pub fn check(machine: &Machine, expected: (u8, u8)) -> anyhow::Result<()> {
+    check_placement(machine.keyspace().placement(), expected)
+}
+
+pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> anyhow::Result<()> {
     if Placement::new(group, groups) != Some(found) {
         bail!(
             "it is the state of {found}, not of group {group} of {groups}: a group is missing, or --groups is wrong"
         );
     }
     Ok(())
+}
+
+/// Says which groups' archives end long before that of another group, and until when all groups can be restored together. `None` if
+/// they all end at about the same time, or if this is no archive.
+pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
+    let mut ends = Vec::new();
+    for group in 1..=groups {
+        ends.extend(end_s(&place_of(group, place))?.map(|end_s| (end_s, group)));
+    }
+    let (Some(&(first_s, _)), Some(&(last_s, newest))) = (ends.iter().min(), ends.iter().max()) else {
+        return Ok(None);
+    };
+    let time = |time_s: i64| time_of(time_s.unsigned_abs().saturating_mul(1_000));
+    let early = ends.iter().filter(|(end_s, _)| last_s - end_s > ENDS_APART_S_MAX);
+    let early: Vec<String> = early
+        .map(|(end_s, group)| {
+            format!(
+                "group {group} ends at {}, {} minutes before group {newest}",
+                time(*end_s),
+                (last_s - end_s) / 60
+            )
+        })
+        .collect();
+    Ok((!early.is_empty()).then(|| {
+        format!(
+            "gap between the groups: {}. No moment after {} can be restored in all groups",
+            early.join("; "),
+            time(first_s)
+        )
+    }))
 }

@@ -7,6 +7,8 @@ use clap::Args;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::{file_of, folder_of};
 use quorate_basis::progress::Progress;
+use quorate_keyspace::Placement;
+use quorate_replica::Machine;
 use quorate_replica::transfer::snapshot_worker;
 use quorate_storage::snapshot::file_name;
 use quorate_storage::{Outcome, SnapshotFile, verify as storage};
@@ -35,16 +37,8 @@ pub struct VerifyArgs {
 pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     let path = args.data.as_ref().or(args.path.as_ref()).expect("clap requires one of them");
     let found = match groups::count_in(path) {
-        1 => verify_one(args, path)?,
-        count => {
-            let own = |group| if path.exists() { path.join(folder_of(group)) } else { file_of(group, path) };
-            let verify = |group| {
-                verify_one(args, &own(group))
-                    .map(|found| format!("group {group}:\n{found}"))
-                    .with_context(|| format!("group {group}"))
-            };
-            (1..=count).map(verify).collect::<anyhow::Result<_>>()?
-        }
+        1 => verify_one(args, path)?.0,
+        count => verify_groups(args, path, count)?,
     };
     if args.json {
         let lines: Vec<&str> = found.lines().collect();
@@ -53,15 +47,38 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     Ok(print(found)?)
 }
 
-fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<String> {
-    let text = path.to_string_lossy();
-    if args.data.is_none() && archive::is_archive(&text) {
-        archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)
-    } else if args.data.is_some() || path.is_dir() {
-        verify_folder(path).with_context(|| format!("the data folder {}", path.display()))
-    } else {
-        verify_file(path).with_context(|| path.display().to_string())
+fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<String> {
+    // Before the groups are read one after the other, because an archiver may add files meanwhile. A missing folder is reported below.
+    let gap = groups::gap_between(&path.to_string_lossy(), count).unwrap_or_default();
+    let verify = |group| {
+        let own = if path.exists() { path.join(folder_of(group)) } else { file_of(group, path) };
+        let (found, placement) = verify_one(args, &own)?;
+        placement.map_or(Ok(()), |placement| groups::check_placement(placement, (group, count)))?;
+        anyhow::Ok(format!("group {group}:\n{found}"))
+    };
+    let found = (1..=count).map(|group| verify(group).with_context(|| format!("group {group}")));
+    let found: String = found.collect::<anyhow::Result<_>>()?;
+    match gap {
+        Some(gap) => bail!("{found}{gap}"),
+        None => Ok(found),
     }
+}
+
+/// Also returns the group of a backup or an archive. A machine need not have the data folders of all groups.
+fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<Placement>)> {
+    let text = path.to_string_lossy();
+    let (found, machine) = if args.data.is_none() && archive::is_archive(&text) {
+        archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)?
+    } else if args.data.is_some() || path.is_dir() {
+        return Ok((
+            verify_folder(path).with_context(|| format!("the data folder {}", path.display()))?,
+            None,
+        ));
+    } else {
+        verify_file(path).with_context(|| path.display().to_string())?
+    };
+    // Before its founding entry, a state does not know its group.
+    Ok((found, machine.limits().map(|_| machine.keyspace().placement())))
 }
 
 fn verify_folder(data: &Path) -> anyhow::Result<String> {
@@ -98,12 +115,15 @@ fn verify_folder(data: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn verify_file(path: &Path) -> anyhow::Result<String> {
+fn verify_file(path: &Path) -> anyhow::Result<(String, Machine)> {
     let file = backup_file::open(path)?;
     let mut progress = Progress::new(file.name().to_owned(), &complain);
     let (name, position, cluster, bytes) =
         (file.name().to_owned(), file.position(), file.cluster(), file.bytes());
     let (_, machine) = old_backup::load(file, &mut progress)?;
     let state = backup_file::describe(&machine);
-    Ok(format!("{state}\n{name}: {bytes} bytes, the state of cluster {cluster} at {position}: intact\n"))
+    Ok((
+        format!("{state}\n{name}: {bytes} bytes, the state of cluster {cluster} at {position}: intact\n"),
+        machine,
+    ))
 }

@@ -1,5 +1,6 @@
 //! `quorate restore --only`: puts some keys of an earlier moment back into the cluster that runs, and leaves everything else alone.
 
+use std::cmp::Reverse;
 use std::fs::File;
 use std::io::{BufWriter, Seek as _};
 
@@ -38,13 +39,22 @@ struct Differences {
     missing: Vec<Name>,
     changed: Vec<Name>,
     newer: Vec<Name>,
+    /// The changed keys that are collections with fewer elements than then.
+    shrunk: Vec<Shrunk>,
+}
+
+/// A collection that has lost elements.
+struct Shrunk {
+    name: Name,
+    elements_then: usize,
+    elements_now: usize,
 }
 
 impl PutBack<'_> {
     /// `then` is the state of the earlier moment.
     pub fn run(&self, then: &Machine) -> Result<(), Failed> {
         let found = self.compare(then.keyspace())?;
-        let Differences { missing, changed, newer } = &found;
+        let Differences { missing, changed, newer, shrunk } = &found;
         let newer_text =
             if self.deletes { "did not exist then, and are deleted" } else { "did not exist then, and stay" };
         let changed_text =
@@ -52,9 +62,12 @@ impl PutBack<'_> {
         let kinds = [(missing, "are missing now"), (changed, changed_text), (newer, newer_text)];
         let text: String = kinds
             .iter()
-            .map(|(names, what)| format!("{} keys {what}{}\n", names.len(), shown(names)))
+            .map(|(names, what)| format!("{} keys {what}{}\n", names.len(), listed(names, written)))
             .collect();
         print(text)?;
+        if !self.replaces && !shrunk.is_empty() {
+            print(describe_shrunk(shrunk))?;
+        }
         let replaced = if self.replaces { &changed[..] } else { &[] };
         if missing.is_empty() && replaced.is_empty() && (newer.is_empty() || !self.deletes) {
             return Ok(print("nothing is to be done\n")?);
@@ -108,6 +121,14 @@ impl PutBack<'_> {
                     None => found.missing.push((database, key.to_vec())),
                     Some(other) if content(then, value) != content(now, other) => {
                         found.changed.push((database, key.to_vec()));
+                        let (elements_then, elements_now) = (value.items(), other.items());
+                        if elements_then > elements_now {
+                            found.shrunk.push(Shrunk {
+                                name: (database, key.to_vec()),
+                                elements_then,
+                                elements_now,
+                            });
+                        }
                     }
                     Some(_) => {}
                 }
@@ -117,6 +138,7 @@ impl PutBack<'_> {
                 now.iter(database).filter(|(key, value)| is_match(key) && lives(now, *value) && is_new(key));
             found.newer.extend(newer.map(|(key, _)| (database, key.to_vec())));
         }
+        found.shrunk.sort_by_key(|shrunk| Reverse(shrunk.elements_then - shrunk.elements_now));
         Ok(found)
     }
 
@@ -138,13 +160,30 @@ impl PutBack<'_> {
     }
 }
 
-fn shown(names: &[Name]) -> String {
-    let name = |(database, key): &Name| match database {
+/// `--missing` leaves a collection alone if an application has written to it after it was deleted, so its old elements stay lost.
+fn describe_shrunk(shrunk: &[Shrunk]) -> String {
+    let one = |Shrunk { name, elements_then, elements_now }: &Shrunk| {
+        format!("{} ({elements_then} elements then, {elements_now} now)", written(name))
+    };
+    format!(
+        "{} of the changed keys were larger collections then, and --missing does not bring their elements back{}\n\
+         To replace one of them, name it with --only, and leave out --missing\n",
+        shrunk.len(),
+        listed(shrunk, one)
+    )
+}
+
+fn written((database, key): &Name) -> String {
+    match database {
         0 => key.escape_ascii().to_string(),
         _ => format!("{database}:{}", key.escape_ascii()),
-    };
-    let first: Vec<String> = names.iter().take(NAMES_SHOWN_MAX).map(name).collect();
-    match names.len() {
+    }
+}
+
+/// The first items after a colon; nothing if there are none.
+fn listed<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    let first: Vec<String> = items.iter().take(NAMES_SHOWN_MAX).map(describe).collect();
+    match items.len() {
         0 => String::new(),
         count if count > first.len() => format!(": {}, and {} more", first.join(", "), count - first.len()),
         _ => format!(": {}", first.join(", ")),

@@ -1,5 +1,7 @@
 //! Commands for several groups.
 
+pub mod expected;
+
 use std::sync::mpsc::channel;
 use std::thread;
 
@@ -16,10 +18,13 @@ pub fn parser() -> RangedI64ValueParser<u8> {
 }
 
 impl Access {
-    /// The same for one of several groups on these machines.
+    /// The same for one of several groups on these machines. From now on, a connection to one of the resulting addresses fails
+    /// if the server there belongs to another group.
     pub fn of_group(&self, group: u8) -> anyhow::Result<Self> {
         let servers = self.servers.iter().map(|machine| machine.of_group(group).map_err(|why| anyhow!(why)));
-        Ok(Self { servers: servers.collect::<anyhow::Result<_>>()?, group: Some(group), ..self.clone() })
+        let servers: Vec<_> = servers.collect::<anyhow::Result<_>>()?;
+        expected::note(&servers, group, self.groups);
+        Ok(Self { servers, group: Some(group), ..self.clone() })
     }
 }
 
@@ -49,9 +54,8 @@ impl Target {
         if count == 1 {
             return Ok(vec![self.clone()]);
         }
-        (1..=count)
-            .map(|group| Ok(Self { access: self.access.of_group(group)?, timeout: self.timeout }))
-            .collect()
+        let all = Access { groups: Some(count), ..self.access.clone() };
+        (1..=count).map(|group| Ok(Self { access: all.of_group(group)?, timeout: self.timeout })).collect()
     }
 
     /// Each group that the command concerns.

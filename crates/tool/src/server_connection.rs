@@ -17,6 +17,7 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
 
+use crate::groups::expected;
 use crate::{Access, LOGIN, TLS};
 
 /// Bytes to read from the socket at once.
@@ -147,11 +148,13 @@ pub struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Connects to a server of the cluster, and logs in.
+    /// Connects to a server of the cluster, logs in, and checks that it belongs to the group that the command expects there.
     pub fn open(server: &Address, wait: Duration) -> io::Result<Self> {
         let renewed = RENEWED.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (login, tls) = renewed.unwrap_or_else(|| (LOGIN.get().cloned(), TLS.get().cloned()));
-        Self::open_to(server, login.as_ref(), tls.as_ref().map(Tls::config), wait)
+        let mut connection = Self::open_to(server, login.as_ref(), tls.as_ref().map(Tls::config), wait)?;
+        expected::check(&mut connection, server, wait)?;
+        Ok(connection)
     }
 
     /// The same for a server that does not belong to the cluster.

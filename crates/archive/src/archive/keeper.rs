@@ -2,16 +2,19 @@
 //! reads the log, one delivers its parts to the archive, and one takes snapshots, so that none waits for the others.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use jiff::Timestamp;
+use quorate_basis::address::Address;
 use quorate_raft::{Index, Position};
 use quorate_storage::ClusterId;
+use quorate_tool::groups::expected::is_wrong_group;
 
 use super::filter::Filter;
 use super::log_reader::{LogReader, Piece};
@@ -49,6 +52,8 @@ pub(crate) struct Keeper<'a> {
     /// Everything but positions and times is encrypted before it is written.
     pub(super) encrypt: Option<Filter>,
     pub(super) target: &'a Target,
+    /// The member from which the log is read while none of the given servers answers. Snapshots come from there, too.
+    pub(super) substitute: Mutex<Option<Address>>,
     /// Everything until this replicated time in ms is in the archive.
     pub(super) stored_ms: AtomicU64,
     /// The latest replicated time in ms that a server has named, or 0.
@@ -74,6 +79,13 @@ enum Stop {
 }
 
 impl Stop {
+    fn unreadable(error: anyhow::Error) -> Self {
+        if error.downcast_ref::<io::Error>().is_some_and(is_wrong_group) {
+            return Self::Ends(error);
+        }
+        Self::Waits(format!("the log cannot be read: {error:#}; trying again"), LOOK_EVERY)
+    }
+
     fn no_room(error: &anyhow::Error) -> Self {
         Self::Waits(format!("{error:#}; the log is not read until there is room"), RETRY_AFTER)
     }
@@ -159,7 +171,7 @@ impl Keeper<'_> {
         if let Some((_, part)) = progress.open.as_ref().filter(|(begun, part)| is_complete(*begun, part)) {
             self.save(part).map_err(|error| Stop::no_room(&error))?;
             progress.open = None;
-            reader.move_on();
+            reader.inform_next();
         }
         if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max {
             let (folder, bytes) = (self.spool.folder.display(), self.spool_bytes_max);
@@ -172,9 +184,8 @@ impl Keeper<'_> {
             server_connection::renew(&self.target.access);
         }
         let after = progress.known.map_or(Position::ZERO, |(_, position)| position);
-        let piece = reader.read(after, self.stored_ms.load(Ordering::Relaxed)).map_err(|error| {
-            Stop::Waits(format!("the log cannot be read: {error:#}; trying again"), LOOK_EVERY)
-        })?;
+        let piece = reader.read(after, self.stored_ms.load(Ordering::Relaxed)).map_err(Stop::unreadable)?;
+        self.note_substitute(reader.substitute());
         let (Piece::Entries { cluster, .. } | Piece::Gone { cluster, .. }) = piece;
         match progress.known {
             // From now on, it goes on even if the archive cannot be reached.
@@ -193,6 +204,18 @@ impl Keeper<'_> {
             Some(_) => {}
         }
         self.take(piece, after, progress).map_err(|error| Stop::no_room(&error))
+    }
+
+    /// This process knows the substitute only until it ends, so the operator must change its settings.
+    fn note_substitute(&self, substitute: Option<&Address>) {
+        let mut known = self.substitute.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(server) = substitute.filter(|server| known.as_ref() != Some(server)) {
+            complain(&format!(
+                "no server of --servers answers, so the log is read from {server}, another member of the cluster. If servers were \
+                 replaced, change --servers before this process starts again"
+            ));
+        }
+        *known = substitute.cloned();
     }
 
     /// Whether only this machine remembers that there was an archive.
@@ -284,7 +307,11 @@ impl Keeper<'_> {
 
     /// Returns its name in the archive.
     fn download_snapshot(&self, path: &Path) -> Result<String, Failed> {
-        backup::back_up(self.target, path)?;
+        let mut target = self.target.clone();
+        if let Some(server) = &*self.substitute.lock().unwrap_or_else(PoisonError::into_inner) {
+            target.access.servers = vec![server.clone()];
+        }
+        backup::back_up(&target, path)?;
         let index: Index = backup_file::open(path)?.position().index;
         if let Some(encrypt) = &self.encrypt {
             let encrypted = self.spool.folder.join(ENCRYPTED);

@@ -1,19 +1,24 @@
-//! Asks the servers for their log, one after the other, until one answers.
+//! Asks the servers for their log, one after the other, until one answers. It learns the members of the cluster from them, so it
+//! goes on when all servers that the user has named are replaced.
 
 use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
 use quorate_raft::{Index, Position, Term};
+use quorate_replica::cluster::versions::LEVEL_OF_ARCHIVES;
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
 
-use crate::server_connection::{ServerConnection, refusal};
+use crate::server_connection::{Info, ServerConnection, refusal};
 
 /// Bytes to ask for at once: the most that a server sends.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// How long to wait for servers that do not answer, if the others do not have the entries any more.
 const GONE_AFTER: Duration = Duration::from_secs(20);
+
+/// Time between two questions about the members.
+const LEARN_EVERY: Duration = Duration::from_secs(1);
 
 /// The answer to `BACKUP LOG`.
 pub(super) enum Piece {
@@ -30,32 +35,54 @@ pub(super) enum Piece {
 }
 
 pub(super) struct LogReader<'a> {
-    servers: &'a [Address],
+    /// The servers that the user has named.
+    given: &'a [Address],
     next: usize,
-    connection: Option<ServerConnection>,
+    connection: Option<(Address, ServerConnection)>,
     wait: Duration,
     /// Since when some servers do not have the entries any more, and the others do not answer.
     gone_since: Option<Instant>,
+    members: Option<Members>,
+    /// When the connected server was last asked about the members.
+    learned: Option<Instant>,
+}
+
+/// What a server that sends its log has said about its cluster.
+struct Members {
+    cluster: String,
+    /// The client addresses of that server and of those that it is connected to. This machine may be unable to reach them.
+    servers: Vec<Address>,
+    remembers_archives: bool,
 }
 
 impl<'a> LogReader<'a> {
-    pub(super) fn new(servers: &'a [Address], wait: Duration) -> Self {
-        Self { servers, next: 0, connection: None, wait, gone_since: None }
+    pub(super) fn new(given: &'a [Address], wait: Duration) -> Self {
+        Self { given, next: 0, connection: None, wait, gone_since: None, members: None, learned: None }
     }
 
-    /// The entries after this position. Tries each server once.
+    /// The entries after this position. Tries each given server once, and the other members if none of them answers.
     pub(super) fn read(&mut self, after: Position, stored_ms: u64) -> anyhow::Result<Piece> {
         let mut gone = None;
         let mut failed = None;
-        for _ in self.servers {
-            match self.ask(after, stored_ms) {
+        let mut has_given_answered = false;
+        for server in self.order() {
+            let is_given = self.given.contains(&server);
+            if !is_given && has_given_answered {
+                break;
+            }
+            match self.ask(&server, after, stored_ms) {
                 Ok(piece @ Piece::Entries { .. }) => {
                     self.gone_since = None;
+                    self.learn_members();
                     return Ok(piece);
                 }
                 // Another server may have more of its log in memory.
-                Ok(piece @ Piece::Gone { .. }) => gone = Some(piece),
-                Err(error) => failed = Some(error.context(self.server().to_string())),
+                Ok(piece @ Piece::Gone { .. }) => {
+                    gone = Some(piece);
+                    has_given_answered |= is_given;
+                }
+                Err(error) if is_given => failed = Some(error.context(server.to_string())),
+                Err(_) => {}
             }
             self.move_on();
         }
@@ -71,24 +98,73 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// Asks another server from now on, so that each of them knows how old the archive is.
-    pub(super) fn move_on(&mut self) {
-        self.connection = None;
-        self.next += 1;
+    /// The server that is connected, then the given ones, then the other members.
+    fn order(&self) -> Vec<Address> {
+        let connected = self.connection.iter().map(|(server, _)| server);
+        let given = self.given.iter().cycle().skip(self.next).take(self.given.len());
+        let members = self.members.iter().flat_map(|members| &members.servers);
+        let mut order = Vec::new();
+        for server in connected.chain(given).chain(members) {
+            if !order.contains(server) {
+                order.push(server.clone());
+            }
+        }
+        order
+    }
+
+    /// If the replicated state does not remember the archive, each server must hear for itself how old the archive is. So the next
+    /// request goes to another one then.
+    pub(super) fn inform_next(&mut self) {
+        if !self.members.as_ref().is_some_and(|members| members.remembers_archives) {
+            self.move_on();
+        }
+    }
+
+    fn move_on(&mut self) {
+        (self.connection, self.learned) = (None, None);
+        self.next = (self.next + 1) % self.given.len().max(1);
     }
 
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
 
-    fn server(&self) -> &'a Address {
-        &self.servers[self.next % self.servers.len()]
+    /// The server that has sent the latest piece, unless the user has named it.
+    pub(super) fn substitute(&self) -> Option<&Address> {
+        self.connection.as_ref().map(|(server, _)| server).filter(|server| !self.given.contains(server))
     }
 
-    fn ask(&mut self, after: Position, stored_ms: u64) -> anyhow::Result<Piece> {
-        let connection = match &mut self.connection {
-            Some(connection) => connection,
-            None => self.connection.insert(ServerConnection::open(self.server(), self.wait)?),
+    /// Asks the connected server which members there are now.
+    fn learn_members(&mut self) {
+        let is_due = self.learned.is_none_or(|learned| learned.elapsed() >= LEARN_EVERY);
+        let Some((server, connection)) = self.connection.as_mut().filter(|_| is_due) else { return };
+        self.learned = Some(Instant::now());
+        let Ok(answer) = connection.call(&["INFO"], self.wait) else { return self.move_on() };
+        // A user without the permission for INFO can still archive the log of the given servers.
+        let Ok(info) = Info::parse(&answer) else { return };
+        let others =
+            info.text("quorate_client_addresses").split(',').filter_map(|address| address.parse().ok());
+        self.members = Some(Members {
+            cluster: info.text("quorate_cluster").to_owned(),
+            servers: others.chain([server.clone()]).collect(),
+            remembers_archives: info.number("quorate_level") >= u64::from(LEVEL_OF_ARCHIVES),
+        });
+    }
+
+    fn connect(&self, server: &Address) -> anyhow::Result<ServerConnection> {
+        let mut connection = ServerConnection::open(server, self.wait)?;
+        // On this machine, the address of a member can mean another server: 127.0.0.1, for example.
+        if let Some(members) = self.members.as_ref().filter(|_| !self.given.contains(server)) {
+            let is_member = connection.info(self.wait)?.text("quorate_cluster") == members.cluster;
+            anyhow::ensure!(is_member, "it belongs to another cluster");
+        }
+        Ok(connection)
+    }
+
+    fn ask(&mut self, server: &Address, after: Position, stored_ms: u64) -> anyhow::Result<Piece> {
+        let (_, connection) = match self.connection.take() {
+            Some(connected) => self.connection.insert(connected),
+            None => self.connection.insert((server.clone(), self.connect(server)?)),
         };
         let numbers =
             [after.index.0, after.term.0, PIECE_BYTES as u64, stored_ms].map(|number| number.to_string());

@@ -181,7 +181,8 @@ impl<'a> Replay<'a> {
         let mut reader = LogReader::new(&target.access.servers, target.timeout);
         loop {
             let after = self.machine.applied_position();
-            let piece = reader.read(after, self.until_ms)?;
+            // These entries are not stored, so the cluster must not take them for progress of its archive.
+            let piece = reader.read(after, 0)?;
             let (Piece::Entries { cluster, .. } | Piece::Gone { cluster, .. }) = piece;
             let archived = self.machine.cluster();
             if cluster != archived {
@@ -309,8 +310,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Reads and applies everything, and says which moments can be restored.
-pub fn verify(place: &Archive) -> anyhow::Result<String> {
+/// Reads and applies everything, and says which moments can be restored. Also returns the latest state.
+pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
     let mut replay = Replay::oldest(place)?;
     let (mut text, mut is_intact) = (String::new(), true);
     for snapshot in &replay.contents.snapshots {
@@ -334,7 +335,7 @@ pub fn verify(place: &Archive) -> anyhow::Result<String> {
         }
         match replay.skip_gap() {
             Ok(true) => {}
-            Ok(false) if is_intact && ended.is_ok() => return Ok(text),
+            Ok(false) if is_intact && ended.is_ok() => return Ok((text, replay.machine)),
             Ok(false) => bail!("{}", text.trim_end()),
             Err(error) => bail!("{text}{error:#}"),
         }

@@ -37,7 +37,7 @@ pub(crate) struct DebugArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Collects the state, the settings, the latest log lines and the last hour of all servers in a file. It contains no keys,
+    /// Collects the state, the settings, the latest log lines and the last hour of all servers of all groups in a file. It contains no keys,
     /// values or passwords, but names of users and addresses of clients
     Bundle(BundleArgs),
 }
@@ -54,6 +54,7 @@ struct BundleArgs {
 pub(crate) fn debug(args: DebugArgs) -> Result<(), Failed> {
     let Action::Bundle(BundleArgs { out, target }) = args.action;
     target.read_secrets()?;
+    let groups = target.each_group()?;
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -61,7 +62,7 @@ pub(crate) fn debug(args: DebugArgs) -> Result<(), Failed> {
         .open(&out)
         .with_context(|| format!("--out {}", out.display()))?;
     let mut servers: BTreeMap<String, Value> = BTreeMap::new();
-    let mut waiting = target.access.servers.clone();
+    let mut waiting: Vec<Address> = groups.into_iter().flat_map(|group| group.access.servers).collect();
     while let Some(server) = waiting.pop() {
         if servers.contains_key(&server.to_string()) {
             continue;

@@ -90,6 +90,12 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
         // With --group, the path may also be that of its own backup.
         Part { args, target, group: (count > 1).then_some((group, count)) }.restore()
     };
+    if access.group.is_none() && args.at.is_none() && args.data.is_none() {
+        // A missing archive is reported below, with the name of its group.
+        if let Ok(Some(gap)) = groups::gap_between(&args.from.to_string_lossy(), count) {
+            complain(&format!("{gap}. Without --at, each group is restored to its own end"));
+        }
+    }
     for_each(chosen, of_group)?;
     let Some(out) = args.out.as_deref().filter(|_| access.group.is_none()).map(Path::display) else {
         return Ok(());

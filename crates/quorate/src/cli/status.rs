@@ -1,6 +1,7 @@
 //! `quorate status`: whether the cluster serves, in one sentence, then one line for each server.
 
 mod several;
+mod users;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -11,6 +12,7 @@ use clap::Args;
 use quorate::Kind;
 use quorate_basis::address::Address;
 use quorate_basis::wording;
+use quorate_tool::groups::expected::WRONG_GROUP;
 use serde_json::json;
 
 use super::members::{Leader, Member, Report};
@@ -316,12 +318,15 @@ fn problems(infos: &[Result<Info, String>], are_all_up: bool) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
-/// No server tells this client anything, because it has not logged in, or does not trust them. The cluster may serve others.
+/// No server tells this client anything, because it has not logged in, does not trust them, or expects another group. The cluster may serve others.
 fn refusal_of_client(infos: &[Result<Info, String>]) -> Option<String> {
     if infos.iter().any(Result::is_ok) {
         return None;
     }
     let mut errors = infos.iter().filter_map(|info| info.as_ref().err());
+    if let Some(error) = errors.clone().find(|error| error.starts_with(WRONG_GROUP)) {
+        return Some(error.clone());
+    }
     if let Some(error) = errors.clone().find(|error| error.starts_with(BAD_CERTIFICATE)) {
         return Some(format!(
             "this client does not accept the servers: {error}. See --ca, and --tls-names in the settings of the servers"

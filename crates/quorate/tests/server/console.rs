@@ -13,7 +13,7 @@ const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// Runs a script that drives a browser.
-fn browse(name: &str, arguments: &[String]) -> String {
+pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
     let paths = std::env::var_os("PATH").unwrap();
     let mut programs = std::env::split_paths(&paths).flat_map(|path| BROWSERS.map(|name| path.join(name)));
     let browser = programs.find(|program| program.is_file()).expect("a browser; ./check installs chromium");

@@ -1,5 +1,6 @@
 //! Several groups behind proxies are one database.
 
+mod backups;
 mod clients;
 mod importing;
 mod outages;

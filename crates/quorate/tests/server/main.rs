@@ -4,6 +4,7 @@
 
 mod ailments;
 mod archive;
+mod archive_remembered;
 mod archive_troubles;
 mod backup;
 mod backup_series;

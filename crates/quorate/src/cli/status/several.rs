@@ -1,22 +1,22 @@
 //! The status of several groups: one verdict, and then each group like a cluster of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_basis::groups::verdict;
-use quorate_resp::Frame;
 use serde_json::{Value, json};
 
+use super::users::{self, Users};
 use super::{ask_infos, look_at_one};
-use crate::cli::{Target, ask};
+use crate::cli::Target;
 
 /// What one group says.
 struct Look {
     text: String,
     is_serving: bool,
     /// Each user with its rules, if this client may see them.
-    users: Option<BTreeSet<String>>,
+    users: Option<Users>,
     /// The machine of the leader, and the ids of the other servers with theirs.
     leader: Option<Address>,
     followers: Vec<(u64, Address)>,
@@ -44,11 +44,11 @@ pub(super) fn look(target: &Target, count: u8, wait: Duration, is_json: bool) ->
         true => verdict(objects.iter().map(|group| group["verdict"].as_str().unwrap_or_default())),
         false => verdict(looks.iter().map(|look| look.text.as_str())),
     };
-    let users = different_users(&looks);
-    if users.is_some() && verdict.starts_with("Healthy") {
+    let users = users::compare(&looks.iter().filter_map(|look| look.users.as_ref()).collect::<Vec<_>>());
+    if users.differ() && verdict.starts_with("Healthy") {
         "Degraded: the groups have different users.".clone_into(&mut verdict);
     }
-    let notes: Vec<String> = users.into_iter().chain(busy_machine(&looks)).collect();
+    let notes: Vec<String> = users.notes().chain(busy_machine(&looks)).collect();
     if is_json {
         let status = json!({ "serving": is_serving, "verdict": verdict, "notes": notes, "groups": objects });
         return (format!("{status}\n"), is_serving);
@@ -79,34 +79,8 @@ fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_j
     }
     let first = servers.iter().zip(&infos).find(|(_, info)| info.is_ok()).map(|(server, _)| server.clone());
     let (text, is_serving) = look_at_one(&servers, infos, wait, is_json);
-    let users = first.filter(|_| is_serving).and_then(|server| users(&server, wait));
+    let users = first.filter(|_| is_serving).and_then(|server| users::ask_for(&server, wait));
     Look { text, is_serving, users, leader, followers }
-}
-
-fn users(server: &Address, wait: Duration) -> Option<BTreeSet<String>> {
-    let Ok(Frame::Array(lines)) = ask(server, &["ACL", "LIST"], wait) else { return None };
-    // Each group hashes a password with another salt.
-    let without_hashes = |line: &Frame| {
-        let line = String::from_utf8_lossy(line.as_text()?).into_owned();
-        let words = line
-            .split(' ')
-            .enumerate()
-            .map(|(at, word)| if at > 1 && word.starts_with('$') { "$" } else { word });
-        Some(words.collect::<Vec<_>>().join(" "))
-    };
-    lines.iter().map(without_hashes).collect()
-}
-
-/// A change of users can fail in one group after it has run in another.
-fn different_users(looks: &[Look]) -> Option<String> {
-    let known = || looks.iter().filter_map(|look| look.users.as_ref());
-    let different = known().flatten().filter(|line| !known().all(|users| users.contains(*line)));
-    let names: BTreeSet<String> =
-        different.filter_map(|line| Some(line.split(' ').nth(1)?.escape_debug().to_string())).collect();
-    let names = Some(Vec::from_iter(names).join(", ")).filter(|names| !names.is_empty())?;
-    Some(format!(
-        "These users differ between the groups: {names}. Send their last ACL SETUSER or ACL DELUSER again, through a proxy"
-    ))
 }
 
 /// A leader has about twice the work of a follower.
