@@ -113,6 +113,16 @@ fn a_limit_read_from_a_flag_is_found() {
 }
 
 #[test]
+fn an_archive_that_only_one_server_knows_is_found() {
+    is_found("archive-only-in-memory", 1, 10);
+}
+
+#[test]
+fn a_forgotten_archive_that_comes_back_is_found() {
+    is_found("late-report-revives-archive", 1, 10);
+}
+
+#[test]
 fn a_gap_in_a_gateways_sequences_is_found() {
     is_found("gateway-gap", 1, 10);
 }
