@@ -151,9 +151,9 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
             status.archive.is_some().into(),
         ),
         one(
-            "archive_age_ms",
+            "archive_age_seconds",
             "Age of the newest moment in the archive; 0 without one",
-            status.archive_age_ms(),
+            status.archive_age_ms() / 1_000,
         ),
         one("peers_connected", "Other servers with a connection", server.peers.connected() as u64),
         one("keys", "Keys in all databases", status.keys),
