@@ -191,7 +191,8 @@ pub(super) fn setuser(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     for rule in &rules {
         let wrong = |error: RuleError| wrong_rule(rule, &error);
         let found = check_names(rule).map_err(wrong);
-        let found = found.and_then(|()| hash_rule(call, user.map(|user| &**user), &hashed, rule, &wrong));
+        let found =
+            found.and_then(|()| hash_rule(call, (name, user.map(|user| &**user)), &hashed, rule, &wrong));
         match found {
             Ok(rule) => hashed.push(rule),
             Err(CommandError::Wait(wait)) => return Err(CommandError::Wait(wait)),
@@ -221,7 +222,7 @@ fn without_password(rule: &[u8]) -> String {
 /// Replaces a password in a rule by its hash. `earlier` are the rules before it.
 fn hash_rule(
     call: &Call<'_>,
-    user: Option<&User>,
+    (name, user): (&[u8], Option<&User>),
     earlier: &[Bytes],
     rule: &[u8],
     wrong: &impl Fn(RuleError) -> CommandError,
@@ -249,7 +250,7 @@ fn hash_rule(
         let replaced = user.filter(|_| earlier.iter().any(resets)).map_or(0, |user| user.passwords().len());
         let like = match known.nth(replaced).or_else(asked) {
             Some(like) => like,
-            None => first_salt(call.server, call.argument(2)).map_err(CommandError::err)?,
+            None => first_salt(call.server, name).map_err(CommandError::err)?,
         };
         return Ok(Bytes::copy_from_slice(call.hash(secret, &like, None)?.as_bytes()));
     }
