@@ -148,11 +148,12 @@ impl Client {
             (self.out.client, self.is_flushed) = (BytesMut::new(), true);
         }
         let pending_bytes = self.count_bytes()?;
-        let deadline = self.is_leaving.then(|| self.deadline());
+        let has_closed = self.is_leaving || self.is_deaf;
+        let deadline = has_closed.then(|| self.deadline());
         let room = if self.groups.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX };
         let has_room = !self.is_leaving && pending_bytes < room;
         // The end of a line tells the server that the client has gone.
-        let ends_lines = (self.is_leaving || self.is_deaf) && self.router.is_blocked();
+        let ends_lines = has_closed && self.router.is_blocked();
         tokio::select! {
             biased;
             sent = write(writer, &mut self.out.client), if !self.out.client.is_empty() || !self.is_flushed => {

@@ -173,6 +173,19 @@ fn a_command_for_all_groups_goes_on_without_one_that_fails_meanwhile() {
 }
 
 #[test]
+fn channels_and_shard_channels_are_counted_separately() {
+    let machines = Machines::start(1, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    #[rustfmt::skip]
+    answers(&mut proxy.client(), &[
+        ("subscribe ch", "*3 $9 subscribe $2 ch :1"), ("ssubscribe sh", "*3 $10 ssubscribe $2 sh :1"),
+        ("unsubscribe ch", "*3 $11 unsubscribe $2 ch :0"), ("ping", "*2 $4 pong"), ("subscribe ch", "*3 $9 subscribe $2 ch :1"),
+        ("sunsubscribe", "*3 $12 sunsubscribe $2 sh :0"), ("sunsubscribe", "*3 $12 sunsubscribe $-1 :0"), ("ping", "*2 $4 pong"),
+        ("unsubscribe", "*3 $11 unsubscribe $2 ch :0"), ("ping", "+PONG"), ("incr a", ":1"), ("incr b", ":1"),
+    ]);
+}
+
+#[test]
 fn the_commands_of_a_client_that_has_closed_run_and_the_client_is_not_kept() {
     let machines = Machines::start(1, 2, &[]);
     let proxy = machines.proxy(&[]);
