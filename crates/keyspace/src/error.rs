@@ -258,6 +258,7 @@ error_texts! {
     147 NeedsData "ERR the arguments are right, but there is no data"
     231 Imported "READONLY a move between this cluster and another server keeps this database closed: see `quorate import SOURCE --status`"
     232 CrossSlot "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, or keep them in one of the databases 1 to 15"
+    240 ScriptSeesOneGroup "CROSSSLOT a script runs in one group, so KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL would miss the keys of the others; nothing was changed. Send that command outside of the script. Except for FLUSHALL, you can also give the script a key with the {tag} of its keys, or keep them in one of the databases 1 to 15"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
     145 NumberOfFields "ERR Number of fields must be a positive integer"
@@ -307,10 +308,11 @@ impl CommandError {
 
     /// Whether nothing of a transaction or script may stay in which this happens.
     pub(crate) fn undoes(self) -> bool {
-        use ErrorText::{CrossSlot, ScriptBytes, ScriptSteps, TooMuchWork};
+        use ErrorText::{CrossSlot, ScriptBytes, ScriptSeesOneGroup, ScriptSteps, TooMuchWork};
         matches!(
             self,
-            Self::Plain(TooMuchWork | ScriptSteps | ScriptBytes | CrossSlot) | Self::OtherGroup { .. }
+            Self::Plain(TooMuchWork | ScriptSteps | ScriptBytes | CrossSlot | ScriptSeesOneGroup)
+                | Self::OtherGroup { .. }
         )
     }
 

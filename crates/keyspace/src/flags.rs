@@ -55,6 +55,10 @@ impl Flags {
     pub const CONTAINER: Self = Self(1 << 21);
     /// It needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
     pub const NOT_PAUSED: Self = Self(1 << 22);
+    /// It names no key, and reads or deletes all keys of the current database.
+    pub const WHOLE_DATABASE: Self = Self(1 << 23);
+    /// It deletes the keys of all databases.
+    pub const ALL_DATABASES: Self = Self(1 << 24);
 
     /// The flags of both sets.
     #[must_use]

@@ -6,6 +6,7 @@ pub(crate) mod inside;
 pub(crate) mod libraries;
 mod replies;
 pub(crate) mod run;
+pub mod scope;
 pub mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};

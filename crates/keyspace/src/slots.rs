@@ -44,12 +44,15 @@ static CRC: [u16; 256] = {
 
 /// The slot of a key in database 0, or of a channel. If it has a `{tag}`, only that counts.
 pub fn slot_of(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter().position(|byte| *byte == b'}').filter(|length| *length > 0).map(|length| &rest[..length])
-    });
-    tag.unwrap_or(key).iter().fold(0, |crc, byte| crc << 8 ^ CRC[usize::from((crc >> 8) as u8 ^ byte)])
-        % SLOTS
+    let hashed = tag_of(key).unwrap_or(key);
+    hashed.iter().fold(0, |crc, byte| crc << 8 ^ CRC[usize::from((crc >> 8) as u8 ^ byte)]) % SLOTS
+}
+
+/// The text between the first `{` of a key and the next `}`, unless it is empty.
+#[inline]
+pub(crate) fn tag_of(key: &[u8]) -> Option<&[u8]> {
+    let rest = &key[key.iter().position(|byte| *byte == b'{')? + 1..];
+    rest.iter().position(|byte| *byte == b'}').filter(|length| *length > 0).map(|length| &rest[..length])
 }
 
 /// Whether each group has a key with this name, in every database.
@@ -157,6 +160,8 @@ pub(crate) struct Touched {
     refusal: Cell<Option<CommandError>>,
     /// An import may use all keys of this group together, and empty every database.
     pub(crate) is_import: bool,
+    /// A script runs that may use all keys of this group together, see [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP).
+    pub(crate) spans_group: Cell<bool>,
 }
 
 impl Touched {
@@ -203,6 +208,7 @@ impl Touched {
     fn add(&self, placement: Placement, home: Home) -> Result<(), CommandError> {
         let group = home.group(placement.groups);
         let refusal = match self.home.get() {
+            _ if self.spans_group.get() && group == placement.group => return Ok(()),
             Some(first) if first == home => return Ok(()),
             Some(_) => ErrorText::CrossSlot.into(),
             None if group != placement.group => CommandError::OtherGroup { group },
@@ -211,6 +217,11 @@ impl Touched {
                 return Ok(());
             }
         };
+        self.refuse(refusal)
+    }
+
+    /// Fails, and so does the whole script or transaction.
+    pub(crate) fn refuse(&self, refusal: CommandError) -> Result<(), CommandError> {
         self.refusal.set(self.refusal.get().or(Some(refusal)));
         Err(refusal)
     }

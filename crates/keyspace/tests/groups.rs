@@ -19,6 +19,11 @@ fn second() -> Keyspace {
 
 /// Each line begins with its database; several lines are a transaction. Returns the class of the error.
 fn run(keyspace: &mut Keyspace, lines: &[&str]) -> String {
+    run_at(12, keyspace, lines)
+}
+
+/// The same in a log of this level.
+fn run_at(level: u16, keyspace: &mut Keyspace, lines: &[&str]) -> String {
     let call = |line: &&str| {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let mut call: Call = Command::of(&words[1..]).unwrap().calls()[0].clone();
@@ -32,7 +37,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> String {
     };
     let context = Context::new(LIMITS, 0, 0);
     let reply = match command.is_write() {
-        true => keyspace.write(&command, &context.at_level(11)),
+        true => keyspace.write(&command, &context.at_level(level)),
         false => keyspace.read(&command, &context),
     };
     let Reply::Error(error) = reply else { return "ok".to_owned() };
@@ -98,4 +103,77 @@ fn one_slot_or_one_database_needs_no_other_group() {
 #[test]
 fn a_frozen_state_has_the_same_keys() {
     assert_eq!(run(&mut second().frozen(), &["0 get b"]), "WRONGGROUP");
+}
+
+/// The keys of the databases 0 and 1.
+fn sizes(keyspace: &Keyspace) -> [usize; 2] {
+    [0, 1].map(|database| keyspace.iter(database).count())
+}
+
+#[test]
+fn a_script_does_not_take_one_group_for_the_whole_database() {
+    let calls = ["'keys','*'", "'scan',0", "'randomkey'", "'dbsize'", "'flushdb'", "'flushall'"];
+    let mut lines: Vec<String> = calls
+        .iter()
+        .flat_map(|call| {
+            [
+                format!("0 eval redis.call('del','a')redis.pcall({call}) 0"),
+                format!("1 eval redis.call('select',0)redis.call({call}) 0"),
+            ]
+        })
+        .collect();
+    lines.extend(
+        [
+            "1 eval redis.call('flushall') 0",
+            "1 eval redis.call('flushall') 1 b",
+            "0 eval redis.call('flushall') 1 a",
+            "1 eval redis.call('select',0)redis.call('flushdb') 1 quorate:import",
+            // The key is a pattern, or its beginning.
+            "0 eval redis.call('keys',KEYS[1]) 1 a*",
+            "0 eval redis.call('scan',0,'match',KEYS[1]..'*') 1 a",
+        ]
+        .map(str::to_owned),
+    );
+    for line in &lines {
+        let mut keyspace = second();
+        assert_eq!(run(&mut keyspace, &[line]), "CROSSSLOT", "{line}");
+        assert_eq!(run(&mut keyspace, &["0 del a", line]), "CROSSSLOT", "{line}");
+        assert_eq!(sizes(&keyspace), [3, 1], "{line}");
+        assert_eq!(run_at(11, &mut keyspace, &[line]), "ok", "an old entry has its old effect: {line}");
+        assert_eq!(run(&mut Keyspace::new(1), &[line]), "ok", "with one group: {line}");
+    }
+    assert_eq!(run(&mut second(), &["0 eval_ro redis.call('dbsize') 0"]), "CROSSSLOT");
+}
+
+#[test]
+fn a_script_whose_caller_has_chosen_a_slot_or_a_database_sees_its_group() {
+    for (line, left) in [
+        ("0 eval redis.call('del',unpack(redis.call('keys',KEYS[1]..'*'))) 1 {a}", [2, 1]),
+        ("0 eval assert(redis.call('dbsize')==3) 1 a", [3, 1]),
+        ("0 eval redis.call('flushdb') 1 a", [0, 1]),
+        ("1 eval redis.call('flushdb') 0", [3, 0]),
+    ] {
+        let mut keyspace = second();
+        assert_eq!((run(&mut keyspace, &[line]).as_str(), sizes(&keyspace)), ("ok", left), "{line}");
+    }
+}
+
+#[test]
+fn a_script_for_the_whole_group_uses_all_its_slots_and_no_others() {
+    let clear = "0 eval assert(#KEYS==0)redis.call('del',unpack(redis.call('keys',ARGV[1]))) GROUP *";
+    let cases: [(&[&str], &str, [usize; 2]); 4] = [
+        (&[clear], "ok", [0, 1]),
+        (&["0 eval redis.call('flushall') GROUP"], "ok", [0, 0]),
+        (&["0 eval redis.call('del','a')redis.call('del','b') GROUP"], "WRONGGROUP", [3, 1]),
+        (&[clear, "0 set a 1", "0 set d 1"], "CROSSSLOT", [3, 1]),
+    ];
+    for (lines, class, left) in cases {
+        let mut keyspace = second();
+        assert_eq!((run(&mut keyspace, lines).as_str(), sizes(&keyspace)), (class, left), "{lines:?}");
+    }
+    assert_eq!(
+        run_at(11, &mut second(), &[clear]),
+        "ERR",
+        "an older program takes the word for a wrong number"
+    );
 }

@@ -17,12 +17,12 @@ pub(super) static COMMANDS: &[Spec] = &[
         flush(edit, args, database..=database)
     })
     .group("server")
-    .with(Flags::AUDITED)
+    .with(Flags::AUDITED.and(Flags::WHOLE_DATABASE))
     .also(FLUSH)
     .about("[ASYNC | SYNC]", "Deletes all keys of the current database."),
     Spec::write(71, "flushall", -1, Keys::NONE, |edit, args| flush(edit, args, 0..=DATABASES as u8 - 1))
         .group("server")
-        .with(Flags::AUDITED)
+        .with(Flags::AUDITED.and(Flags::ALL_DATABASES))
         .also(FLUSH)
         .about("[ASYNC | SYNC]", "Deletes all keys of all databases."),
     Spec::write(72, "swapdb", 3, Keys::NONE, swapdb)

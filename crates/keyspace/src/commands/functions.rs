@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::scripting::{RUNS, split};
-use super::{FCALL_RO, integer, is_word, syntax};
+use super::{FCALL_RO, is_word, syntax};
 use crate::categories::Categories;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText, shown};
@@ -14,7 +14,7 @@ use crate::reply::Reply;
 use crate::scripts::inside::Data;
 use crate::scripts::libraries::Library;
 use crate::scripts::libraries::flags_of;
-use crate::scripts::run::{self, STEPS_PER_WORK, Start, left_of, run};
+use crate::scripts::run::{self, Given, STEPS_PER_WORK, Start, left_of, run};
 use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
@@ -33,14 +33,14 @@ const fn row(spec: Spec, syntax: &'static str, summary: &'static str) -> Spec {
 pub(super) static COMMANDS: &[Spec] = &[
     row(
         Spec::write(237, "fcall", -3, Keys::NONE.counted_by(2), |edit, args| {
-            let (keys, arguments) = split_arguments(args)?;
+            let given = split_arguments(edit.context, args)?;
             let state = edit.view().state()?;
             let scripts = Arc::clone(state.scripts());
             edit.context.pay_ns(FOUND_NS + args[0].len() as u64)?;
             let Some((library, function)) = scripts.function(args[0]) else {
                 return other("Function not found");
             };
-            run(Start::Function(library, function), Data::Edit(edit), (keys, arguments))
+            run(Start::Function(library, function), Data::Edit(edit), given)
         })
         .with(RUNS)
         .reads_as(FCALL_RO, |state, args| {
@@ -51,11 +51,11 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
     row(
         Spec::read(FCALL_RO, "fcall_ro", -3, Keys::NONE.counted_by(2), |view, args| {
-            let (keys, arguments) = split_arguments(args)?;
+            let given = split_arguments(view.context, args)?;
             view.context.pay_ns(FOUND_NS + args[0].len() as u64)?;
             let found = view.state()?.scripts().function(args[0]);
             let Some((library, function)) = found else { return other("Function not found") };
-            run(Start::Function(library, function), Data::View(view), (keys, arguments))
+            run(Start::Function(library, function), Data::View(view), given)
         })
         .with(RUNS),
         SYNTAX,
@@ -120,9 +120,10 @@ fn other(text: &str) -> CommandResult {
     Ok(Reply::other_error(format!("ERR {text}")))
 }
 
-fn split_arguments<'a, 'b>(args: &'b Args<'a>) -> Result<(&'b Args<'a>, &'b Args<'a>), CommandError> {
-    integer(args[1]).map_err(|_| CommandError::from(ErrorText::KeyCount))?;
-    split(args)
+/// Redis has another error than for scripts if the number of keys is no number.
+fn split_arguments<'a>(context: &Context, args: &'a Args<'a>) -> Result<Given<'a>, CommandError> {
+    let is_no_number = |error| error == ErrorText::NotAnInteger.into();
+    split(context, args).map_err(|error| if is_no_number(error) { ErrorText::KeyCount.into() } else { error })
 }
 
 /// Reads a library. What it does meanwhile counts as work.

@@ -62,14 +62,18 @@ pub(super) static COMMANDS: &[Spec] = &[
         .fast()
         .about("key db", "Moves a key to another database."),
     Spec::read(59, "keys", 2, Keys::NONE, keys)
+        .with(Flags::WHOLE_DATABASE)
         .also(Categories::DANGEROUS)
         .about("pattern", "Returns all keys that match a pattern. Use SCAN for large databases."),
-    Spec::read(60, "scan", -2, Keys::NONE, scan).since("2.8.0").about(
+    Spec::read(60, "scan", -2, Keys::NONE, scan).with(Flags::WHOLE_DATABASE).since("2.8.0").about(
         "cursor [MATCH pattern] [COUNT count] [TYPE type]",
         "Returns the keys of a database in parts.",
     ),
-    Spec::read(61, "randomkey", 1, Keys::NONE, randomkey).about("", "Returns a random key."),
+    Spec::read(61, "randomkey", 1, Keys::NONE, randomkey)
+        .with(Flags::WHOLE_DATABASE)
+        .about("", "Returns a random key."),
     Spec::read(62, "dbsize", 1, Keys::NONE, dbsize)
+        .with(Flags::WHOLE_DATABASE)
         .fast()
         .group("server")
         .also(Categories::KEYSPACE)

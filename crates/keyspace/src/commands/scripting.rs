@@ -8,10 +8,11 @@ use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
-use crate::scripts::run::{Start, run};
+use crate::scripts::run::{Given, Start, run};
+use crate::scripts::scope::{LEVEL_OF_SCRIPT_SCOPES, WHOLE_GROUP};
 use crate::scripts::{SCRIPT_BYTES_MAX, Script, edition_of, name_of, name_text, parse_name};
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_RELEASE, View};
+use crate::view::{Context, LEVEL_OF_RELEASE, View};
 
 /// Compiling a byte takes as long as copying this many.
 const COMPILED_COST: usize = 100;
@@ -35,10 +36,10 @@ impl Spec {
 
 pub(super) static COMMANDS: &[Spec] = &[
     Spec::write(230, "eval", -3, KEYS, |edit, args| {
-        let (keys, arguments) = split(args)?;
+        let given = split(edit.context, args)?;
         let script = edit.view().script_of(args[0])?;
         edit.remember(&script)?;
-        run(Start::Script(&script), Data::Edit(edit), (keys, arguments))
+        run(Start::Script(&script), Data::Edit(edit), given)
     })
     .scripting("2.6.0")
     .with(RUNS.and(Flags::HAS_SCRIPT))
@@ -47,10 +48,10 @@ pub(super) static COMMANDS: &[Spec] = &[
     })
     .about(SYNTAX, "Runs a script in Lua."),
     Spec::write(231, "evalsha", -3, KEYS, |edit, args| {
-        let (keys, arguments) = split(args)?;
+        let given = split(edit.context, args)?;
         let script = edit.view().known_script(args[0])?;
         edit.note_use(&script)?;
-        run(Start::Script(&script), Data::Edit(edit), (keys, arguments))
+        run(Start::Script(&script), Data::Edit(edit), given)
     })
     .scripting("2.6.0")
     .with(RUNS)
@@ -59,17 +60,17 @@ pub(super) static COMMANDS: &[Spec] = &[
     })
     .about(SYNTAX_SHA, "Runs a script that the servers know."),
     Spec::read(EVAL_RO, "eval_ro", -3, KEYS, |view, args| {
-        let (keys, arguments) = split(args)?;
+        let given = split(view.context, args)?;
         let script = view.script_of(args[0])?;
-        run(Start::Script(&script), Data::View(view), (keys, arguments))
+        run(Start::Script(&script), Data::View(view), given)
     })
     .scripting("7.0.0")
     .with(RUNS)
     .about(SYNTAX, "Runs a script that changes nothing."),
     Spec::read(EVALSHA_RO, "evalsha_ro", -3, KEYS, |view, args| {
-        let (keys, arguments) = split(args)?;
+        let given = split(view.context, args)?;
         let script = view.known_script(args[0])?;
-        run(Start::Script(&script), Data::View(view), (keys, arguments))
+        run(Start::Script(&script), Data::View(view), given)
     })
     .scripting("7.0.0")
     .with(RUNS)
@@ -98,10 +99,12 @@ pub(super) static COMMANDS: &[Spec] = &[
 ];
 
 /// The arguments after the script: keys, and all others.
-pub(super) fn split<'a, 'b>(args: &'b Args<'a>) -> Result<(&'b Args<'a>, &'b Args<'a>), CommandError> {
-    let count = integer(args[1])?;
+pub(super) fn split<'a>(context: &Context, args: &'a Args<'a>) -> Result<Given<'a>, CommandError> {
+    let is_for_whole_group = is_word(args[1], WHOLE_GROUP) && context.has_level(LEVEL_OF_SCRIPT_SCOPES);
+    let count = if is_for_whole_group { 0 } else { integer(args[1])? };
     let count = usize::try_from(count).map_err(|_| CommandError::from(ErrorText::NegativeKeyCount))?;
-    args[2..].split_at_checked(count).ok_or(ErrorText::TooManyKeys.into())
+    let (keys, arguments) = args[2..].split_at_checked(count).ok_or(ErrorText::TooManyKeys)?;
+    Ok(Given { keys, arguments, is_for_whole_group })
 }
 
 fn load(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {

@@ -5,6 +5,7 @@ use quorate_resp::parse_integer;
 
 use super::replies::{price_ns, reply_for_script};
 use super::run::{self, STEPS_PER_WORK, left_of};
+use super::scope::{LEVEL_OF_SCRIPT_SCOPES, Scope};
 use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
@@ -125,6 +126,7 @@ pub(super) struct Inside<'a, 'b> {
     pub(super) data: Data<'a, 'b>,
     pub(super) context: &'b Context,
     pub(super) database: u8,
+    pub(super) scope: Scope<'a>,
     pub(super) is_read_only: bool,
     /// Full memory does not matter: the script has a flag for that, or has already changed something.
     pub(super) may_grow: bool,
@@ -199,8 +201,25 @@ impl Inside<'_, '_> {
         Ok(reply_for_script(reply, protocol))
     }
 
+    /// Fails if the command would silently miss the keys of other groups. An import sends its commands to each group itself.
+    fn check_scope(&self, spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
+        if self.scope.allows(spec, self.database, arguments) {
+            return Ok(());
+        }
+        let placement = match &self.data {
+            Data::Edit(edit) => edit.view().state()?.placement(),
+            Data::View(view) => view.state()?.placement(),
+        };
+        if placement.is_alone() || self.context.is_import() || !self.context.has_level(LEVEL_OF_SCRIPT_SCOPES)
+        {
+            return Ok(());
+        }
+        self.context.touched.refuse(ErrorText::ScriptSeesOneGroup.into())
+    }
+
     fn run_command(&mut self, spec: &'static Spec, arguments: &Args<'_>) -> CommandResult {
         check_keys(spec, arguments, self.context)?;
+        self.check_scope(spec, arguments)?;
         trace::note(self.database, spec, arguments);
         let result = match (&mut self.data, spec.run) {
             (Data::Edit(edit), Function::Write(run)) => {

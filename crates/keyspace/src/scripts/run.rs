@@ -8,6 +8,7 @@ use quorate_lua::{Budget, Edition, Function, LIBRARY, Left, Machine, Outcome, Pr
 use super::inside::{Data, Inside};
 use super::libraries::{Library, flags_of};
 use super::replies::reply_of;
+use super::scope::Scope;
 use super::{Flags, Script, edition_of, name_text};
 use crate::error::ErrorText;
 use crate::reply::Reply;
@@ -60,6 +61,26 @@ impl Start<'_> {
     }
 }
 
+/// What the caller gives to a script.
+#[derive(Clone, Copy)]
+pub(crate) struct Given<'a> {
+    pub(crate) keys: &'a Args<'a>,
+    pub(crate) arguments: &'a Args<'a>,
+    /// See [`WHOLE_GROUP`](super::scope::WHOLE_GROUP).
+    pub(crate) is_for_whole_group: bool,
+}
+
+impl<'a> Given<'a> {
+    /// `database` is the one in which the script begins.
+    fn scope(self, database: u8) -> Scope<'a> {
+        match self.keys.first() {
+            None if self.is_for_whole_group => Scope::Group,
+            Some(key) if database == 0 => Scope::SlotOf(key),
+            Some(_) | None => Scope::Unnamed,
+        }
+    }
+}
+
 /// What a script may use now. Steps and fuel together are what the fuse still pays for; in old logs, fuel has no end.
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
@@ -88,11 +109,7 @@ pub(super) fn functions_of(program: &Arc<Program>, left: Left) -> (Result<Vec<Fu
 }
 
 /// Runs a script or a function. An error means that everything it has changed must be undone.
-pub(crate) fn run(
-    start: Start<'_>,
-    data: Data<'_, '_>,
-    (keys, arguments): (&Args<'_>, &Args<'_>),
-) -> CommandResult {
+pub(crate) fn run<'a>(start: Start<'_>, data: Data<'a, '_>, given: Given<'a>) -> CommandResult {
     let context = match &data {
         Data::Edit(edit) => edit.context,
         Data::View(view) => view.context,
@@ -115,10 +132,12 @@ pub(crate) fn run(
     let may_grow = flags.is_some_and(|flags| flags.allow_oom);
     let left = left_of(context);
     let budget = Budget { steps: left.steps, bytes: BYTES_MAX, fuel: left.fuel };
-    let mut inside = Inside { data, context, database, is_read_only, may_grow, left };
+    let scope = given.scope(database);
+    let mut inside = Inside { data, context, database, scope, is_read_only, may_grow, left };
+    context.touched.spans_group.set(given.is_for_whole_group);
     let (outcome, left) = MACHINE.with_borrow_mut(|machine| {
         let seed = context.random();
-        let lists = (keys, arguments);
+        let lists = (given.keys, given.arguments);
         let outcome = match start {
             Start::Script(_) => machine.run(program, &mut inside, lists, seed, budget),
             Start::Function(_, function) => {
@@ -127,6 +146,7 @@ pub(crate) fn run(
         };
         (outcome, machine.left())
     });
+    context.touched.spans_group.set(false);
     let counted = inside.count(left);
     context.touched.check()?;
     match outcome {

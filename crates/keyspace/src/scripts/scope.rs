@@ -1,0 +1,51 @@
+//! Which commands on whole databases a script may run if there are several groups.
+//!
+//! A script runs in one group. In database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB` see only the keys of that group, and so does
+//! `FLUSHALL` in every database. They would report success for a part of the keys, so they fail unless the caller has chosen that part.
+
+use crate::commands::is_word;
+use crate::flags::Flags;
+use crate::slots::tag_of;
+use crate::spec::{Args, Spec};
+
+/// From this level on, the rules of this module hold, and [`WHOLE_GROUP`] is accepted.
+pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
+
+/// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the group that runs it. A proxy sends it
+/// for clients of Redis Cluster, which run such a script on each master.
+pub const WHOLE_GROUP: &str = "group";
+
+/// Whether these arguments (without names) run a script with [`WHOLE_GROUP`].
+pub fn is_for_whole_group(spec: &Spec, arguments: &[impl AsRef<[u8]>]) -> bool {
+    spec.runs_script() && arguments.get(1).is_some_and(|count| is_word(count.as_ref(), WHOLE_GROUP))
+}
+
+/// The part of database 0 that the caller of a script has chosen.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    /// The script has no keys, or its keys are in another database.
+    Unnamed,
+    /// The slot of this key, which is the first key of the script.
+    SlotOf(&'a [u8]),
+    /// See [`WHOLE_GROUP`].
+    Group,
+}
+
+impl Scope<'_> {
+    /// Whether the script may run this command in this database.
+    pub(super) fn allows(self, spec: &Spec, database: u8, arguments: &Args<'_>) -> bool {
+        let is_partial = database == 0 && spec.has(Flags::WHOLE_DATABASE);
+        match self {
+            Self::Group => true,
+            Self::Unnamed | Self::SlotOf(_) if spec.has(Flags::ALL_DATABASES) => false,
+            Self::Unnamed => !is_partial,
+            Self::SlotOf(key) => !is_partial || !arguments.iter().any(|word| is_pattern_from(key, word)),
+        }
+    }
+}
+
+/// Many scripts get a pattern such as `cache:*`, or its beginning, as their key. Without a tag, the keys that match it are in all slots, so that
+/// key names no slot.
+fn is_pattern_from(key: &[u8], argument: &[u8]) -> bool {
+    argument.starts_with(key) && argument.contains(&b'*') && tag_of(key).is_none()
+}
