@@ -58,6 +58,15 @@ impl Kind {
     }
 }
 
+/// Whose subscribers count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// Only the clients of this server.
+    ThisServer,
+    /// The clients of all servers that this one can reach.
+    AllServers,
+}
+
 /// Memory of a subscription besides its name, …
 const SUBSCRIPTION_BYTES: usize = 200;
 /// … and what a pattern needs besides that.
@@ -162,16 +171,27 @@ impl Channels {
 
     /// The different names to which clients of all servers have subscribed.
     pub fn all(&self, kind: Kind) -> BTreeSet<&Bytes> {
-        let elsewhere = self.elsewhere.counts().flat_map(BTreeMap::keys);
-        let all = self.subscribers.keys().chain(elsewhere);
+        self.names(kind, Counted::AllServers)
+    }
+
+    /// The different names to which these clients have subscribed.
+    pub fn names(&self, kind: Kind, counted: Counted) -> BTreeSet<&Bytes> {
+        let elsewhere = self.elsewhere.counts().filter(|_| counted == Counted::AllServers);
+        let all = self.subscribers.keys().chain(elsewhere.flat_map(BTreeMap::keys));
         all.filter(|(other, _)| *other == kind).map(|(_, name)| name).collect()
     }
 
     /// How many clients of all servers have this subscription.
     pub fn subscribed(&self, kind: Kind, name: &[u8]) -> usize {
+        self.subscribers_of(kind, name, Counted::AllServers)
+    }
+
+    /// How many of these clients have this subscription.
+    pub fn subscribers_of(&self, kind: Kind, name: &[u8], counted: Counted) -> usize {
         let name = (kind, Bytes::copy_from_slice(name));
-        let elsewhere = self.elsewhere.counts().filter_map(|counts| counts.get(&name));
-        let elsewhere: usize = elsewhere.map(|count| *count as usize).sum();
+        let elsewhere = self.elsewhere.counts().filter(|_| counted == Counted::AllServers);
+        let elsewhere: usize =
+            elsewhere.filter_map(|counts| counts.get(&name)).map(|count| *count as usize).sum();
         self.subscribers.get(&name).map_or(0, BTreeSet::len) + elsewhere
     }
 

@@ -38,7 +38,7 @@ mod waiting;
 
 pub use arrived::{Backlog, SentCommand};
 pub use asked::Asked;
-pub use channels::{Channels, Kind, Subscriptions};
+pub use channels::{Channels, Counted, Kind, Subscriptions};
 pub use client::{Client, Replies};
 pub use clients::{Clients, bytes_of, up_to_date};
 pub use message::Message;

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::{ClientIds, GroupSet, SharedScripts};
+use quorate_routing::{ClientIds, GroupSet, SharedScripts, SubscriberCounts};
 use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -14,10 +14,9 @@ use crate::cross_slots::CrossSlots;
 use crate::health::Health;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
-use crate::nodes::{self, Proxy};
+use crate::nodes::{self, NodePort, Proxy};
 use crate::overview::Overview;
 use crate::questions::KnownGroup;
-use crate::routed::NodePort;
 use crate::spare::Spare;
 use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed};
 
@@ -27,6 +26,8 @@ pub(crate) struct News {
     pub(crate) serving: GroupSet,
     /// For each machine its proxy, if that answers, and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
+    /// The groups for which [`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group) is known to hold.
+    pub(crate) accepting_whole_group: GroupSet,
     /// The proxy is about to end. Clients leave when they have their answers.
     pub(crate) is_stopping: bool,
 }
@@ -45,6 +46,8 @@ pub(crate) struct Groups {
     pub(crate) id: String,
     /// What other proxies hear about this one.
     pub(crate) description: String,
+    /// Only if there are ports for clients of Redis Cluster.
+    pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
     tls: Mutex<Option<Arc<ServerConfig>>>,
     news: watch::Sender<News>,
 }
@@ -85,6 +88,7 @@ impl Groups {
             cross_slots: CrossSlots::default(),
             id,
             description,
+            subscriber_counts: settings.cluster_listen.as_ref().map(|_| Arc::default()),
             tls,
             news: watch::Sender::default(),
         }
@@ -103,6 +107,10 @@ impl Groups {
 
     pub(crate) fn tell_proxies(&self, proxies: &Arc<[Option<Proxy>]>) {
         self.news.send_if_modified(|news| std::mem::replace(&mut news.proxies, proxies.clone()) != *proxies);
+    }
+
+    pub(crate) fn tell_accepting_whole_group(&self, group: u8) {
+        self.news.send_modify(|news| news.accepting_whole_group.set(group, true));
     }
 
     /// Lets the clients of several groups look whether they must leave.

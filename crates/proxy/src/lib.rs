@@ -60,7 +60,7 @@ use health::Health;
 use listener::Listener;
 use memory::Memory;
 use metrics::Metrics;
-use routed::NodePort;
+use nodes::NodePort;
 pub use secrets::{Renew, Secrets};
 use spare::Spare;
 
@@ -145,10 +145,7 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
             let listener = Listener::bind(&address)
                 .await
                 .with_context(|| format!("--cluster-listen {first}: {address}"))?;
-            listeners.push((
-                listener,
-                Some(NodePort { group: Some(group).filter(|group| *group > 0), address: first.clone() }),
-            ));
+            listeners.push((listener, Some(NodePort { group: group.max(1), address: first.clone() })));
         }
     }
     let http = match &settings.http_listen {
@@ -166,12 +163,13 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
     tokio::spawn(secrets::watch(groups.clone(), renew));
     // Also after `stop`: if a server dies then, the clients need another one.
     tokio::spawn(groups.clone().watch());
+    if settings.cluster_listen.is_some() {
+        nodes::learn_levels(&groups).await;
+        tokio::spawn(nodes::watch(groups.clone()));
+    }
     let mut accepting = JoinSet::new();
     for (listener, node) in listeners {
         accepting.spawn(listener.accept(groups.clone(), places.clone(), node));
-    }
-    if settings.cluster_listen.is_some() {
-        tokio::spawn(nodes::watch(groups.clone()));
     }
     stop.await;
     accepting.abort_all();

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::Address;
 use crate::groups::Groups;
-use crate::routed::NodePort;
+use crate::nodes::NodePort;
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ impl Listener {
         }
     }
 
-    /// `node`: this is a port for clients of Redis Cluster, perhaps that of one group.
+    /// `node`: this is a port for clients of Redis Cluster.
     pub(crate) async fn accept(self, groups: Arc<Groups>, places: Arc<Semaphore>, node: Option<NodePort>) {
         // The semaphore is never closed.
         while let Ok(place) = places.clone().acquire_owned().await {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_client::upstream::Upstream;
-use quorate_routing::{ClusterMap, ClusterNode};
+use quorate_routing::{ClusterMap, ClusterNode, LEVEL_OF_SCRIPT_SCOPES, Node};
 use tokio::time::sleep;
 
-use crate::groups::Groups;
+use crate::groups::{Groups, News};
 use crate::questions;
 
 /// Time between two looks at the other proxies.
@@ -20,6 +20,27 @@ pub(crate) struct Proxy {
     /// 32 hexadecimal digits, which are others after a restart.
     pub(crate) id: String,
     pub(crate) address: Address,
+}
+
+/// A port for clients of Redis Cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct NodePort {
+    /// The group of its node. The port in the settings belongs to group 1.
+    pub(crate) group: u8,
+    /// The port in the settings, at the address which the client has used.
+    pub(crate) address: Address,
+}
+
+impl NodePort {
+    /// What the router of a client on this port must know.
+    pub(crate) fn node(&self, groups: &Groups, news: &News) -> Node {
+        let own = Proxy { id: groups.id.clone(), address: self.address.clone() };
+        Node {
+            group: self.group,
+            map: Arc::new(map(&news.proxies, &own, (self.group, groups.count()))),
+            accepts_whole_group: news.accepting_whole_group.contains(self.group),
+        }
+    }
 }
 
 /// What a proxy with this id and this port for such clients says in its answer to `GROUP`.
@@ -44,13 +65,29 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         let answers = questions::ask_all(&machines, [0, groups.count()]).await;
         let proxies = answers.iter().map(|(machine, answer)| parse(machine, &answer.as_ref().ok()?.name));
         groups.tell_proxies(&proxies.collect());
+        learn_levels(&groups).await;
         sleep(ASK_EVERY).await;
+    }
+}
+
+/// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only until it has the one that nodes need.
+pub(crate) async fn learn_levels(groups: &Groups) {
+    for (group, shared) in (1..).zip(&groups.all) {
+        let choice = *shared.health.choice().borrow();
+        if !choice.is_well || groups.news().borrow().accepting_whole_group.contains(group) {
+            continue;
+        }
+        let (upstream, server) = (shared.health.upstream(), shared.health.server(choice.server));
+        let answer = questions::ask_one(&upstream, server, [group, groups.count()]).await;
+        if answer.is_ok_and(|said| said.level >= LEVEL_OF_SCRIPT_SCOPES) {
+            groups.tell_accepting_whole_group(group);
+        }
     }
 }
 
 /// What the client of `own` is told on the port for this group. `machines` has the proxy of each machine, if it answers. A proxy that is not among
 /// them runs beside its application, and names only itself.
-pub(crate) fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
+fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
     let alone = [Some(own.clone())];
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };
     let id = |proxy: &Proxy, group: u8| format!("{}{group:08x}", proxy.id);

@@ -20,6 +20,8 @@ pub(crate) struct Said {
     /// The id of a server's cluster, or what a proxy says about itself.
     pub(crate) name: Bytes,
     leads: bool,
+    /// The level of the server's log. 0 if the server is too old to say it.
+    pub(crate) level: u16,
 }
 
 /// One of several groups, and the cluster that it is.
@@ -77,7 +79,7 @@ pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Resul
     stranger.connect(server).await?.map_err(|refusal| io::Error::other(refusal.text))
 }
 
-async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
+pub(crate) async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
     timeout(SILENCE, async { said_by(&mut connect(upstream, server).await?, numbers).await }).await?
 }
 
@@ -102,7 +104,12 @@ async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::
         [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), rest @ ..]
             if [*own, *all] == [group, groups].map(i64::from) =>
         {
-            Ok(Said { name: Bytes::copy_from_slice(name), leads: rest.first() == Some(&Frame::Integer(1)) })
+            let level = if let Some(Frame::Integer(level)) = rest.get(1) { *level } else { 0 };
+            Ok(Said {
+                name: Bytes::copy_from_slice(name),
+                leads: rest.first() == Some(&Frame::Integer(1)),
+                level: u16::try_from(level).unwrap_or(0),
+            })
         }
         [Frame::Integer(own), Frame::Integer(all), ..] => Err(io::Error::other(format!(
             "it is group {own} of {all}, not {group} of {groups}: check --groups and --servers"

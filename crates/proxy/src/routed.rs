@@ -9,18 +9,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use quorate_basis::address::Address;
 use quorate_client::relay::{RawReplies, RawReply};
 use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
-use quorate_routing::{ClusterMap, EXTEND_EVERY_MS, Node, Output, Router, ToLines};
+use quorate_routing::{EXTEND_EVERY_MS, Output, Router, ToLines};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 
 use crate::client::{self, COMMAND_BYTES_MAX, Input, LAST_WAIT, Over};
-use crate::groups::{Groups, News};
+use crate::groups::Groups;
 use crate::memory::Share;
-use crate::nodes::{self, Proxy};
+use crate::nodes::NodePort;
 
 /// Bytes that are on their way in each direction of a line.
 const LINE_BYTES: usize = 64 << 10;
@@ -55,28 +54,12 @@ struct Client {
     last_words: Option<String>,
 }
 
-/// A port for clients of Redis Cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct NodePort {
-    /// `None` for the one in the settings.
-    pub(crate) group: Option<u8>,
-    /// That one, at the address which the client has used.
-    pub(crate) address: Address,
-}
-
-impl NodePort {
-    fn map(&self, groups: &Groups, news: &News) -> Arc<ClusterMap> {
-        let own = Proxy { id: groups.id.clone(), address: self.address.clone() };
-        Arc::new(nodes::map(&news.proxies, &own, (self.group.unwrap_or(1), groups.count())))
-    }
-}
-
 /// Serves a client until it leaves.
 pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Option<NodePort>) {
     groups.metrics.clients.inc();
     let mut news = groups.news();
     let first = news.borrow_and_update().clone();
-    let node = port.as_ref().map(|port| Node { group: port.group, map: port.map(&groups, &first) });
+    let node = port.as_ref().map(|port| port.node(&groups, &first));
     let mut client = Client {
         router: Router::new(groups.count(), first.serving, &groups.description, node),
         is_flushed: true,
@@ -93,6 +76,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     };
     client.router.share_ids(groups.client_ids.clone());
     client.router.share_scripts(groups.scripts.clone());
+    groups.subscriber_counts.iter().for_each(|counts| client.router.count_subscriptions_in(counts.clone()));
     let (mut reader, mut writer) = split(socket);
     let every = Duration::from_millis(EXTEND_EVERY_MS);
     let mut extension = interval_at(Instant::now() + every, every);
@@ -100,23 +84,23 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     loop {
         let is_stopping = news.borrow().is_stopping;
         tokio::select! {
-            biased;
-            // The sender lives as long as the proxy.
-            _ = news.changed() => {
-                let news = news.borrow_and_update().clone();
-                port.iter().for_each(|port| client.router.map(port.map(&groups, &news)));
-                client.router.check_killed();
-                client.router.serving(news.serving, &mut client.out);
-                client.follow();
-            }
-            _ = extension.tick(), if client.router.has_session() => {
-                client.router.extend_session(&mut client.out);
-                client.follow();
-            }
-            step = client.step(is_stopping, &mut reader, &mut writer) => if step.is_err() {
-                break;
-            },
-        }
+                    biased;
+                    // The sender lives as long as the proxy.
+                    _ = news.changed() => {
+                        let news = news.borrow_and_update().clone();
+                        port.iter().for_each(|port| client.router.update_node(port.node(&groups, &news)));
+        client.router.check_killed();
+                        client.router.serving(news.serving, &mut client.out);
+                        client.follow();
+                    }
+                    _ = extension.tick(), if client.router.has_session() => {
+                        client.router.extend_session(&mut client.out);
+                        client.follow();
+                    }
+                    step = client.step(is_stopping, &mut reader, &mut writer) => if step.is_err() {
+                        break;
+                    },
+                }
     }
     // First of all, so that no element is taken for this client any more.
     client.lines.clear();

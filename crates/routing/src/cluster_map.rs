@@ -46,6 +46,68 @@ impl ClusterMap {
             .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
     }
 
+    /// The master and the replicas of the node that answers. A server that is missing in the map is a replica of the only master.
+    fn own_shard(&self) -> Option<(&ClusterNode, &[ClusterNode])> {
+        let own = self.shards.iter().find(|nodes| nodes.iter().any(|node| node.id == self.myself));
+        own.or(self.shards.first())?.split_first()
+    }
+
+    /// Whether the node that answers is a master.
+    pub fn is_master(&self) -> bool {
+        self.own_shard().is_none_or(|(master, _)| master.id == self.myself)
+    }
+
+    /// Whether any group has more than one node.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.shards.iter().any(|nodes| nodes.len() > 1)
+    }
+
+    /// The port of the node that answers.
+    pub(crate) fn port(&self) -> u16 {
+        self.shards.iter().flatten().find(|node| node.id == self.myself).map_or(0, |node| node.port)
+    }
+
+    /// `ROLE`.
+    pub fn role(&self, reply: &mut Encoder<'_>) {
+        let (shard, offset) = (self.own_shard(), self.offset.cast_signed());
+        if let Some((master, _)) = shard.filter(|_| !self.is_master()) {
+            reply.array(5);
+            reply.bulk(b"slave");
+            reply.bulk(master.host.as_bytes());
+            reply.integer(master.port.into());
+            reply.bulk(b"connected");
+            return reply.integer(offset);
+        }
+        let replicas = shard.map_or(&[][..], |(_, replicas)| replicas);
+        reply.array(3);
+        reply.bulk(b"master");
+        reply.integer(offset);
+        reply.array(replicas.len());
+        for ClusterNode { host, port, .. } in replicas {
+            reply.array(3);
+            [host, &port.to_string(), &offset.to_string()]
+                .iter()
+                .for_each(|text| reply.bulk(text.as_bytes()));
+        }
+    }
+
+    /// The lines of `INFO replication` that describe the role of the node, and its master or its replicas.
+    pub fn replication(&self) -> String {
+        let (shard, offset) = (self.own_shard(), self.offset);
+        if let Some((ClusterNode { host, port, .. }, _)) = shard.filter(|_| !self.is_master()) {
+            return format!(
+                "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\nslave_repl_offset:{offset}\r\n\
+                 connected_slaves:0\r\n"
+            );
+        }
+        let replicas = shard.map_or(&[][..], |(_, replicas)| replicas);
+        let mut text = format!("role:master\r\nconnected_slaves:{}\r\n", replicas.len());
+        for (number, ClusterNode { host, port, .. }) in replicas.iter().enumerate() {
+            text += &format!("slave{number}:ip={host},port={port},state=online,offset={offset},lag=0\r\n");
+        }
+        text
+    }
+
     /// `CLUSTER SLOTS`.
     pub fn slots(&self, reply: &mut Encoder<'_>) {
         reply.array(self.shards.len());

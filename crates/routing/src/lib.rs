@@ -16,7 +16,7 @@
 //! | `client_ids` | one id for a client, although it has a connection to each group |
 //! | `subscriptions` | subscribers listen in all groups |
 //! | `session` | a client that numbers its commands itself, as the packages do |
-//! | `node`, `cluster_map` | what clients of Redis Cluster see |
+//! | `node`, `cluster_map`, `subscriber_counts` | what clients of Redis Cluster see |
 //! | `claim` | which cluster is a group |
 
 #![forbid(unsafe_code)]
@@ -50,6 +50,7 @@ mod sabotage;
 mod scripts;
 mod session;
 mod settings;
+mod subscriber_counts;
 mod subscriptions;
 mod target;
 mod transaction;
@@ -59,9 +60,11 @@ pub use client_ids::ClientIds;
 pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
+pub use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
 pub use router::{Output, Router, ToLines};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
+pub use subscriber_counts::SubscriberCounts;
 
 /// The name and the arguments of a command.
 pub type Words = Vec<bytes::Bytes>;

@@ -1,32 +1,84 @@
 //! A proxy as clients of Redis Cluster see it. It is one node for each group, with a port of its own. Each of these accepts every key, so no client
 //! is ever sent away. But commands without keys concern only that group, because such clients send them to every master.
+//!
+//! This module turns the replies of servers into those of a node. `router/as_node.rs` decides which group gets a command.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::Placement;
+use quorate_keyspace::commands;
 use quorate_keyspace::slots::slot_of;
-use quorate_resp::{Encoder, Protocol};
+use quorate_keyspace::{Flags, Home, Placement};
+use quorate_resp::{Encoder, Frame, Protocol};
 
-use crate::replies::{error, head};
+use crate::replies::{decoded, error, first_text, head, is_error};
+use crate::subscriber_counts::NodeCounts;
+use crate::subscriptions::Kind;
 use crate::{ClusterMap, GroupSet};
 
 /// See the module.
 #[derive(Debug)]
 pub struct Node {
-    /// `None` on the port that clients know in advance.
-    pub group: Option<u8>,
+    /// Its group. The port that clients know in advance is a second address of the node for group 1.
+    pub group: u8,
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
+    /// Whether the log of its group has the level for [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that level, scripts
+    /// can see the whole group without that word.
+    pub accepts_whole_group: bool,
 }
 
 impl Node {
-    /// The answer to `CLUSTER …`.
-    pub(crate) fn answer(&self, words: &[Bytes], serving: GroupSet, protocol: Protocol) -> Bytes {
-        let (map, mut bytes) = (&*self.map, BytesMut::new());
-        let reply = &mut Encoder::new(&mut bytes, protocol);
-        let name = words[1][..words[1].len().min(32)].to_ascii_lowercase();
-        match (&name[..], &words[2..]) {
+    /// The answer of this node to a command for which a server has sent this reply. For `CLUSTER`, the server has got `PING`.
+    pub(crate) fn answer(
+        &self,
+        words: &[Bytes],
+        reply: Bytes,
+        (serving, counts): (GroupSet, Option<&NodeCounts>),
+        protocol: Protocol,
+    ) -> Bytes {
+        let word = |at: usize| words.get(at).map(|word| word[..word.len().min(32)].to_ascii_lowercase());
+        let (name, subcommand) = (word(0).unwrap_or_default(), word(1).unwrap_or_default());
+        let mut bytes = BytesMut::new();
+        let out = &mut Encoder::new(&mut bytes, protocol);
+        match &name[..] {
+            // A user who may not run `PING` has logged in nevertheless.
+            b"cluster" if words.len() > 1 && (!is_error(&reply) || reply.starts_with(b"-NOPERM")) => {
+                if let Err(why) = self.cluster(&subcommand, &words[2..], serving, out) {
+                    return error(&format!("ERR {why}"));
+                }
+            }
+            _ if reply.starts_with(b"-WRONGGROUP") => match commands::find(words) {
+                Some(spec) if spec.has(Flags::WHOLE_DATABASE) => of_empty_database(spec.name, out),
+                Some(_) | None => return reply,
+            },
+            _ if is_error(&reply) => return reply,
+            b"pubsub" if subcommand != b"help" => self.pubsub(&subcommand, decoded(&reply), counts, out),
+            b"role" => self.map.role(out),
+            b"info" => return self.info(reply),
+            b"hello" => {
+                let role = if self.map.is_master() { "master" } else { "replica" };
+                return with_field(&with_field(&reply, "mode", "cluster"), "role", role);
+            }
+            b"config" if subcommand == b"get" => {
+                let reply = with_field(&reply, "cluster-enabled", "yes");
+                return with_field(&reply, "port", &self.map.port().to_string());
+            }
+            _ => return reply,
+        }
+        bytes.freeze()
+    }
+
+    /// `CLUSTER subcommand arguments …`.
+    fn cluster(
+        &self,
+        subcommand: &[u8],
+        arguments: &[Bytes],
+        serving: GroupSet,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), String> {
+        let map = &*self.map;
+        match (subcommand, arguments) {
             (b"slots", []) => map.slots(reply),
             (b"shards", []) => map.shards(reply),
             (b"nodes", []) => map.nodes(reply),
@@ -36,34 +88,110 @@ impl Node {
                 map.info(placements.map(|placement| placement.slots().len() as u16).sum(), reply);
             }
             (b"myid", []) => reply.bulk(map.myself.as_bytes()),
-            (b"myshardid", []) => reply.bulk(format!("{:040}", self.group.unwrap_or(1)).as_bytes()),
+            (b"myshardid", []) => reply.bulk(format!("{:040}", self.group).as_bytes()),
             (b"keyslot", [key]) => reply.integer(slot_of(key).into()),
             (b"count-failure-reports", [_]) => reply.integer(0),
-            (b"replicas" | b"slaves", [of]) => {
-                if let Err(why) = map.replicas(&of[..of.len().min(64)], reply) {
-                    return error(&format!("ERR {why}"));
-                }
-            }
+            (b"replicas" | b"slaves", [of]) => map.replicas(&of[..of.len().min(64)], reply)?,
             _ => {
-                return error(&format!(
-                    "ERR a proxy has no CLUSTER {} with these arguments",
-                    name.escape_ascii()
+                return Err(format!(
+                    "a proxy has no CLUSTER {} with these arguments",
+                    subcommand.escape_ascii()
                 ));
             }
         }
-        bytes.freeze()
+        Ok(())
+    }
+
+    /// `PUBSUB subcommand …`. The reply of the server counts all subscribers, and the answer of this node its share of them.
+    ///
+    /// If the nodes belong to several proxies, each node counts its own clients, as in Redis Cluster. The sum then stays right for a client that
+    /// has missed a change of masters. A proxy that names only itself can be one of many, each beside its application. Its nodes divide all
+    /// subscribers among them, by the slots of the channels.
+    fn pubsub(&self, subcommand: &[u8], all: Frame, counts: Option<&NodeCounts>, reply: &mut Encoder<'_>) {
+        let counts = counts.filter(|_| self.map.has_replicas());
+        let kind = if subcommand.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
+        let share = |channel: &Bytes, total: i64| match counts {
+            Some(counts) => counts.subscribers(kind, channel) as i64,
+            None if Home::Slot(slot_of(channel)).group(self.map.shards.len() as u8) == self.group => total,
+            None => 0,
+        };
+        let own = match (subcommand, all) {
+            (b"numpat", Frame::Integer(total)) => Frame::Integer(match counts {
+                Some(counts) => counts.patterns() as i64,
+                None if self.group == 1 => total,
+                None => 0,
+            }),
+            (b"numsub" | b"shardnumsub", Frame::Array(mut items)) => {
+                for pair in items.chunks_exact_mut(2) {
+                    if let [Frame::Bulk(channel), Frame::Integer(count)] = pair {
+                        *count = share(channel, *count);
+                    }
+                }
+                Frame::Array(items)
+            }
+            (_, Frame::Array(mut channels)) => {
+                channels.retain(|channel| channel.as_text().is_some_and(|channel| share(channel, 1) > 0));
+                Frame::Array(channels)
+            }
+            _ => Frame::Error("ERR there are too many channels for a proxy to list: give a pattern".into()),
+        };
+        reply.frame(&own);
+    }
+
+    /// The reply of a server to `INFO`, with the mode, the port and the role of this node.
+    fn info(&self, reply: Bytes) -> Bytes {
+        let found = b"$=".iter().find_map(|kind| Some((char::from(*kind), head(&reply, *kind)?.1)));
+        let Some((kind, Ok(text))) = found.map(|(kind, text)| (kind, std::str::from_utf8(text))) else {
+            return reply;
+        };
+        let mut info = String::with_capacity(text.len());
+        for line in text.split_inclusive('\n') {
+            match line.split_once(':').map_or("", |(field, _)| field) {
+                "redis_mode" => info += "redis_mode:cluster\r\n",
+                "cluster_enabled" => info += "cluster_enabled:1\r\n",
+                "tcp_port" => info += &format!("tcp_port:{}\r\n", self.map.port()),
+                "role" => info += &self.map.replication(),
+                "connected_slaves" => {}
+                _ => info += line,
+            }
+        }
+        format!("{kind}{}\r\n{info}", info.len().saturating_sub(2)).into()
     }
 }
 
-/// The answer of a server to `INFO` or `HELLO`, as a node would give it.
-pub(crate) fn of_node(reply: Bytes) -> Bytes {
-    let Ok(text) = std::str::from_utf8(&reply) else { return reply };
-    let Some((kind, (_, rest))) =
-        b"$=".iter().find_map(|kind| Some((char::from(*kind), head(&reply, *kind)?)))
-    else {
-        return text.replacen("$10\r\nstandalone", "$7\r\ncluster", 1).into();
+/// What this command on a whole database answers if there are no keys.
+fn of_empty_database(name: &str, reply: &mut Encoder<'_>) {
+    match name {
+        "dbsize" => reply.integer(0),
+        "keys" => reply.array(0),
+        "randomkey" => reply.null(),
+        "scan" => reply.frame(&Frame::Array(vec![Frame::bulk("0"), Frame::Array(Vec::new())])),
+        _ => reply.ok(),
+    }
+}
+
+/// A reply that consists of fields and their values, with another text for this field if it has that field.
+fn with_field(reply: &Bytes, field: &str, value: &str) -> Bytes {
+    let name = format!("\n${}\r\n{field}\r\n", field.len());
+    let start = reply.windows(name.len()).position(|some| some == name.as_bytes()).map(|at| at + name.len());
+    let Some((start, (_, rest))) = start.and_then(|start| Some((start, split_text(&reply[start..])?))) else {
+        return reply.clone();
     };
-    let info = text[text.len() - rest.len()..].replacen("redis_mode:standalone", "redis_mode:cluster", 1);
-    let info = info.replacen("cluster_enabled:0", "cluster_enabled:1", 1);
-    format!("{kind}{}\r\n{info}", info.len().saturating_sub(2)).into()
+    [&reply[..start], format!("${}\r\n{value}\r\n", value.len()).as_bytes(), rest].concat().into()
+}
+
+/// The text with which these items begin, and the items after it.
+fn split_text(items: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = head(items, b'$')?;
+    Some((rest.get(..length)?, rest.get(length + 2..)?))
+}
+
+/// Whether this message to a subscriber says what has happened to a key.
+pub(crate) fn is_key_event(message: &[u8]) -> bool {
+    let channel = first_text(message).and_then(|(kind, items)| match kind {
+        b"message" => split_text(items),
+        b"pmessage" => split_text(split_text(items)?.1),
+        _ => None,
+    });
+    channel.is_some_and(|(name, _)| name.starts_with(b"__keyspace@") || name.starts_with(b"__keyevent@"))
 }

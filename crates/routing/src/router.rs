@@ -5,6 +5,7 @@
 //! - Nothing follows a command whose answer decides where the next one goes, or what it does there.
 //! - Each command gets one answer, in the order in which the client has sent them.
 
+mod as_node;
 mod given_up;
 mod in_rounds;
 mod in_session;
@@ -16,17 +17,14 @@ mod with_id;
 mod with_scripts;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Home;
-use quorate_keyspace::commands::is_word;
-use quorate_resp::Protocol;
 
 use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
 use crate::debugger::Debugger;
-use crate::node::{Node, of_node};
+use crate::node::Node;
 use crate::replies::{OK, command, encoded, error, is_error};
 use crate::round::{Round, Unsettled, scanned};
 use crate::scripts::SentScripts;
@@ -35,7 +33,7 @@ use crate::settings::{Change, Setting, Settings};
 use crate::subscriptions::Subscriptions;
 use crate::target::Target;
 use crate::transaction::Transaction;
-use crate::{ClusterMap, GroupSet, Words};
+use crate::{GroupSet, Words};
 
 /// Memory of a word of a command besides its bytes.
 const WORD_BYTES: usize = 64;
@@ -197,7 +195,7 @@ impl Router {
             groups,
             serving,
             description,
-            current: node.as_ref().and_then(|node| node.group).unwrap_or(1),
+            current: node.as_ref().map_or(1, |node| node.group),
             node,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -279,13 +277,6 @@ impl Router {
         self.advance(out);
     }
 
-    /// The nodes for clients of Redis Cluster have changed.
-    pub fn map(&mut self, map: Arc<ClusterMap>) {
-        if let Some(node) = &mut self.node {
-            node.map = map;
-        }
-    }
-
     /// The line to this group has ended: the client has missed messages, or a server has closed its connection for a reason.
     pub fn lost(&mut self, group: u8) {
         if group == self.current {
@@ -306,7 +297,10 @@ impl Router {
     /// A group has sent this reply or message.
     pub fn received(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         if self.subscriptions.is_message(&reply, group, || self.settings.is_resp3()) {
-            return self.subscriptions.pass_on(&reply, &mut out.client);
+            if !self.is_for_other_node(group, &reply) {
+                self.subscriptions.pass_on(&reply, &mut out.client);
+            }
+            return;
         }
         if let Some(Aside { script, .. }) = self.take_aside(group) {
             script.iter().for_each(|text| self.remembered(text, group, &reply));
@@ -337,9 +331,10 @@ impl Router {
                 }
                 return Some(reply);
             }
-            Expected::Any(..) if is_error(&reply) => return Some(reply),
             Expected::Any(command, changes) => {
-                changes.into_iter().for_each(|change| self.settings.change(change, group));
+                if !is_error(&reply) {
+                    changes.into_iter().for_each(|change| self.settings.change(change, group));
+                }
                 let words = command.words.unwrap_or_default();
                 let reply = self.with_id(&words, reply, out);
                 return Some(self.as_node(&words, reply));
@@ -358,22 +353,6 @@ impl Router {
             Expected::Ignored => {}
         }
         None
-    }
-
-    /// The answer of a node of Redis Cluster to a command that a server has accepted with this reply.
-    fn as_node(&self, words: &[Bytes], reply: Bytes) -> Bytes {
-        let (Some(node), Some(name)) = (&self.node, words.first()) else { return reply };
-        if is_word(name, "cluster") {
-            node.answer(
-                words,
-                self.serving,
-                if self.settings.is_resp3() { Protocol::Resp3 } else { Protocol::Resp2 },
-            )
-        } else if is_word(name, "info") || is_word(name, "hello") {
-            of_node(reply)
-        } else {
-            reply
-        }
     }
 
     fn tell(&mut self, answer: Bytes, is_silent: bool, out: &mut Output) {
@@ -409,7 +388,7 @@ impl Router {
                 Some(Waiting { words: Ok(words), .. }) => {
                     let database =
                         self.transaction.as_ref().map_or(self.settings.database(), |it| it.database);
-                    let target = Target::of(words, database, self.groups);
+                    let target = self.target_as_node(Target::of(words, database, self.groups), database);
                     if !self.prepare_scripts(&target, out) {
                         false
                     } else if self.transaction.is_some() {
@@ -428,7 +407,6 @@ impl Router {
     /// Begins the next command. Like the functions that it calls, it returns false if that must wait for an answer.
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
-        let own_group = self.node.as_ref().and_then(|node| node.group);
         match target {
             Target::Keys { group, blocks } => {
                 if blocks {
@@ -441,15 +419,12 @@ impl Router {
             Target::Any | Target::Invalid | Target::Exec | Target::Discard | Target::Cluster => {
                 self.pass_to_any(self.any(), Vec::new(), out)
             }
+            Target::OfNode(group) => self.pass_to_any(group, Vec::new(), out),
             Target::Change(changes) => {
                 let database = changes
                     .iter()
                     .find_map(|it| if let Change::Database(it) = it { Some(*it) } else { None });
                 self.pass_to_any(self.any_for(database.unwrap_or(self.settings.database())), changes, out)
-            }
-            Target::Scan { .. } if let Some(group) = own_group => self.pass(group, plain, out),
-            Target::All(merge) if let Some(group) = own_group.filter(|_| merge.concerns_data()) => {
-                self.pass_numbered(group, plain, out)
             }
             Target::Scan { group, cursor } => {
                 self.pass_with(group, (1, cursor.to_string().into()), Expected::Scan, out)
@@ -493,8 +468,10 @@ impl Router {
         (1..=self.groups).for_each(|group| self.close_line(group, out));
         let (waiting, waiting_bytes) = (std::mem::take(&mut self.waiting), self.waiting_bytes);
         let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
+        let counts = self.subscriptions.counts.clone();
         let (scripts, id) = (std::mem::take(&mut self.scripts), std::mem::take(&mut self.id));
         *self = Self { waiting, waiting_bytes, scripts, id, debugger: self.debugger, ..new };
+        self.subscriptions.counts = counts;
         out.client.extend_from_slice(b"+RESET\r\n");
         true
     }

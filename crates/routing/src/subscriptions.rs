@@ -6,11 +6,12 @@ use bytes::{Bytes, BytesMut};
 
 use crate::GroupSet;
 use crate::replies::first_text;
+use crate::subscriber_counts::NodeCounts;
 
 /// Memory of a subscription besides its name.
 const NAME_BYTES: usize = 64;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Channel,
     Pattern,
@@ -43,6 +44,17 @@ pub(crate) struct Subscriptions {
     changing: Option<(Kind, bool)>,
     /// Messages that must not come before the confirmation of their subscription.
     held: BytesMut,
+    /// Where the proxy counts them, if it has ports for clients of Redis Cluster.
+    pub(crate) counts: Option<NodeCounts>,
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        let Some(counts) = &self.counts else { return };
+        for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+            self.names[kind as usize].iter().for_each(|name| counts.remove(kind, name));
+        }
+    }
 }
 
 impl Subscriptions {
@@ -74,8 +86,10 @@ impl Subscriptions {
                 // A copy, because the name shares a buffer with other commands.
                 if begins && own.insert(Bytes::copy_from_slice(name)) {
                     self.name_bytes += NAME_BYTES + name.len();
+                    self.counts.iter().for_each(|counts| counts.add(kind, name));
                 } else if !begins && own.remove(name) {
                     self.name_bytes -= NAME_BYTES + name.len();
+                    self.counts.iter().for_each(|counts| counts.remove(kind, name));
                 }
             }
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
 use quorate_keyspace::scripts::is_for_server;
+use quorate_keyspace::scripts::scope::is_for_whole_group;
 use quorate_keyspace::slots::{GROUPS_MAX, slot_of};
 use quorate_keyspace::{DATABASES, ErrorText, Home, Spec};
 use quorate_resp::parse_integer;
@@ -42,6 +43,8 @@ pub(crate) enum Target {
     Script(u8),
     /// Each group has the same answer, or one that is as good.
     Any,
+    /// The group of the node, for a client of Redis Cluster. The node adapts the reply.
+    OfNode(u8),
     /// Each group refuses it.
     Invalid,
     /// Any group, and the others before their next command.
@@ -112,6 +115,7 @@ impl Target {
         let home = if database == 0 { Home::Slot(0) } else { Home::Database(database) };
         let own = Self::Keys { group: home.group(groups), blocks: false };
         match (spec.name, arguments) {
+            _ if is_for_whole_group(spec, arguments) => Self::Refused(OF_ONE_GROUP),
             _ if spec.runs_script() && database == 0 => Self::Script(home.group(groups)),
             _ if spec.runs_script() => own,
             // An application in a whole database must not depend on other groups.

@@ -26,6 +26,7 @@ mod servers;
 mod session;
 mod syntax;
 pub(crate) mod table;
+mod tips;
 mod tracking;
 mod transaction;
 pub(crate) mod unsupported;
@@ -151,7 +152,9 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         };
     }
     let found = match call.client.port {
-        PortKind::Plain => find(call.arguments).or_else(|error| watcher::find(call).ok_or(error)),
+        PortKind::Plain => find(call.arguments)
+            .or_else(|error| watcher::find(call).ok_or(error))
+            .or_else(|error| cluster::find_for_proxy(call).unwrap_or(Err(error))),
         PortKind::Sentinel => sentinel::find(call),
         PortKind::Cluster => cluster::find(call.arguments),
     };

@@ -2,6 +2,7 @@
 
 mod backups;
 mod clients;
+mod cluster_ports;
 mod importing;
 mod outages;
 mod plain_port;

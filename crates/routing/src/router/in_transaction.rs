@@ -35,6 +35,7 @@ impl Router {
             (
                 Target::All(Merge::Loaded | Merge::Known)
                 | Target::Any
+                | Target::OfNode(_)
                 | Target::Unwatch
                 | Target::Group
                 | Target::Cluster,

@@ -1,10 +1,11 @@
 //! `SUBSCRIBE` and its relatives. The subscriptions are in `quorate-connections`.
 
-use quorate_connections::{Kind, Order};
+use quorate_connections::{Counted, Kind, Order};
 use quorate_keyspace::{Flags, Spec, matches};
 use quorate_resp::Protocol;
 
 use super::{Call, CommandError, Outcome};
+use crate::config::PortKind;
 
 /// Fails if the client is a subscriber that cannot tell messages from answers.
 pub(super) fn check(call: &Call<'_>, spec: &Spec) -> Result<(), CommandError> {
@@ -28,13 +29,21 @@ pub(super) fn unsubscribe(kind: Kind) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(Order::Unsubscribe(kind)))
 }
 
+/// Clients of Redis Cluster ask every server, and add up the answers.
+fn counted(call: &Call<'_>) -> Counted {
+    match call.client.port {
+        PortKind::Cluster => Counted::ThisServer,
+        PortKind::Plain | PortKind::Sentinel => Counted::AllServers,
+    }
+}
+
 /// `PUBSUB CHANNELS [pattern]`.
 pub(super) fn names(call: &mut Call<'_>, kind: Kind) -> Result<Outcome, CommandError> {
     let pattern = call.arguments.get(2);
-    let server = call.server;
+    let (server, counted) = (call.server, counted(call));
     let mut reply = call.reply();
     let clients = server.clients.states();
-    let mut names = clients.channels().all(kind);
+    let mut names = clients.channels().names(kind, counted);
     names.retain(|name| pattern.is_none_or(|pattern| matches(pattern, name)));
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
@@ -43,20 +52,20 @@ pub(super) fn names(call: &mut Call<'_>, kind: Kind) -> Result<Outcome, CommandE
 
 /// `PUBSUB NUMSUB [channel ...]`.
 pub(super) fn counts(call: &mut Call<'_>, kind: Kind) -> Result<Outcome, CommandError> {
-    let (server, names) = (call.server, &call.arguments[2..]);
+    let (server, names, counted) = (call.server, &call.arguments[2..], counted(call));
     let mut reply = call.reply();
     let clients = server.clients.states();
     reply.array(2 * names.len());
     for name in names {
         reply.bulk(name);
-        reply.integer(clients.channels().subscribed(kind, name) as i64);
+        reply.integer(clients.channels().subscribers_of(kind, name, counted) as i64);
     }
     Ok(Outcome::Answered)
 }
 
 /// `PUBSUB NUMPAT`.
 pub(super) fn patterns(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let count = call.server.clients.states().channels().all(Kind::Pattern).len();
+    let count = call.server.clients.states().channels().names(Kind::Pattern, counted(call)).len();
     call.reply().integer(count as i64);
     Ok(Outcome::Answered)
 }

@@ -4,18 +4,19 @@
 use bytes::Bytes;
 use quorate_basis::address::Address;
 use quorate_keyspace::slots::{SLOTS, slot_of};
-use quorate_keyspace::{Keyspace, Spec};
+use quorate_keyspace::{Categories, Keyspace, Spec};
 use quorate_raft::NodeId;
 use quorate_replica::{Machine, Replica, Status};
+use quorate_resp::Encoder;
 use quorate_routing::{ClusterMap, ClusterNode};
 
 use super::info::{describe_server, line};
 use super::table::{Found, port_spec};
-use super::{Call, CommandError, Handler, Outcome, integer, sentinel::run_id};
+use super::{Call, CommandError, Handler, Outcome, integer, is_word, sentinel::run_id};
 use crate::config::PortKind;
 use crate::server::Server;
 
-/// `CLUSTER COUNTKEYSINSLOT` looks at all keys, because they are not stored by slot. That takes about 0.2 µs for each, and nothing else runs
+/// `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT` look at all keys, because they are not stored by slot. That takes about 0.2 µs for each, and nothing else runs
 /// meanwhile.
 const COUNTED_MAX: u64 = 500_000;
 
@@ -23,13 +24,18 @@ const fn row(name: &'static str, arity: i32, run: Handler) -> (Spec, Handler) {
     (port_spec("cluster", name, arity), run)
 }
 
-static ROWS: [(Spec, Handler); 14] = [
+static ROWS: [(Spec, Handler); 15] = [
     row("asking", 1, accept),
     row("cluster|count-failure-reports", 3, |call| {
         call.reply().integer(0);
         Ok(Outcome::Answered)
     }),
     row("cluster|countkeysinslot", 3, countkeysinslot),
+    // It shows the names of keys, so it needs the same permission as `SCAN`.
+    (
+        port_spec("cluster", "cluster|getkeysinslot", 4).also(Categories::KEYSPACE.and(Categories::READ)),
+        getkeysinslot,
+    ),
     row("cluster|info", 2, info),
     row("cluster|keyslot", 3, keyslot),
     row("cluster|myid", 2, myid),
@@ -51,6 +57,13 @@ fn accept(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// Finds a command. Those on keys are the same as everywhere.
 pub(super) fn find(arguments: &[Bytes]) -> Result<Found, CommandError> {
     super::find(arguments).or_else(|error| own(arguments).unwrap_or(Err(error)))
+}
+
+/// The nodes of a proxy pass the commands about the keys of a slot on to the plain port of their group.
+pub(super) fn find_for_proxy(call: &Call<'_>) -> Option<Result<Found, CommandError>> {
+    let subcommand = call.arguments.get(1).filter(|_| !call.server.config.placement().is_alone())?;
+    let is_about_keys = is_word(subcommand, "countkeysinslot") || is_word(subcommand, "getkeysinslot");
+    own(call.arguments).filter(|_| is_about_keys)
 }
 
 /// Finds a command that exists only here.
@@ -86,7 +99,7 @@ fn all_nodes(server: &Server) -> Result<Vec<(NodeId, Address)>, CommandError> {
 }
 
 /// The only shard.
-fn map(server: &Server) -> Result<ClusterMap, CommandError> {
+pub(super) fn map(server: &Server) -> Result<ClusterMap, CommandError> {
     let (status, nodes) = (server.replica.status(), all_nodes(server)?);
     let node = |(id, Address { host, port })| ClusterNode { id: run_id(server, id), host, port };
     Ok(ClusterMap {
@@ -138,23 +151,43 @@ fn keyslot(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `CLUSTER COUNTKEYSINSLOT slot`.
-fn countkeysinslot(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let wanted = u16::try_from(integer(call.argument(2))?).ok().filter(|slot| *slot < SLOTS);
-    let wanted = wanted.ok_or_else(|| CommandError::err("Invalid slot"))?;
+/// Passes the keys of database 0 that are in this slot to `answer`.
+fn answer_for_slot(
+    call: &mut Call<'_>,
+    slot: u16,
+    answer: impl FnOnce(Vec<&[u8]>, &mut Encoder<'_>),
+) -> Result<Outcome, CommandError> {
     let replica = call.server.replica.get();
     let keyspace = replica.as_ref().and_then(Replica::machine).map(Machine::keyspace);
-    let keys = keyspace.map_or(0, Keyspace::keys);
-    if keys > COUNTED_MAX {
+    let count = keyspace.map_or(0, Keyspace::keys);
+    if count > COUNTED_MAX {
         return Err(CommandError::err(format!(
-            "this cluster has {keys} keys, and CLUSTER COUNTKEYSINSLOT looks at {COUNTED_MAX} at most; use DBSIZE or SCAN"
+            "this group of servers has {count} keys, and the search for those of a slot looks at {COUNTED_MAX} at most; use DBSIZE or SCAN"
         )));
     }
-    let in_slot = |keyspace: &Keyspace| keyspace.iter(0).filter(|(key, _)| slot_of(key) == wanted).count();
-    let count = keyspace.map_or(0, in_slot);
-    drop(replica);
-    call.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
+    let keys = keyspace.into_iter().flat_map(|keyspace| keyspace.iter(0)).map(|(key, _)| key);
+    answer(keys.filter(|key| slot_of(key) == slot).collect(), &mut call.reply());
     Ok(Outcome::Answered)
+}
+
+fn slot(argument: &[u8]) -> Result<Option<u16>, CommandError> {
+    Ok(u16::try_from(integer(argument)?).ok().filter(|slot| *slot < SLOTS))
+}
+
+/// `CLUSTER COUNTKEYSINSLOT slot`.
+fn countkeysinslot(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let slot = slot(call.argument(2))?.ok_or_else(|| CommandError::err("Invalid slot"))?;
+    answer_for_slot(call, slot, |keys, reply| reply.integer(keys.len() as i64))
+}
+
+/// `CLUSTER GETKEYSINSLOT slot count`.
+fn getkeysinslot(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let (slot, count) = (slot(call.argument(2))?, usize::try_from(integer(call.argument(3))?).ok());
+    let (slot, count) = slot.zip(count).ok_or_else(|| CommandError::err("Invalid slot or number of keys"))?;
+    answer_for_slot(call, slot, |keys, reply| {
+        reply.array(keys.len().min(count));
+        keys.into_iter().take(count).for_each(|key| reply.bulk(key));
+    })
 }
 
 /// `CLUSTER MYID`.
@@ -173,8 +206,7 @@ fn myshardid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 
 /// Whether this server is the master, in the words of Redis.
 pub(super) fn role(server: &Server) -> &'static str {
-    let nodes = all_nodes(server).unwrap_or_default();
-    if nodes.first().is_none_or(|(master, _)| *master == server.config.id) { "master" } else { "replica" }
+    if map(server).unwrap_or_default().is_master() { "master" } else { "replica" }
 }
 
 /// The section `Server` of `INFO`.
@@ -185,16 +217,7 @@ pub(super) fn server(server: &Server, status: &Status, text: &mut String) {
 
 /// The section `Replication` of `INFO`.
 pub(super) fn replication(server: &Server, status: &Status, text: &mut String) {
-    let nodes = all_nodes(server).unwrap_or_default();
-    let master = nodes.first().filter(|(master, _)| *master != status.id);
-    line(text, "role", if master.is_some() { "slave" } else { "master" });
-    if let Some((_, Address { host, port })) = master {
-        line(text, "master_host", host);
-        line(text, "master_port", port);
-        line(text, "master_link_status", "up");
-        line(text, "slave_repl_offset", status.applied);
-    }
-    line(text, "connected_slaves", if master.is_some() { 0 } else { nodes.len().saturating_sub(1) });
+    text.push_str(&map(server).unwrap_or_default().replication());
     line(text, "master_repl_offset", status.applied);
 }
 

@@ -8,6 +8,7 @@ use quorate_keyspace::{Events, matches};
 use quorate_replica::{Event, EvictionPolicy};
 
 use super::{Call, CommandError, Outcome};
+use crate::config::PortKind;
 
 /// `CONFIG GET pattern …`.
 pub(super) fn get(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -36,11 +37,12 @@ pub(super) fn no_file(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
 fn settings(call: &Call<'_>) -> Vec<(String, String)> {
     let (config, changeable) = (&call.server.config, &call.server.settings);
     let slow = &call.server.figures.slow_commands;
+    let as_node = config.cluster_listen.as_ref().filter(|_| call.client.port == PortKind::Cluster);
     [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("bind", config.listen.host.as_str()),
-        ("cluster-enabled", "no"),
+        ("cluster-enabled", if as_node.is_some() { "yes" } else { "no" }),
         ("databases", &quorate_keyspace::DATABASES.to_string()),
         ("dir", &config.data.display().to_string()),
         ("maxclients", &config.max_connections.to_string()),
@@ -48,7 +50,7 @@ fn settings(call: &Call<'_>) -> Vec<(String, String)> {
         ("maxmemory-clients", &config.client_memory_max().to_string()),
         ("maxmemory-policy", changeable.policy.get().name()),
         ("notify-keyspace-events", &call.server.clients.states().events().to_string()),
-        ("port", &config.listen.port.to_string()),
+        ("port", &as_node.unwrap_or(&config.listen).port.to_string()),
         ("proto-max-bulk-len", &quorate_resp::CommandLimits::DEFAULT.protocol_bulk_bytes_max.to_string()),
         ("replica-read-only", "no"),
         ("requirepass", ""),

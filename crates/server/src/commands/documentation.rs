@@ -10,7 +10,7 @@ use quorate_resp::{Encoder, Protocol, parse_integer};
 
 use super::key_specifications::{self, KeyFlags};
 use super::table::{self, CONTAINERS};
-use super::{Call, CommandError, Outcome, is_word, session, syntax};
+use super::{Call, CommandError, Outcome, is_word, session, syntax, tips};
 
 /// The answer about all commands, in each protocol. Many clients ask for it when they connect.
 type Whole = [OnceLock<Message>; 2];
@@ -222,7 +222,7 @@ fn describe(reply: &mut Encoder<'_>, spec: &Spec) {
     let categories: Vec<&str> = spec.categories().names().collect();
     reply.set(categories.len());
     categories.iter().for_each(|category| reply.simple(&format!("@{category}")));
-    reply.array(0);
+    tips::put(reply, spec);
     key_specifications::put(reply, spec);
     let subcommands = subcommands(spec);
     reply.array(subcommands.len());

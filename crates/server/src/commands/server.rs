@@ -7,7 +7,7 @@ use quorate_replica::cluster::members::quorum;
 use quorate_replica::command::ReplyError;
 use quorate_replica::{Event, Standing};
 
-use super::{Call, CommandError, Outcome, integer, is_word, watcher};
+use super::{Call, CommandError, Outcome, cluster, integer, is_word, watcher};
 use crate::config::PortKind;
 use crate::figures::slow_commands::SlowCommand;
 use crate::server::Server;
@@ -15,6 +15,12 @@ use crate::server::Server;
 /// `ROLE`. Some clients of Sentinels accept only a master, and others only a replica. Every server accepts every command, so the port decides: that
 /// for clients belongs to a master, unless Redis Sentinels say otherwise, and that of `--sentinel-listen` to a replica.
 pub(super) fn role(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    if call.client.port == PortKind::Cluster
+        && let Ok(map) = cluster::map(call.server)
+    {
+        map.role(&mut call.reply());
+        return Ok(Outcome::Answered);
+    }
     let status = call.server.replica.status();
     let offset = i64::try_from(status.applied).unwrap_or(i64::MAX);
     let leader = status.leader.filter(|leader| *leader != status.id);

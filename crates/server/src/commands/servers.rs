@@ -86,11 +86,12 @@ fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     };
     let (placement, status) = (machine.keyspace().placement(), server.replica.status());
     let mut reply = call.reply();
-    reply.array(4);
+    reply.array(5);
     reply.integer(placement.group().into());
     reply.integer(placement.groups().into());
     reply.bulk(status.cluster.unwrap_or_default().as_bytes());
     reply.integer((status.leader == Some(status.id)).into());
+    reply.integer(status.level.unwrap_or_default().into());
     Ok(Outcome::Answered)
 }
 

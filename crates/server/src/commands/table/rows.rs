@@ -197,7 +197,7 @@ pub(super) static ROWS: &[Row] = &[
         .also(Categories::DANGEROUS)
         .about("", "Returns what this server knows about all servers, as JSON."),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
-        .about("[VERDICT]", "Returns the number of this server's group, that of all groups, its cluster, and whether it leads; or how the group is."),
+        .about("[VERDICT]", "Returns the number of this server's group, that of all groups, its cluster, whether it leads, and the level of its log; or how the group is."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
         .about("[count]", "Returns the latest lines of this server's log."),
     row("server", SLOW, "info", -1, "1.0.0", info::info)

@@ -1,0 +1,114 @@
+//! What the router does differently for a client of Redis Cluster. Such a client sends a command without keys to every node that it concerns,
+//! and combines the answers. So each node must run it only in its own group.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_keyspace::commands::{self, is_word};
+use quorate_keyspace::scripts::scope::{WHOLE_GROUP, is_for_whole_group};
+use quorate_keyspace::{Flags, Spec};
+use quorate_resp::Protocol;
+
+use super::{Router, Waiting};
+use crate::node::{Node, is_key_event};
+use crate::subscriber_counts::{NodeCounts, SubscriberCounts};
+use crate::target::Target;
+
+/// The place of the number of keys in `EVAL`, `FCALL` and their relatives.
+const KEY_COUNT_AT: usize = 2;
+/// Commands that the plain port refuses because they concern one group. A node passes them on to its own.
+const FOR_OWN_SERVER: [&[&str]; 4] =
+    [&["bgsave"], &["config", "set"], &["cluster", "countkeysinslot"], &["cluster", "getkeysinslot"]];
+
+impl Router {
+    /// The nodes have changed, or what the group of this one can do.
+    pub fn update_node(&mut self, node: Node) {
+        self.node = Some(node);
+    }
+
+    /// Counts the subscriptions of this client for `PUBSUB` at the nodes. A client of the plain port counts at the node of group 1. Must be called
+    /// before the first command.
+    pub fn count_subscriptions_in(&mut self, all: Arc<SubscriberCounts>) {
+        let group = self.node.as_ref().map_or(1, |node| node.group);
+        self.subscriptions.counts = Some(NodeCounts { all, group });
+    }
+
+    /// Where the next command goes. `target` is where it would go on the plain port.
+    pub(super) fn target_as_node(&mut self, target: Target, database: u8) -> Target {
+        let Some(&Node { group: own, accepts_whole_group, .. }) = self.node.as_ref() else { return target };
+        let words = self.next_words();
+        let spec = commands::find(words).filter(|spec| spec.takes_words(words.len()));
+        let is_script = database == 0 && spec.is_some_and(|spec| is_script_without_keys(spec, words));
+        let concerns_group = is_script
+            || matches!(target, Target::Scan { .. })
+            || matches!(target, Target::All(merge) if merge.concerns_data());
+        let is_in_other_group = self.transaction.as_ref().and_then(|it| it.group).is_some_and(|it| it != own);
+        if concerns_group && !is_in_other_group {
+            if is_script
+                && accepts_whole_group
+                && let Some(Waiting { words: Ok(words), .. }) = self.waiting.front_mut()
+            {
+                words[KEY_COUNT_AT] = Bytes::from_static(WHOLE_GROUP.as_bytes());
+            }
+            return Target::Keys { group: own, blocks: false };
+        }
+        if self.transaction.is_some() {
+            return target;
+        }
+        let begins_with = |start: &[&str]| {
+            start.len() <= words.len() && words.iter().zip(start).all(|(word, name)| is_word(word, name))
+        };
+        if matches!(target, Target::Cluster | Target::Refused(_))
+            && FOR_OWN_SERVER.into_iter().any(begins_with)
+        {
+            return Target::Keys { group: own, blocks: false };
+        }
+        // The own group checks login, permission and syntax, and then says `WRONGGROUP`. The node answers that it has no keys.
+        let is_for_other_database = matches!(target, Target::Keys { group, .. } if group != own)
+            && spec.is_some_and(|spec| spec.has(Flags::WHOLE_DATABASE));
+        // `INFO` and `FUNCTION LIST` must describe this group, even if the last command had a key of another one.
+        let is_for_any_group = matches!(target, Target::Any) && self.can_ask(own);
+        if is_for_other_database || is_for_any_group { Target::OfNode(own) } else { target }
+    }
+
+    /// Whether this group serves, and knows whether the client is a subscriber.
+    fn can_ask(&self, group: u8) -> bool {
+        let listening = self.subscriptions.groups();
+        self.serving.contains(group) && (listening.is_empty() || listening.contains(group))
+    }
+
+    /// What the client gets for this reply of a server to a command that each group can answer.
+    pub(super) fn as_node(&self, words: &[Bytes], reply: Bytes) -> Bytes {
+        let Some(node) = &self.node else { return reply };
+        let protocol = if self.settings.is_resp3() { Protocol::Resp3 } else { Protocol::Resp2 };
+        node.answer(words, reply, (self.serving, self.subscriptions.counts.as_ref()), protocol)
+    }
+
+    /// Whether this message belongs to another node. A client that wants all key events subscribes on every master.
+    pub(super) fn is_for_other_node(&self, group: u8, message: &[u8]) -> bool {
+        self.node.as_ref().is_some_and(|node| node.group != group && is_key_event(message))
+    }
+}
+
+fn is_script_without_keys(spec: &Spec, words: &[Bytes]) -> bool {
+    spec.runs_script() && (*words[KEY_COUNT_AT] == *b"0" || is_for_whole_group(spec, &words[spec.names()..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replies::command;
+    use crate::{Output, ToLines};
+
+    /// During an upgrade, the servers would take the word for a wrong number of keys.
+    #[test]
+    fn a_script_names_the_whole_group_only_if_the_group_accepts_that() {
+        for (accepts_whole_group, count) in [(false, "0"), (true, WHOLE_GROUP)] {
+            let node = Node { group: 2, map: Arc::default(), accepts_whole_group };
+            let (mut router, mut out) =
+                (Router::new(3, (1..=3).collect(), "", Some(node)), Output::default());
+            router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
+            assert_eq!(out.lines, [ToLines::Send(2, command(&["EVAL_RO", "return 1", count]))]);
+        }
+    }
+}
