@@ -24,6 +24,8 @@ pub struct Config {
     pub members: BTreeSet<NodeId>,
     /// A new folder does not take part in founding a cluster, but waits until an existing cluster adds it.
     pub joins: bool,
+    /// Tells the operator which settings a folder needs that was restored from a backup.
+    pub restore_advice: Box<str>,
     /// The address under which the other servers reach this one; empty if unknown.
     pub address: Box<str>,
     /// The address for clients, which suggested commands contain; empty if unknown.
@@ -145,6 +147,7 @@ impl Config {
             id,
             members,
             joins: false,
+            restore_advice: "name exactly the restored servers as its founders".into(),
             fresh_incarnation: Incarnation(start ^ seed),
             address: Box::default(),
             client_address: Box::default(),

@@ -338,6 +338,9 @@ fn refusal_of_client(infos: &[Result<Info, String>]) -> Option<String> {
         ));
     }
     let refusal = errors.find(|text| has_class(text))?.trim_end_matches('.');
+    if refusal.starts_with("TRYAGAIN") {
+        return Some(format!("the servers cannot check a login yet: {refusal}"));
+    }
     Some(format!("the servers refuse this client: {refusal}. See --ca, --user and --password-file"))
 }
 

@@ -46,7 +46,10 @@ pub enum Cause {
         own: u64,
     },
     /// The data folder was restored from a backup, so it can only start a new cluster.
-    Restored,
+    Restored {
+        /// The settings with which it does that.
+        advice: Box<str>,
+    },
     /// The cluster has removed this server.
     Removed,
 }
@@ -77,10 +80,10 @@ impl fmt::Display for Exclusion {
                  stay in the folder, with names that begin with 'before-'",
                 known_by.get()
             ),
-            Cause::Restored => write!(
+            Cause::Restored { advice } => write!(
                 f,
-                "the data folder of server {id} was restored from a backup, so it can only start a new cluster: start the \
-                 server with an empty folder"
+                "the data folder of server {id} was restored from a backup, so it can only start a new cluster: {advice}. \
+                 To join a cluster that exists, start the server with an empty folder instead"
             ),
             Cause::Removed => write!(
                 f,
@@ -101,7 +104,7 @@ impl Replica {
             Cause::OtherFolder { .. } | Cause::OldCopy { .. } => {
                 Some(format!("quorate members rebuild {id}{servers}"))
             }
-            Cause::NoAnswer | Cause::Accepted | Cause::Restored => None,
+            Cause::NoAnswer | Cause::Accepted | Cause::Restored { .. } => None,
         };
         Exclusion { node, cause, command }
     }

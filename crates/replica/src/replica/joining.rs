@@ -175,7 +175,7 @@ impl Replica {
     /// Waits until a cluster accepts this server.
     fn join(&mut self, cause: Cause) {
         if self.identity.origin.is_some() {
-            let why = self.exclusion(Cause::Restored);
+            let why = self.exclusion(Cause::Restored { advice: self.config.restore_advice.clone() });
             self.outbox.warn(why.to_string());
             self.stage = Stage::Refused { why, fresh: None };
             return;
@@ -309,7 +309,13 @@ impl Replica {
 
     /// Answers a request that this server cannot serve, because it is not a member.
     pub(super) fn refuse(&mut self, to: (ConnectionId, u64)) {
-        let why = match &self.stage {
+        let why = self.why_not_member().unwrap_or_else(|| self.exclusion(Cause::Removed).to_string());
+        self.outbox.answer(to, Reply::Error(ReplyError::NotServing(why)));
+    }
+
+    /// Why this server has not become a member of a cluster; `None` if it has.
+    pub fn why_not_member(&self) -> Option<String> {
+        Some(match &self.stage {
             Stage::Refused { why, .. } => why.to_string(),
             Stage::Joining(joining) => joining.why.to_string(),
             Stage::Founding { founding, .. } => match founding.conflict() {
@@ -318,11 +324,22 @@ impl Replica {
                 None => {
                     let missing: Vec<String> =
                         founding.missing().iter().map(|id| id.get().to_string()).collect();
-                    format!("starting: the cluster is not founded; waiting for server {}", missing.join(", "))
+                    let advice = self.advice_for_founding().unwrap_or_default();
+                    format!(
+                        "starting: the cluster is not founded; waiting for server {}{advice}",
+                        missing.join(", ")
+                    )
                 }
             },
-            Stage::Member(_) => self.exclusion(Cause::Removed).to_string(),
-        };
-        self.outbox.answer(to, Reply::Error(ReplyError::NotServing(why)));
+            Stage::Member(_) => return None,
+        })
+    }
+
+    /// A sentence that follows the list of missing founders. After a restore, the settings often still name the servers of the old cluster.
+    pub fn advice_for_founding(&self) -> Option<String> {
+        let advice = &self.config.restore_advice;
+        self.identity.origin.map(|_| {
+            format!(". The data folder was restored from a backup: start the missing servers, or {advice}")
+        })
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_connections::{Kind, Mode};
 use quorate_keyspace::{Categories, Flags, Spec};
 use quorate_replica::machine::users::{Action, Lacks, User};
-use quorate_replica::replica::ConnectionId;
+use quorate_replica::replica::{ConnectionId, Replica};
 use tracing::info;
 
 use super::table;
@@ -77,7 +77,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     if is_private && !is_owner && !call.server.replica.knows_users() {
         return Err(match call.server.replica.loading() {
             Some(loading) => CommandError::loading(loading.percent()),
-            None => CommandError::Text(USERS_UNKNOWN.to_owned()),
+            None => not_yet(call.server, USERS_UNKNOWN),
         });
     }
     let denied = check(user, spec, call.arguments);
@@ -110,7 +110,13 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
 /// Fails until the first user exists, if `--admin-password-file` creates it. Otherwise, everyone could create another one.
 pub(crate) fn check_admin(server: &Server) -> Result<(), CommandError> {
     let is_missing = server.config.admin_password_file.is_some() && server.users.current().changes() == 0;
-    if is_missing { Err(CommandError::Text(NO_ADMIN_YET.to_owned())) } else { Ok(()) }
+    if is_missing { Err(not_yet(server, NO_ADMIN_YET)) } else { Ok(()) }
+}
+
+/// The error of a server that does not have the users yet. Outside a cluster, waiting does not help, so the client is told the cause.
+fn not_yet(server: &Server, error: &str) -> CommandError {
+    let why = server.replica.get().as_ref().and_then(Replica::why_not_member);
+    CommandError::Text(why.map_or_else(|| error.to_owned(), |why| format!("{error}. The cause: {why}")))
 }
 
 /// Disconnects clients that may not hear what they hear. Called when the users have changed, or this client has subscribed.

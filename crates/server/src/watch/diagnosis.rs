@@ -10,6 +10,7 @@ use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
+use quorate_replica::replica::Replica;
 use quorate_replica::{EvictionPolicy, Standing, Status};
 
 use crate::clients::session_shares::SESSIONS_PART;
@@ -72,7 +73,12 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
         Standing::Founding { conflict: Some(why), .. } => problem(Kind::NotFounded, one_line(why)),
         Standing::Founding { missing, conflict: None } => {
             let missing = wording::servers(missing.iter().map(|node| node.get()));
-            problem(Kind::NotFounded, format!("the cluster is not founded yet: waiting for {missing}"))
+            let advice =
+                server.replica.get().as_ref().and_then(Replica::advice_for_founding).unwrap_or_default();
+            problem(
+                Kind::NotFounded,
+                one_line(&format!("the cluster is not founded yet: waiting for {missing}{advice}")),
+            )
         }
         Standing::InDoubt { why } => problem(Kind::WrongState, one_line(&why.to_string())),
         Standing::Holding { why } => problem(Kind::WriteHeld, one_line(why)),
