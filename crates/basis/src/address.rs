@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::ToSocketAddrs as _;
 use std::str::FromStr;
 
 use quorate_raft::NodeId;
@@ -107,6 +108,33 @@ impl Address {
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost"
             || self.host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
+    }
+}
+
+/// Warns about each port whose host name stands for a loopback address, although one of `servers` is on another machine. Debian's line
+/// `127.0.1.1 NAME` in `/etc/hosts` has this effect. Each port comes with the name of its flag. Resolves names, so it can take seconds.
+pub fn unreachable_ports<'a>(
+    ports: impl Iterator<Item = (&'a str, &'a Address)>,
+    mut servers: impl Iterator<Item = &'a Address>,
+) -> Vec<String> {
+    // A port is opened on the first address of its name.
+    let loopback_of = |address: &Address| {
+        let first = (address.host.as_str(), address.port).to_socket_addrs().ok()?.next()?;
+        Some(first.ip()).filter(std::net::IpAddr::is_loopback)
+    };
+    let warning = |(flag, address): (&str, &Address)| {
+        let (host, ip) = (&address.host, loopback_of(address)?);
+        Some(format!(
+            "--{flag} {address}: only this machine can connect, because {host} stands for {ip} here, probably in /etc/hosts. Correct \
+             that line, or write the address of this machine in the network"
+        ))
+    };
+    let warnings: Vec<String> =
+        ports.filter(|(_, address)| !address.is_loopback()).filter_map(warning).collect();
+    if warnings.is_empty() || servers.any(|server| loopback_of(server).is_none()) {
+        warnings
+    } else {
+        Vec::new()
     }
 }
 

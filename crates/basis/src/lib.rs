@@ -14,6 +14,7 @@ pub mod log_throttle;
 pub mod open_files;
 pub mod owner_path;
 pub mod progress;
+pub mod settings;
 pub mod text_file;
 pub mod units;
 pub mod wording;

@@ -12,13 +12,14 @@ use clap::ValueEnum;
 use serde_json::json;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber, warn};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::clock::now_ms;
+use crate::settings::unquoted;
 use crate::wording::utc;
 
 /// Lines in memory.
@@ -45,8 +46,7 @@ pub enum LogFormat {
 /// Starts the log. `QUORATE_LOG` sets the level, as `RUST_LOG` does elsewhere: `debug`, or `info,quorate::peers=debug`.
 pub fn start(format: LogFormat) {
     write_on_thread();
-    let levels = std::env::var("QUORATE_LOG").ok().and_then(|levels| levels.parse::<Targets>().ok());
-    let levels = levels.unwrap_or_else(|| Targets::new().with_default(tracing::Level::INFO));
+    let (levels, _) = levels();
     let lines = tracing_subscriber::fmt::layer().with_writer(|| StandardError).with_target(false);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
@@ -54,6 +54,30 @@ pub fn start(format: LogFormat) {
     };
     let latest = tracing_subscriber::fmt::layer().with_writer(|| Latest).with_ansi(false).with_target(false);
     tracing_subscriber::registry().with(lines.and_then(latest).with_filter(levels)).init();
+}
+
+/// The levels of `QUORATE_LOG`, and a warning if it is invalid.
+pub(crate) fn levels() -> (Targets, Option<String>) {
+    let usual = Targets::new().with_default(tracing::Level::INFO);
+    let text = std::env::var("QUORATE_LOG").unwrap_or_default();
+    let parts: Vec<&str> =
+        unquoted(&text).split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    if parts.is_empty() {
+        return (usual, None);
+    }
+    // The parser takes any other word, such as `verbose`, for the only module that may log.
+    let is_valid = |part: &&str| {
+        part.contains('=') || part.starts_with("quorate") || part.parse::<LevelFilter>().is_ok()
+    };
+    match parts.join(",").parse() {
+        Ok(levels) if parts.iter().any(is_valid) => (levels, None),
+        Ok(_) | Err(_) => {
+            let warning = format!(
+                "QUORATE_LOG: {text:?} is not a level, so info is used. Write error, warn, info, debug or trace"
+            );
+            (usual, Some(warning))
+        }
+    }
 }
 
 /// From now on, this command goes on even if nothing reads its standard error. On a terminal, its lines and its progress stay in order instead.

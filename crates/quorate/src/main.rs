@@ -11,6 +11,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate::ServeConfig;
 use quorate_basis::log_output;
+use quorate_basis::settings::{self, Notes};
 
 use cli::{demo, recover, restore};
 use quorate_archive::verify;
@@ -85,13 +86,18 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit()) {
+    let (command, notes) = parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
+    // A server and a proxy write the warnings to their log.
+    if !matches!(command, Command::Serve(_) | Command::Proxy(_)) {
+        notes.warnings().for_each(|warning| quorate_tool::complain(&format!("warning: {warning}")));
+    }
+    match command {
         Command::Serve(config) if config.check => cli::exit(cli::check(&config)),
         Command::Serve(config) => {
             log_output::start(config.log_format);
             quorate::serve(*config)
         }
-        Command::Proxy(args) => cli::exit(cli::proxy(args)),
+        Command::Proxy(args) => cli::exit(cli::proxy(args, &notes)),
         Command::Status(args) => cli::status(&args),
         Command::Demo(args) => cli::exit(demo::demo(&args)),
         Command::Put(args) => cli::exit(cli::put(args)),
@@ -118,16 +124,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse(arguments: Vec<OsString>) -> Result<Command, clap::Error> {
+fn parse(arguments: Vec<OsString>) -> Result<(Command, Notes), clap::Error> {
     let mut cli = Cli::command();
-    let arguments = quorate::add_file(&cli, arguments)?;
-    let matches = cli.try_get_matches_from_mut(arguments)?;
+    let (matches, notes) = settings::read(&cli, arguments)?;
     let mut command = Cli::from_arg_matches(&matches)?.command;
     if let (Command::Restore(args), Some(given)) = (&mut command, matches.subcommand_matches("restore")) {
         args.has_servers = given.value_source("servers") != Some(ValueSource::DefaultValue);
     }
     if let Command::Serve(config) = &mut command {
-        config.complete(&mut cli, &matches)?;
+        config.complete(&mut cli, &matches, notes.clone())?;
     }
-    Ok(command)
+    Ok((command, notes))
 }

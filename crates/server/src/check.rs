@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow};
-use clap::Command;
 use quorate_basis::address::Address;
-use quorate_basis::file_disk::files_left;
-use quorate_basis::wording::{Bytes, utc};
+use quorate_basis::file_disk::{FileDisk, files_left};
+use quorate_basis::wording::{Bytes, servers, utc};
+use quorate_storage::identity;
 
-use crate::config::{ServeConfig, misspelled_variables};
+use crate::config::ServeConfig;
 use crate::tls::Tls;
 use crate::users::first_user;
 
@@ -24,23 +24,20 @@ const SYNC_MAX: Duration = Duration::from_millis(500);
 
 type Check = fn(&ServeConfig) -> anyhow::Result<String>;
 
-/// What each check has found, one after the other. `cli` is the program with all its settings.
-pub fn check<'a>(
-    config: &'a ServeConfig,
-    cli: &'a Command,
-) -> impl Iterator<Item = (&'static str, anyhow::Result<String>)> + 'a {
-    let checks: [(&str, Check); 8] = [
+/// What each check has found, one after the other.
+pub fn check(config: &ServeConfig) -> impl Iterator<Item = (&'static str, anyhow::Result<String>)> {
+    let checks: [(&str, Check); 9] = [
         ("certificates", certificates),
         ("passwords", passwords),
         ("memory", memory),
         ("ports", ports),
         ("other servers", others),
+        ("data folder", folder),
         ("disk space", space),
         ("disk speed", speed),
         ("clock", clock),
     ];
-    let environment = std::iter::once_with(|| ("environment", environment(cli)));
-    environment.chain(checks.into_iter().map(|(name, check)| (name, check(config))))
+    checks.into_iter().map(|(name, check)| (name, check(config)))
 }
 
 fn certificates(config: &ServeConfig) -> anyhow::Result<String> {
@@ -48,13 +45,6 @@ fn certificates(config: &ServeConfig) -> anyhow::Result<String> {
     match tls.notice() {
         Some(notice) => Err(anyhow!(notice)),
         None => Ok(format!("valid until {}", utc(tls.expires_s().unwrap_or(0) * 1_000))),
-    }
-}
-
-fn environment(cli: &Command) -> anyhow::Result<String> {
-    match &misspelled_variables(cli)[..] {
-        [] => Ok("no misspelled setting".to_owned()),
-        problems => Err(anyhow!(problems.join("; "))),
     }
 }
 
@@ -84,15 +74,8 @@ fn memory(config: &ServeConfig) -> anyhow::Result<String> {
 
 /// All ports stay open until all are tested, because two settings may name the same.
 fn ports(config: &ServeConfig) -> anyhow::Result<String> {
-    let clients = config.client_ports().map(|(name, _, address)| (name, address));
-    let own = [
-        ("peer-listen", Some(config.peer_listen())),
-        ("http-listen", config.http_listen.as_ref()),
-        ("metrics-listen", config.metrics_listen.as_ref()),
-    ];
-    let own = clients.chain(own.into_iter().filter_map(|(name, address)| Some((name, address?))));
     let mut open: Vec<(&str, &Address, TcpListener)> = Vec::new();
-    for (name, address) in own {
+    for (name, address) in config.ports() {
         if let Some((other, ..)) = open.iter().find(|(_, taken, _)| *taken == address) {
             return Err(anyhow!("--{name} {address} is also the address of --{other}: use another port"));
         }
@@ -115,6 +98,24 @@ fn others(config: &ServeConfig) -> anyhow::Result<String> {
             .with_context(|| format!("the name '{host}' has no address"))?;
     }
     Ok(format!("the names of {} servers have addresses", all.len()))
+}
+
+/// A folder that cannot be read is left to the start, which examines all of it.
+fn folder(config: &ServeConfig) -> anyhow::Result<String> {
+    let path = std::path::absolute(&config.data)?;
+    let found = FileDisk::open_existing(&path).ok().and_then(|disk| identity::load(&disk).ok().flatten());
+    let path = path.display();
+    if !found.is_some_and(|found| found.origin.is_some() && found.cluster().is_none()) {
+        return Ok(path.to_string());
+    }
+    if !config.join.is_empty() {
+        return Err(anyhow!(
+            "{path} was restored from a backup, so it can only start a new cluster: {}",
+            config.restore_advice()
+        ));
+    }
+    let servers = servers(config.peers.keys().map(|id| id.get()));
+    Ok(format!("{path} was restored from a backup, and the new cluster needs such a folder on {servers}"))
 }
 
 /// The data folder, or the nearest folder above it that exists.

@@ -2,26 +2,24 @@
 //! variable, its key in the file of `--config` and its name in `CONFIG GET` follow from that field.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::parser::ValueSource;
+use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
 use quorate_basis::address::{Address, parse_id, parse_peers};
 use quorate_basis::certificates::PEER_NAME;
 use quorate_basis::log_output::LogFormat;
-use quorate_basis::text_file;
+use quorate_basis::settings::{Notes, is_in_file};
 use quorate_basis::units::{parse_bytes, parse_delay, parse_duration};
 use quorate_keyspace::slots::GROUPS_MAX;
 use quorate_raft::NodeId;
 use quorate_replica::EvictionPolicy;
 use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
-use toml::Spanned;
-use toml::de::{DeString, DeTable, DeValue};
 
+mod advice;
 mod groups;
 mod memory;
 mod threads;
@@ -34,11 +32,6 @@ const LOG_TAIL_PART: u64 = 32;
 const JOIN_MAX: usize = 16;
 
 const _: () = assert!(LOG_BYTES_MAX == 1 << 30 && LOG_BYTES_MAX / LOG_TAIL_PART == LOG_TAIL_BYTES);
-
-/// The beginning of the names of all settings in the environment.
-const VARIABLE_PREFIX: &str = "QUORATE_";
-/// Variables that are not the same as a flag.
-const OTHER_VARIABLES: [&str; 3] = ["QUORATE_LOG", "QUORATE_PASSWORD", "QUORATE_S3_STYLE"];
 
 /// The settings of a server. Flags win over environment variables, and those over the file of `--config`.
 #[derive(Args, Clone, Debug)]
@@ -110,7 +103,7 @@ pub struct ServeConfig {
     pub(crate) client_certs: Option<PathBuf>,
     /// More names and addresses by which clients find this server. They become part of the certificate that it issues
     /// with --cluster-key
-    #[arg(long, value_name = "NAME,…", env = "QUORATE_TLS_NAMES", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST,…", env = "QUORATE_TLS_NAMES", value_delimiter = ',')]
     pub(crate) tls_names: Vec<String>,
     /// Refuses clients that do not encrypt their connection
     #[arg(
@@ -231,6 +224,9 @@ pub struct ServeConfig {
     /// Tests the settings, certificates, ports, the disk and the clock, and does not start the server
     #[arg(long)]
     pub check: bool,
+    /// With --check, also fails if there are warnings
+    #[arg(long, requires = "check")]
+    pub strict: bool,
     /// TOML file with these settings, named like the flags: log-max = "1GiB"
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
@@ -240,6 +236,9 @@ pub struct ServeConfig {
     /// Every setting as text, for `CONFIG GET`.
     #[arg(skip)]
     pub(crate) texts: Vec<(String, String)>,
+    /// The origins of the settings, and the warnings about them.
+    #[arg(skip)]
+    pub notes: Notes,
 }
 
 /// What clients expect of a port. Each port has all limits and permissions.
@@ -258,10 +257,20 @@ impl ServeConfig {
     ///
     /// # Errors
     /// Settings that do not fit together.
-    pub fn complete(&mut self, cli: &mut Command, matches: &ArgMatches) -> Result<(), clap::Error> {
+    pub fn complete(
+        &mut self,
+        cli: &mut Command,
+        matches: &ArgMatches,
+        notes: Notes,
+    ) -> Result<(), clap::Error> {
+        self.notes = notes;
+        // The usage in an error needs the name of the program.
+        cli.build();
         let names = cli.find_subcommand_mut("serve").zip(matches.subcommand_matches("serve"));
         let (serve, given) = names.expect("the command that was parsed");
-        self.check(serve, given).map_err(|problem| serve.error(ErrorKind::ValueValidation, problem))
+        self.check(serve, given).map_err(|problem| {
+            self.notes.add_warnings(serve.error(ErrorKind::ValueValidation, self.notes.locate(&problem)))
+        })
     }
 
     /// `serve` and `given` are the command and what it was called with.
@@ -321,7 +330,7 @@ impl ServeConfig {
             let values = given.get_raw(setting.get_id().as_str())?.map(OsStr::to_string_lossy);
             Some((setting.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
         };
-        self.texts = settings(serve).filter_map(text).collect();
+        self.texts = serve.get_arguments().filter(|setting| is_in_file(setting)).filter_map(text).collect();
         Ok(())
     }
 
@@ -425,97 +434,6 @@ impl ServeConfig {
     /// Bytes of the log to keep after a snapshot.
     pub(crate) fn log_tail(&self) -> u64 {
         self.log_tail.unwrap_or(self.log_max() / LOG_TAIL_PART)
-    }
-}
-
-/// The flags of `serve` that are settings: all that can also stand in the environment, except the name of the
-/// file.
-fn settings(serve: &Command) -> impl Iterator<Item = &Arg> {
-    serve.get_arguments().filter(|argument| argument.get_env().is_some() && argument.get_id() != "config")
-}
-
-/// Adds the settings of the file of `serve --config` to a command line, unless a flag or the environment
-/// gives them.
-pub fn add_file(cli: &Command, mut arguments: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
-    // Settings that are only in the file are missing here.
-    let partial = cli.clone().ignore_errors(true).try_get_matches_from(&arguments)?;
-    let Some((serve, given)) = cli.find_subcommand("serve").zip(partial.subcommand_matches("serve")) else {
-        return Ok(arguments);
-    };
-    let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(arguments) };
-    let wrong = |problem: String| {
-        clap::Error::raw(ErrorKind::Io, format!("--config {}: {problem}\n", path.display()))
-    };
-    let text = text_file::read(path).map_err(|error| wrong(error.to_string()))?;
-    // Web pages contain spaces that TOML does not know.
-    let text = text.replace('\u{a0}', " ");
-    let file = DeTable::parse(&text).map_err(|error| wrong(error.to_string()))?;
-    for (name, value) in file.get_ref() {
-        let name = name.get_ref();
-        let setting = settings(serve).find(|setting| setting.get_long() == Some(name));
-        let setting = setting.ok_or_else(|| {
-            let advice = similar(cli, name).map_or_else(
-                || "`quorate serve --help` lists all".to_owned(),
-                |other| format!("do you mean '{other}'?"),
-            );
-            wrong(format!("there is no setting '{name}': {advice}"))
-        })?;
-        let source = given.value_source(setting.get_id().as_str());
-        if !matches!(source, Some(ValueSource::CommandLine | ValueSource::EnvVariable)) {
-            arguments.push(format!("--{name}={}", flag_text(value.get_ref())).into());
-        }
-    }
-    Ok(arguments)
-}
-
-/// The setting that is probably meant by this name.
-fn similar(cli: &Command, name: &str) -> Option<String> {
-    let name = name.trim_start_matches('-').to_ascii_lowercase().replace('_', "-");
-    let is_setting = |name: &str| {
-        let serve = cli.find_subcommand("serve")?;
-        settings(serve).find_map(|setting| setting.get_long().filter(|long| *long == name)).map(str::to_owned)
-    };
-    is_setting(&name).or_else(|| {
-        let error = cli.clone().try_get_matches_from(["quorate", "serve", &format!("--{name}")]).err()?;
-        let Some(ContextValue::String(flag)) = error.get(ContextKind::SuggestedArg) else { return None };
-        is_setting(flag.trim_start_matches('-'))
-    })
-}
-
-/// Variables in the environment that look like a misspelled setting. For a service with this name, Kubernetes adds others.
-pub fn misspelled_variables(cli: &Command) -> Vec<String> {
-    let mut known: Vec<OsString> = OTHER_VARIABLES.map(OsString::from).into();
-    for command in cli.get_subcommands() {
-        known.extend(command.get_arguments().filter_map(Arg::get_env).map(OsStr::to_owned));
-    }
-    let is_from_kubernetes = |name: &str| name.contains("_PORT") || name.contains("_SERVICE_");
-    let names = std::env::vars_os().map(|(name, _)| name).filter(|name| !known.contains(name));
-    let advice = |name: OsString| {
-        let name = name.to_str().filter(|name| !is_from_kubernetes(name))?;
-        let setting = similar(cli, name.strip_prefix(VARIABLE_PREFIX)?)?;
-        let meant = setting.to_ascii_uppercase().replace('-', "_");
-        Some(format!("there is no setting {name}: do you mean {VARIABLE_PREFIX}{meant}?"))
-    };
-    names.filter_map(advice).collect()
-}
-
-/// A value of the file as a flag takes it. A list is `a,b`, and a table `1=a,2=b`.
-fn flag_text(value: &DeValue<'_>) -> String {
-    match value {
-        DeValue::String(text) => text.to_string(),
-        DeValue::Integer(number) => number.to_string(),
-        DeValue::Float(number) => number.to_string(),
-        DeValue::Boolean(value) => value.to_string(),
-        DeValue::Datetime(time) => time.to_string(),
-        DeValue::Array(items) => {
-            items.iter().map(|item| flag_text(item.get_ref())).collect::<Vec<_>>().join(",")
-        }
-        DeValue::Table(table) => {
-            let pair = |(name, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>)| {
-                format!("{}={}", name.get_ref(), flag_text(value.get_ref()))
-            };
-            table.iter().map(pair).collect::<Vec<_>>().join(",")
-        }
     }
 }
 

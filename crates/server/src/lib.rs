@@ -49,7 +49,7 @@ pub use commands::acl::random_password;
 pub use commands::differences::of as differences_of_command;
 pub use commands::table::has as has_command;
 pub use commands::unsupported::instead as instead_of_command;
-pub use config::{ServeConfig, add_file, misspelled_variables};
+pub use config::ServeConfig;
 pub use problem::Kind;
 pub use replica::running_write::machine_start;
 pub use serve::serve;

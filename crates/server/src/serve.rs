@@ -67,6 +67,8 @@ const EXIT_DISK_FAILED: u8 = 4;
 /// Runs the server until it is told to stop, or has to.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
+    config.log_warnings();
+    let notes = config.notes.clone();
     let code = match run(config) {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some(Ended::Halted(reason))) => {
@@ -82,7 +84,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
             ExitCode::from(EXIT_DISK_FAILED)
         }
         Err(reason) => {
-            error!("this server does not start: {reason:#}");
+            error!("this server does not start: {}", notes.locate(&format!("{reason:#}")));
             ExitCode::from(EXIT_REFUSED)
         }
     };
@@ -317,6 +319,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.eviction = config.memory_policy;
     replica.disk_reserve_bytes = config.disk_reserve;
     replica.joins = !config.join.is_empty();
+    replica.restore_advice = config.restore_advice().into();
     replica.address = config.peer_advertise().to_string().into();
     replica.client_address = config.client_address().to_string().into();
     replica.folder = config.data.display().to_string().into();

@@ -18,6 +18,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
 use quorate_basis::address::{Address, BadAddress};
 use quorate_basis::certificates::{CERTIFICATE_FILE, KEY_FILE};
+use quorate_basis::settings::password_variable;
 use quorate_basis::units::parse_duration;
 use quorate_basis::{log_output, text_file};
 use quorate_client::{Config, Login, Tls};
@@ -206,9 +207,7 @@ impl Access {
                 text_file::read_password(path)
                     .with_context(|| format!("--password-file {}", path.display()))?,
             ),
-            None => std::env::var("QUORATE_PASSWORD")
-                .ok()
-                .map(|password| password.trim_end_matches(['\r', '\n']).to_owned()),
+            None => password_variable("QUORATE_PASSWORD"),
         };
         // A user may need no password. Without a login, the server would take this client for another one.
         let password = password.or_else(|| self.user.is_some().then(String::new));

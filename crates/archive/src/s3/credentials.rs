@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context as _;
+use quorate_basis::settings::{password_doubt, password_variable, unquoted};
+use quorate_basis::text_file;
 use rusty_s3::Credentials;
 
 use super::variable;
@@ -26,7 +28,17 @@ pub(super) struct CurrentCredentials(Arc<Mutex<Credentials>>);
 
 impl CurrentCredentials {
     pub(super) fn read() -> anyhow::Result<Self> {
-        Ok(Self(Arc::new(Mutex::new(read()?))))
+        let credentials = read()?;
+        // The store would only say that the signature is wrong.
+        let secret = credentials.secret();
+        let comment = || {
+            (without_comment(secret) != secret)
+                .then(|| "a comment follows it on its line, and counts as a part of it".to_owned())
+        };
+        if let Some(doubt) = password_doubt(secret).or_else(comment) {
+            quorate_tool::complain(&format!("warning: the secret access key of AWS: {doubt}"));
+        }
+        Ok(Self(Arc::new(Mutex::new(credentials))))
     }
 
     pub(super) fn get(&self) -> Credentials {
@@ -46,8 +58,10 @@ impl CurrentCredentials {
 }
 
 fn read() -> anyhow::Result<Credentials> {
-    if let Some(credentials) = Credentials::from_env() {
-        return Ok(credentials);
+    let [key, secret, token] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
+        .map(|name| password_variable(name).filter(|value| !value.trim().is_empty()));
+    if let (Some(key), Some(secret)) = (key, secret) {
+        return Ok(credentials(&key, &secret, token.as_deref()));
     }
     let own = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from);
     let usual = || Some(PathBuf::from(variable("HOME")?).join(".aws/credentials"));
@@ -55,7 +69,7 @@ fn read() -> anyhow::Result<Credentials> {
     let path = path.context(
         "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or name a file with credentials in AWS_SHARED_CREDENTIALS_FILE",
     )?;
-    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    let text = text_file::read(&path).with_context(|| path.display().to_string())?;
     let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
     parse(&text, &profile).with_context(|| {
         format!("{}: [{profile}] has no aws_access_key_id and aws_secret_access_key", path.display())
@@ -65,7 +79,8 @@ fn read() -> anyhow::Result<Credentials> {
 /// The credentials in this section.
 fn parse(text: &str, profile: &str) -> Option<Credentials> {
     let is_head = |line: &&str| line.starts_with('[');
-    let mut lines = text.lines().map(str::trim).skip_while(|line| {
+    // Files that were joined have a byte order mark in the middle, which would hide the start of a section.
+    let mut lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()).skip_while(|line| {
         let name = line.strip_prefix('[').and_then(|line| line.split(']').next());
         name.is_none_or(|name| name.trim() != profile)
     });
@@ -76,12 +91,30 @@ fn parse(text: &str, profile: &str) -> Option<Credentials> {
         .map(|(name, value)| (name.trim(), value.trim()))
         .filter(|(_, value)| !value.is_empty())
         .collect();
-    let field = |name| fields.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
-    let (key, secret) = (field("aws_access_key_id")?, field("aws_secret_access_key")?);
-    Some(match field("aws_session_token") {
-        Some(token) => Credentials::new_with_token(key, secret, token),
-        None => Credentials::new(key, secret),
-    })
+    let field =
+        |name| fields.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| *value);
+    Some(credentials(
+        field("aws_access_key_id")?,
+        field("aws_secret_access_key")?,
+        field("aws_session_token"),
+    ))
+}
+
+/// Quotes can be a part of a secret, but not of the id of a key. So the id shows whether the values were written in quotes.
+fn credentials(key: &str, secret: &str, token: Option<&str>) -> Credentials {
+    let (key, token) = (without_comment(key), token.map(without_comment));
+    let has_quotes = unquoted(key) != key.trim();
+    let secret = if has_quotes { unquoted(secret) } else { secret };
+    match token.map(unquoted).filter(|token| !token.is_empty()) {
+        Some(token) => Credentials::new_with_token(unquoted(key), secret, token),
+        None => Credentials::new(unquoted(key), secret),
+    }
+}
+
+/// Some tools of AWS allow a comment after a value.
+fn without_comment(value: &str) -> &str {
+    let is_start = |(at, _): &(usize, &str)| value[..*at].ends_with(char::is_whitespace);
+    value.match_indices(['#', ';']).find(is_start).map_or(value, |(at, _)| &value[..at])
 }
 
 #[cfg(test)]
@@ -95,5 +128,13 @@ mod tests {
         assert_eq!(parse(text, "default"), Some(Credentials::new("a", "b=")));
         assert_eq!(parse(text, "job"), Some(Credentials::new_with_token("c", "d", "e")));
         assert_eq!((parse(text, "broken"), parse(text, "missing")), (None, None));
+    }
+
+    #[test]
+    fn credentials_are_read_as_people_write_them() {
+        let text = "[default]\nAWS_ACCESS_KEY_ID = \"a\"\nAws_Secret_Access_Key='b'\n\u{feff}[job]\naws_access_key_id=c # new\n\
+                    aws_secret_access_key=\"d\"\nAWS_SESSION_TOKEN=e\n";
+        assert_eq!(parse(text, "default"), Some(Credentials::new("a", "b")));
+        assert_eq!(parse(text, "job"), Some(Credentials::new_with_token("c", "\"d\"", "e")));
     }
 }

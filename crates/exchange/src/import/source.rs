@@ -109,8 +109,7 @@ fn password(file: Option<&Path>, whose: &str) -> anyhow::Result<Option<String>> 
         let password = text_file::read_password(file);
         return password.map(Some).with_context(|| format!("--{whose}-password-file {}", file.display()));
     }
-    let password = std::env::var(format!("QUORATE_{}_PASSWORD", whose.to_uppercase())).ok();
-    Ok(password.map(|password| password.trim_end_matches(['\r', '\n']).to_owned()))
+    Ok(quorate_basis::settings::password_variable(&format!("QUORATE_{}_PASSWORD", whose.to_uppercase())))
 }
 
 /// `redis://[[user]:password@]host[:port][/database]`, or `rediss://…`

@@ -79,7 +79,7 @@ struct IssueArgs {
     #[command(flatten)]
     certificate: CertificateArgs,
     /// Names and addresses by which clients find the server
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
     names: Vec<String>,
     /// The name that the certificates of all servers contain
     #[arg(long, value_name = "NAME", default_value = PEER_NAME)]

@@ -1,22 +1,77 @@
-//! `quorate serve --check`.
+//! The report of `quorate serve --check` and `quorate proxy --check`.
 
-use clap::CommandFactory as _;
+use std::io;
+
 use quorate::ServeConfig;
+use quorate_basis::settings::Notes;
 
 use super::{Failed, print};
-use crate::Cli;
 
-/// Prints a line for each check. Fails if one of them does.
+/// Prints a line for each check of a server. Fails if one of them does.
 pub(crate) fn check(config: &ServeConfig) -> Result<(), Failed> {
-    print("settings       ok\n")?;
-    let mut failed = 0;
-    for (name, result) in quorate::check(config, &Cli::command()) {
-        let (word, text) = match result {
-            Ok(text) => ("ok", text),
-            Err(problem) => ("FAILED", format!("{problem:#}")),
-        };
-        failed += usize::from(word == "FAILED");
-        print(format!("{name:14} {word}: {text}\n"))?;
+    let mut report = CheckReport::begin(&config.notes)?;
+    report.environment(true)?;
+    report.warnings("addresses", &config.port_warnings())?;
+    for (name, result) in quorate::check(config) {
+        report.result(name, result)?;
     }
-    if failed > 0 { Err(Failed::not_executed(format!("{failed} of the checks failed"))) } else { Ok(()) }
+    report.finish(config.strict)
+}
+
+/// Prints results as they come, and counts those that are not good.
+pub(super) struct CheckReport<'a> {
+    notes: &'a Notes,
+    failures: usize,
+    warnings: usize,
+}
+
+impl<'a> CheckReport<'a> {
+    /// Begins with the values of the settings.
+    pub(super) fn begin(notes: &'a Notes) -> io::Result<Self> {
+        let mut report = Self { notes, failures: 0, warnings: 0 };
+        if notes.doubts.is_empty() {
+            print("settings       ok\n")?;
+        }
+        report.warnings("settings", &notes.doubts)?;
+        Ok(report)
+    }
+
+    /// Reports unknown variables. With `fails_on_misspelling`, a typing error in the name of a setting is more than a warning.
+    pub(super) fn environment(&mut self, fails_on_misspelling: bool) -> io::Result<()> {
+        const NAME: &str = "environment";
+        if self.notes.unknown_variables.is_empty() {
+            return self.result(NAME, Ok("no misspelled setting".to_owned()));
+        }
+        for variable in &self.notes.unknown_variables {
+            match variable.is_misspelled && fails_on_misspelling {
+                true => self.result(NAME, Err(anyhow::Error::msg(variable.warning.clone())))?,
+                false => self.warnings(NAME, std::slice::from_ref(&variable.warning))?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn warnings(&mut self, name: &str, warnings: &[String]) -> io::Result<()> {
+        self.warnings += warnings.len();
+        warnings.iter().try_for_each(|warning| print(format!("{name:14} WARNING: {warning}\n")))
+    }
+
+    pub(super) fn result(&mut self, name: &str, result: anyhow::Result<String>) -> io::Result<()> {
+        self.failures += usize::from(result.is_err());
+        print(match result {
+            Ok(text) => format!("{name:14} ok: {text}\n"),
+            Err(problem) => format!("{name:14} FAILED: {}\n", self.notes.locate(&format!("{problem:#}"))),
+        })
+    }
+
+    /// Fails if a check has failed. With `is_strict`, a warning is enough.
+    pub(super) fn finish(self, is_strict: bool) -> Result<(), Failed> {
+        match (self.failures, self.warnings) {
+            (0, warnings) if warnings == 0 || !is_strict => Ok(()),
+            (0, warnings) => Err(Failed::not_executed(format!(
+                "--strict allows no warning, and the checks found {warnings}"
+            ))),
+            (failures, _) => Err(Failed::not_executed(format!("{failures} of the checks failed"))),
+        }
+    }
 }

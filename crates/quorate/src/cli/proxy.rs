@@ -1,5 +1,7 @@
 //! `quorate proxy`: a Redis server that is always there, beside an application.
 
+mod check;
+
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,17 +9,22 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use quorate_basis::address::Address;
+use quorate_basis::address::{Address, unreachable_ports};
 use quorate_basis::certificates::{self, CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::log_output::{self, LogFormat};
+use quorate_basis::settings::Notes;
 use quorate_basis::units::{parse_bytes, parse_duration};
 use quorate_basis::{open_files, text_file};
 use quorate_client::upstream::Upstream;
 use quorate_proxy::{Address as Listen, Secrets, Settings};
 use rustls::ServerConfig;
 use tokio::signal::unix::{SignalKind, signal};
+use tracing::warn;
 
-use super::{Access, Failed, LOGIN, TLS, complain};
+use super::{Access, Failed, LOGIN, TLS};
+
+/// The number of clients that stands for no limit. The limit of open files is reached earlier.
+const CLIENTS_MAX: usize = 1 << 24;
 
 /// The proxy knows only the servers that are named.
 const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no others. It starts even if none of them is up, and then waits";
@@ -47,7 +54,7 @@ pub(crate) struct ProxyArgs {
     /// How long a command is sent again if no server answers. Then it fails with INDOUBT, because it may have run
     #[arg(long, value_name = "DURATION", env = "QUORATE_PROXY_WAIT", default_value = "30s", value_parser = parse_duration)]
     wait: Duration,
-    /// Clients at the same time; others wait until one leaves
+    /// Clients at the same time; others wait until one leaves. 0: as many as the limit of open files allows
     #[arg(long, value_name = "COUNT", env = "QUORATE_PROXY_CLIENTS_MAX", default_value_t = 10_000)]
     clients_max: usize,
     /// Maximum memory for the commands and answers of all clients together. Beyond it, the largest clients are disconnected. 0: no limit
@@ -59,24 +66,65 @@ pub(crate) struct ProxyArgs {
     /// The format of the log
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", default_value = "text")]
     log_format: LogFormat,
+    /// Tests the settings, certificates, ports and names, and does not start the proxy
+    #[arg(long)]
+    check: bool,
+    /// With --check, also fails if there are warnings
+    #[arg(long, requires = "check")]
+    strict: bool,
     /// Stops when standard input ends: `demo` uses it so that its proxies never outlive it
     #[arg(long, hide = true)]
     exit_on_stdin_close: bool,
 }
 
-/// Serves until a signal comes.
-pub(crate) fn proxy(args: ProxyArgs) -> Result<(), Failed> {
+impl ProxyArgs {
+    /// The TCP ports for clients, each with the name of its flag.
+    fn client_ports(&self) -> Vec<(&'static str, Address)> {
+        let plain =
+            self.listen.iter().filter(|text| !text.contains('/')).filter_map(|text| text.parse().ok());
+        let cluster = self.cluster_listen.clone().map(|address| ("cluster-listen", address));
+        plain.map(|address| ("listen", address)).chain(cluster).collect()
+    }
+
+    /// Finds the ports that other machines cannot reach. The work resolves names, so it can take seconds.
+    fn port_warnings(&self, notes: &Notes) -> impl FnOnce() -> Vec<String> + use<> {
+        let (mut ports, servers, notes) = (self.client_ports(), self.access.servers.clone(), notes.clone());
+        ports.extend(self.http_listen.clone().map(|address| ("http-listen", address)));
+        move || {
+            let warnings =
+                unreachable_ports(ports.iter().map(|(flag, address)| (*flag, address)), servers.iter());
+            warnings.iter().map(|warning| notes.locate(warning)).collect()
+        }
+    }
+}
+
+/// Tests the settings, or serves until a signal comes.
+pub(crate) fn proxy(args: ProxyArgs, notes: &Notes) -> Result<(), Failed> {
+    if args.check {
+        return check::check(&args, notes);
+    }
+    log_output::start(args.log_format);
+    notes.warnings().for_each(|warning| warn!(name: "setting", "{warning}"));
+    // The start must not wait for a name server that does not answer.
+    let port_warnings = args.port_warnings(notes);
+    std::thread::spawn(|| port_warnings().iter().for_each(|warning| warn!(name: "setting", "{warning}")));
+    serve(args).map_err(|failed| Failed { text: notes.locate(&failed.text), ..failed })
+}
+
+fn serve(args: ProxyArgs) -> Result<(), Failed> {
     let own = args.tls_certs.iter().flat_map(|folder| [folder.join(CERTIFICATE_FILE), folder.join(KEY_FILE)]);
     let files: Vec<PathBuf> = args.access.certificate_files().into_iter().chain(own).collect();
     let mut certificates = read_all(&files);
     args.access.read_secrets()?;
     let groups = args.access.groups.unwrap_or(1);
     let listen = args.listen.iter().map(|text| parse_listen(text)).collect::<anyhow::Result<Vec<_>>>()?;
-    check_for_groups(&args, groups)?;
-    log_output::start(args.log_format);
+    if let Some(warning) = check_for_groups(&args, groups)? {
+        warn!(name: "setting", "{warning}");
+    }
     // Each client can need a connection to a server of each group, too.
     let sockets = 1 + usize::from(groups);
-    let clients_max = open_files::raise_limit(sockets * args.clients_max).div_ceil(sockets);
+    let wanted = if args.clients_max == 0 { CLIENTS_MAX } else { args.clients_max.min(CLIENTS_MAX) };
+    let clients_max = open_files::raise_limit(sockets * wanted).div_ceil(sockets);
     let names = |servers: &[Address]| servers.iter().map(|server| server.to_string().into()).collect();
     let several =
         (1..=groups).filter(|_| groups > 1).map(|group| Ok(names(&args.access.of_group(group)?.servers)));
@@ -142,8 +190,8 @@ async fn end_of_input() {
     let _ = has_ended.await;
 }
 
-/// Checks the settings that concern several groups.
-fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<()> {
+/// Checks the settings that concern several groups. Returns a warning if connections are not encrypted.
+fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<String>> {
     if args.access.group.is_some() {
         bail!("a proxy serves all groups: leave out --group");
     }
@@ -153,30 +201,25 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<()> {
                 "--cluster-listen and --tls-certs need --groups. With one group, clients of other machines connect to the servers"
             );
         }
-        return Ok(());
+        return Ok(None);
     }
     if let Some(address) = &args.cluster_listen {
         parse_listen(&address.to_string())?;
     }
-    let addresses =
-        args.listen.iter().filter_map(|text| text.parse::<Address>().ok()).chain(args.cluster_listen.clone());
+    let mut addresses = args.client_ports().into_iter().map(|(_, address)| address);
     let is_loopback = |address: &Address| {
         address.to_string().to_socket_addrs().into_iter().flatten().any(|it| it.ip().is_loopback())
     };
-    let Some(open) = addresses.into_iter().find(|address| !is_loopback(address)) else { return Ok(()) };
+    let Some(open) = addresses.find(|address| !is_loopback(address)) else { return Ok(None) };
     // A server lets clients of its own machine in without a password, and without TLS.
     match args.access.servers.iter().find(|server| is_loopback(server)) {
         Some(server) => bail!(
             "clients of other machines can reach {open}, and the servers would take them for local ones, because {server} in --servers is a \
              loopback address. Name the address of this machine in the network there"
         ),
-        None if args.tls_certs.is_none() => {
-            complain(&format!(
-                "clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted"
-            ));
-            Ok(())
-        }
-        None => Ok(()),
+        None => Ok(args.tls_certs.is_none().then(|| {
+            format!("clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted")
+        })),
     }
 }
 

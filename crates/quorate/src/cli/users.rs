@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use quorate::ADMIN;
 use quorate::random_password;
+use quorate_basis::settings::password_doubt;
 use quorate_basis::text_file;
 use quorate_resp::Frame;
 
@@ -99,7 +100,12 @@ fn read_password(path: &Path) -> anyhow::Result<String> {
     let password = match path.to_str() {
         Some("-") => {
             let mut bytes = Vec::new();
-            std::io::stdin().lock().read_to_end(&mut bytes).and_then(|_| text_file::password(bytes))
+            let read =
+                std::io::stdin().lock().read_to_end(&mut bytes).and_then(|_| text_file::password(bytes));
+            if let Some(doubt) = read.as_deref().ok().and_then(password_doubt) {
+                complain(&format!("warning: on standard input, {doubt}"));
+            }
+            read
         }
         Some(_) | None => text_file::read_password(path),
     }

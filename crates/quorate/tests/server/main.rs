@@ -64,6 +64,7 @@ mod rolling;
 mod rust_client;
 mod scripts;
 mod sentinel;
+mod settings;
 mod small_differences;
 mod snapshots;
 mod socket_threads;

@@ -24,6 +24,15 @@ pub(crate) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 pub(crate) fn quorate() -> Command {
     let mut command = Command::new(QUORATE);
     command.env("XDG_STATE_HOME", state_folder());
+    // Variables such as QUORATE_SEEDS are meant for the tests, and the program would warn about them.
+    for (name, _) in std::env::vars_os() {
+        let is_for_tests = |name: &str| {
+            name.starts_with("QUORATE_") && !["QUORATE_LOG", "QUORATE_SOCKET_THREADS"].contains(&name)
+        };
+        if name.to_str().is_some_and(is_for_tests) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

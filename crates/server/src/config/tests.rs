@@ -1,5 +1,7 @@
 //! Where settings come from, and which are refused.
 
+use std::ffi::OsString;
+
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use super::*;
@@ -13,10 +15,9 @@ enum Program {
 
 fn parse(arguments: Vec<OsString>) -> Result<ServeConfig, clap::Error> {
     let mut cli = Program::command();
-    let arguments = add_file(&cli, arguments)?;
-    let matches = cli.try_get_matches_from_mut(arguments)?;
+    let (matches, notes) = quorate_basis::settings::read(&cli, arguments)?;
     let Program::Serve(mut config) = Program::from_arg_matches(&matches)?;
-    config.complete(&mut cli, &matches)?;
+    config.complete(&mut cli, &matches, notes)?;
     Ok(*config)
 }
 
