@@ -16,7 +16,7 @@ pub fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What is known about the server that should answer.
+/// The latest knowledge about the server that should answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Prospect {
     /// There is no connection, or its server has failed the last health check.

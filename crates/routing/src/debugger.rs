@@ -2,6 +2,7 @@
 //! script may go to another server, so the router applies the rule itself.
 
 use bytes::Bytes;
+use quorate_keyspace::Spec;
 use quorate_keyspace::commands::{self, is_word};
 use quorate_keyspace::scripts::{DEBUGGER_REFUSED, SCRIPT_FOR_DEBUGGER};
 
@@ -21,7 +22,7 @@ impl Debugger {
             }
             _ if !self.is_expected => None,
             _ => {
-                let is_script = commands::find(words).is_some_and(|spec| spec.runs_script());
+                let is_script = commands::find(words).is_some_and(Spec::runs_script);
                 self.is_expected = !is_script && !matches!(words, [name] if is_word(name, "reset"));
                 is_script.then_some(SCRIPT_FOR_DEBUGGER)
             }

@@ -44,7 +44,7 @@ pub(crate) struct Subscriptions {
     changing: Option<(Kind, bool)>,
     /// Messages that must not come before the confirmation of their subscription.
     held: BytesMut,
-    /// Where the proxy counts them, if it has ports for clients of Redis Cluster.
+    /// The counts of the proxy, if it has ports for clients of Redis Cluster.
     pub(crate) counts: Option<NodeCounts>,
 }
 

@@ -17,6 +17,7 @@ fn count(trace: &str, text: &str) -> usize {
 }
 
 /// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first one, as in `./check --long`.
+#[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
 fn fresh_seeds() -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     number("QUORATE_FRESH_SEEDS_FROM")
@@ -135,7 +136,7 @@ fn no_write_is_skipped_while_one_server_runs_an_older_program() {
 fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
     passes_with([2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));
     passes_with([2_000, 2_003], |options, poison, _| {
-        (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3))
+        (options.host.clock_drift_ppm, poison.old_program_on) = (0, Some(3));
     });
 }
 

@@ -33,7 +33,7 @@ impl Router {
         self.subscriptions.counts = Some(NodeCounts { all, group });
     }
 
-    /// Where the next command goes. `target` is where it would go on the plain port.
+    /// The target of the next command on this node. `target` is the one that it would have on the plain port.
     pub(super) fn target_as_node(&mut self, target: Target, database: u8) -> Target {
         let Some(&Node { group: own, accepts_whole_group, .. }) = self.node.as_ref() else { return target };
         let words = self.next_words();
