@@ -41,6 +41,13 @@ pub(super) fn given<'a>(
     if !is_empty || is_path || values::needs_an_address(setting) {
         return Some(given);
     }
+    // These name certificates, keys, passwords and data. If a template has lost one of them, the default is less safe.
+    if in_file.is_none() && (kind == ValueKind::Path || setting.get_long() == Some("require-tls")) {
+        let name = name.to_string_lossy();
+        doubts.push(format!(
+            "{name} is empty, so it counts as not set. Give it a value, or remove it if that is intended"
+        ));
+    }
     // For some lists, the empty one is a valid value, and so it wins over the file.
     let is_value = matches!(kind, ValueKind::List(_)) && values::parse(setting, &given.text).is_ok();
     let hidden = in_file.filter(|_| is_value)?;

@@ -237,8 +237,7 @@ fn a_doubtful_value_keeps_its_meaning_and_causes_a_warning() {
 fn empty_variables_and_those_of_other_programs_cause_no_warning() {
     let machine = Machine::new();
     machine.configure("memory-max = \"64Mi\"");
-    let empty =
-        ["HTTP_LISTEN", "MEMORY_MAX", "REQUIRE_TLS", "JOIN", "CLUSTER_KEY", "TLS_NAMES", "GROUP", "LOG"];
+    let empty = ["HTTP_LISTEN", "MEMORY_MAX", "JOIN", "TLS_NAMES", "GROUP", "LOG"];
     let empty = empty.map(|name| format!("QUORATE_{name}"));
     let mut variables = vec![
         ("QUORATE_SOURCE_PASSWORD", "x"),
@@ -257,6 +256,13 @@ fn empty_variables_and_those_of_other_programs_cause_no_warning() {
         &machine.check(&[("QUORATE_PORT", "6380")]),
         &["QUORATE_PORT: that is the name in Redis; use QUORATE_LISTEN"],
     );
+
+    for protection in ["QUORATE_REQUIRE_TLS", "QUORATE_CLIENT_CA", "QUORATE_ADMIN_PASSWORD_FILE"] {
+        assert_says(
+            &machine.check(&[(protection, "")]),
+            &[&format!("{protection} is empty, so it counts as not set")],
+        );
+    }
 
     machine.configure("tls-names = \"a\"");
     let report = machine.check(&[("QUORATE_TLS_NAMES", "")]);
