@@ -32,8 +32,10 @@ mod plan;
 mod run;
 #[cfg(feature = "sabotage")]
 mod sabotage;
+mod users;
 
 pub use groups::{GroupStep, OutOfStep, Progress};
 pub use phase::{Move, Phase};
 pub use plan::{Act, Command};
 pub use run::{Answer, Ending, Run};
+pub use users::{UserScope, UserStep, UserVersions};

@@ -73,7 +73,7 @@ pub struct Move {
     pub by: String,
     /// When it has last written something.
     pub heard_ms: u64,
-    /// The databases that belong to the move, one bit for each.
+    /// The databases that belong to the move, one bit for each. After the switch, other moves can take the empty ones, even all of them.
     pub databases: u16,
     /// The database with the record of the position.
     pub home: u8,
@@ -91,6 +91,8 @@ impl Move {
         use Phase::{Copying, Following, GivenBack, Returning, Switching, TakenOver};
         match next {
             None => !matches!(self.phase, TakenOver | Returning),
+            // Without a database of its own, an import has no place for its position.
+            Some(Copying | Following | Switching) if self.databases == 0 => false,
             Some(Copying) => matches!(self.phase, Following | GivenBack),
             Some(Following) => matches!(self.phase, Copying | Switching),
             // If the old server is lost, the last complete copy is all that is left.

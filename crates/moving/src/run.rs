@@ -200,6 +200,12 @@ impl Run {
             (Command::Import | Command::Switch { .. } | Command::Abort { .. }, Phase::Returning) => {
                 Some(Ending::Returns)
             }
+            (Command::GiveBack, Phase::TakenOver) if now.databases == 0 => Some(Ending::NotReplaced),
+            (Command::Import | Command::Switch { .. }, Phase::GivenBack) if now.databases == 0 => {
+                Some(Ending::Failed(
+                    "the earlier import of this server has not ended: end it with --abort".to_owned(),
+                ))
+            }
             (Command::Switch { source_is_lost: true }, _) if !now.was_complete => Some(Ending::Incomplete),
             _ => None,
         }

@@ -6,6 +6,7 @@ use crate::groups::{GroupStep, OutOfStep, Progress};
 use crate::phase::{Move, Phase};
 use crate::plan::{Act, copying, giving_back, switching};
 use crate::run::Run;
+use crate::users::{UserScope, UserStep, UserVersions};
 
 fn without(acts: Vec<Act>, missing: Act) -> Vec<Act> {
     acts.into_iter().filter(|act| *act != missing).collect()
@@ -76,4 +77,17 @@ pub(crate) fn next_group_step(
     let opening =
         Some(GroupStep::Change(Some(Phase::TakenOver))).filter(|_| is_early && own.phase == Phase::Switching);
     (is_left || is_early).then_some(Ok(opening))
+}
+
+/// A user that the old server has deleted stays in the cluster.
+pub(crate) fn user_steps(
+    scope: UserScope,
+    old: &UserVersions,
+    copied: &UserVersions,
+) -> Option<Vec<UserStep>> {
+    is_on("deleted-user-stays").then(|| {
+        let mut steps = correctly(|| scope.steps(old, copied));
+        steps.retain(|step| matches!(step, UserStep::Set(..)));
+        steps
+    })
 }

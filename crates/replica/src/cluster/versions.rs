@@ -29,6 +29,12 @@ pub const LEVEL_OF_MOVES: u16 = 11;
 /// From this level on, the state remembers that the cluster has an archive, and how far it has come.
 pub const LEVEL_OF_ARCHIVES: u16 = 12;
 
+/// From this level on, only the current run of a move can write the users that it copies, and the state remembers their names.
+pub const LEVEL_OF_COPIED_USERS: u16 = 12;
+
+/// From this level on, an old server has at most one move, and the move stays known when other moves have taken all its databases.
+pub const LEVEL_OF_UNIQUE_MOVES: u16 = 12;
+
 /// The level of a state that does not name one.
 pub(crate) const LEVEL_FIRST: u16 = 1;
 

@@ -5,12 +5,13 @@ use quorate_keyspace::{Command, CommandError, Context, Keyspace, Limits};
 use quorate_storage::ClusterId;
 
 use super::Group;
-use crate::cluster::versions::LEVEL_OF_EXTENDED_SESSIONS;
+use crate::cluster::versions::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS};
 use crate::command::{Reply, ReplyError};
 use crate::config::WRITE_BYTES_MAX;
 use crate::event::ConnectionId;
 use crate::gateway::pending::WaitingRead;
 use crate::machine::entry::{LoggedWrite, StateLimits};
+use crate::machine::moves::MoveStep;
 use crate::machine::session::check_ttl;
 use crate::machine::users::Caller;
 
@@ -55,6 +56,11 @@ impl Group {
             {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
+            }
+            LoggedWrite::Move(step)
+                if matches!(**step, MoveStep::User(_)) && self.machine.level() < LEVEL_OF_COPIED_USERS =>
+            {
+                Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new: false }))
             }
             LoggedWrite::ExtendSession { .. }
             | LoggedWrite::NoteArchive { .. }

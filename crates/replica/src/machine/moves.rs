@@ -3,21 +3,26 @@
 //!
 //! A run of a program writes in sessions that the state knows. The next run closes them, so nothing that is still on its way can run.
 
+mod encoding;
 mod exit;
+mod users;
 
 use std::collections::BTreeSet;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use quorate_keyspace::keyspace::Imported;
-use quorate_keyspace::{Call, Command, DATABASES, Reply as Data, Value, commands, mix};
-use quorate_moving::{Move, Phase};
+use quorate_keyspace::{Call, Command, Reply as Data, Value, commands, mix};
+use quorate_moving::{Move, Phase, UserVersions};
 
 use super::{Batch, Machine};
-use crate::bytes_read::{Malformed, Reader};
+use crate::bytes_read::Malformed;
+use crate::cluster::versions::LEVEL_OF_UNIQUE_MOVES;
 use crate::command::{Reply, ReplyError, SessionKey};
 use crate::machine::entry::StateLimits;
 use crate::machine::users::Caller;
+pub(crate) use encoding::MOVES_BYTES_MAX;
 use exit::Exit;
+pub use users::UserCopy;
 
 /// A run that writes nothing for so long has ended, in milliseconds.
 pub const RUN_IDLE_MS_MAX: u64 = 15_000;
@@ -27,9 +32,8 @@ pub const RECORD: &str = quorate_keyspace::slots::IMPORT_RECORD;
 pub const TEXT_BYTES_MAX: usize = 8 << 10;
 /// Sessions that can write at the same time. If there are more, the oldest one is closed.
 const WRITERS_MAX: usize = 64;
-/// The largest encoding: each database can belong to one move.
-pub(crate) const MOVES_BYTES_MAX: u64 =
-    (DATABASES * (64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12) + 32) as u64;
+/// Moves that stay known although other moves have taken all their databases. If there are more, the oldest one is forgotten.
+const MOVES_WITHOUT_DATABASES_MAX: usize = 16;
 
 /// A step of a run, as it stands in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +86,8 @@ pub enum MoveStep {
         /// Whether all databases refuse writes from now on. `None` leaves that as it is.
         closes: Option<bool>,
     },
+    /// Writes or deletes a user of the old server. Since level 12.
+    User(UserCopy),
 }
 
 /// A run, and what it knows.
@@ -100,7 +106,7 @@ impl MoveStep {
     pub(crate) fn session(&self) -> Option<SessionKey> {
         match self {
             Self::Begin { session, .. } | Self::Join { session, .. } => Some(*session),
-            Self::Look | Self::Change { .. } | Self::Exit { .. } => None,
+            Self::Look | Self::Change { .. } | Self::Exit { .. } | Self::User(_) => None,
         }
     }
 }
@@ -118,6 +124,8 @@ pub(crate) struct Moves {
 struct Known {
     it: Move,
     writers: BTreeSet<SessionKey>,
+    /// The users that the move has copied. Each name belongs to at most one move.
+    users: UserVersions,
 }
 
 impl Moves {
@@ -141,90 +149,36 @@ impl Moves {
     }
 
     /// Takes databases from the moves that have them. The position of an import stands in a database of its own, never in that of another move.
-    fn release(&mut self, databases: u16) {
+    ///
+    /// `kept_max` moves stay known without any database. If such a move were forgotten, a repeated import would copy its outdated keys again.
+    fn release(&mut self, databases: u16, kept_max: usize) {
         for Known { it, .. } in &mut self.all {
             it.databases &= !databases;
-            if !Imported(it.databases).contains(it.home) {
+            if it.databases != 0 && !Imported(it.databases).contains(it.home) {
                 it.home = it.databases.trailing_zeros() as u8;
             }
         }
-        self.all.retain(|known| known.it.databases != 0);
+        let mut surplus = self.all().filter(|it| it.databases == 0).count().saturating_sub(kept_max);
+        self.all.retain(|known| {
+            let is_forgotten = known.it.databases == 0 && surplus > 0;
+            surplus -= usize::from(is_forgotten);
+            !is_forgotten
+        });
     }
 
     fn position(&self, number: u64) -> Option<usize> {
         self.all.iter().position(|known| known.it.number == number)
     }
 
-    /// For each move its fields, and the time of the cluster.
-    fn reply(&self, now_ms: u64) -> Reply {
+    /// For each move its fields, and the time of the cluster. `with_users`: also the names and versions of its users, if it has copied any.
+    fn reply(&self, now_ms: u64, with_users: bool) -> Reply {
         let text = |text: &str| Data::Value(Value::copy_from(text.as_bytes()));
-        let pairs = |it: &Move| {
-            let fields = it.fields().into_iter().chain([("now-ms", now_ms.to_string())]);
+        let pairs = |Known { it, users, .. }: &Known| {
+            let users = (with_users && !users.is_empty()).then(|| ("users", users::to_text(users)));
+            let fields = it.fields().into_iter().chain([("now-ms", now_ms.to_string())]).chain(users);
             Data::Pairs(fields.flat_map(|(name, value)| [text(name), text(&value)]).collect())
         };
-        Data::Array(self.all().map(pairs).collect()).into()
-    }
-
-    /// All numbers are little-endian: used databases (2), number of moves (1); for each: number, since, run, heard (8 each), databases (2), phase, home,
-    /// whether it was complete (1 each), the texts by, source and note (4 for the length), number of sessions (4), their keys (8 and 4 each). If another
-    /// cluster has begun to take the place of this one, its run (8), and whether this one is closed (1).
-    pub(crate) fn to_bytes(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u16_le(self.used.0);
-        out.put_u8(u8::try_from(self.all.len()).expect("each has a database"));
-        for Known { it, writers } in &self.all {
-            [it.number, it.since_ms, it.run, it.heard_ms]
-                .into_iter()
-                .for_each(|number| out.put_u64_le(number));
-            out.put_u16_le(it.databases);
-            out.put_slice(&[it.phase as u8, it.home, u8::from(it.was_complete)]);
-            for text in [&it.by, &it.source, &it.note] {
-                out.put_u32_le(u32::try_from(text.len()).expect("texts are bounded"));
-                out.put_slice(text.as_bytes());
-            }
-            out.put_u32_le(u32::try_from(writers.len()).expect("there are few"));
-            for writer in writers {
-                out.put_u64_le(writer.index);
-                out.put_u32_le(writer.ordinal);
-            }
-        }
-        self.exit.put(&mut out);
-        out.freeze()
-    }
-
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
-        let used = Imported(reader.u16()?);
-        let mut all = Vec::new();
-        for _ in 0..reader.u8()? {
-            let [number, since_ms, run, heard_ms] =
-                [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
-            let databases = reader.u16()?;
-            let phase = Phase::numbered(reader.u8()?).ok_or(Malformed("a move has an unknown phase"))?;
-            let (home, was_complete) = (reader.u8()?, reader.u8()? != 0);
-            let [by, source, note] = [text(reader.bytes()?)?, text(reader.bytes()?)?, text(reader.bytes()?)?];
-            let mut writers = BTreeSet::new();
-            for _ in 0..reader.u32()? {
-                writers.insert(SessionKey { index: reader.u64()?, ordinal: reader.u32()? });
-            }
-            let it = Move {
-                number,
-                phase,
-                since_ms,
-                run,
-                by,
-                heard_ms,
-                databases,
-                home,
-                was_complete,
-                source,
-                note,
-            };
-            all.push(Known { it, writers });
-        }
-        let exit = Exit::parse(&mut reader)?;
-        reader.end()?;
-        Ok(Self { all, used, exit })
+        Data::Array(self.all.iter().map(pairs).collect()).into()
     }
 
     pub(crate) fn digest(&self) -> u64 {
@@ -281,7 +235,7 @@ impl Machine {
                 source: String::new(),
                 note: String::new(),
             };
-            moves.all.push(Known { it, writers: BTreeSet::new() });
+            moves.all.push(Known { it, writers: BTreeSet::new(), users: UserVersions::new() });
         }
         self.set_moves(moves);
     }
@@ -325,12 +279,15 @@ impl Machine {
         let result = match step {
             MoveStep::Look => Ok(()),
             MoveStep::Exit { after, run, closes } => return self.exit((*after, *run), *closes),
+            MoveStep::User(copy) => return self.copy_user(copy),
             // It has begun already.
             MoveStep::Begin { run, .. } if self.moves.all().any(|it| it.run == run.number) => Ok(()),
             MoveStep::Begin { session, run, databases, replaces } => {
                 self.check_free(*databases, *replaces).map(|full| {
-                    self.flush(batch, caller, full, limits);
-                    self.begin_move(*session, run, *databases);
+                    if !self.has_move_of(&run.source) {
+                        self.flush(batch, caller, full, limits);
+                        self.begin_move(*session, run, *databases);
+                    }
                 })
             }
             MoveStep::Join { session, number, after, run } => {
@@ -353,7 +310,7 @@ impl Machine {
             }
         };
         match result {
-            Ok(()) => self.moves.reply(self.now_ms()),
+            Ok(()) => self.moves.reply(self.now_ms(), *step == MoveStep::Look),
             Err(why) => Reply::Error(ReplyError::ImportRefused(why)),
         }
     }
@@ -361,6 +318,19 @@ impl Machine {
     fn may_change(&self, it: &Move, (run, from): (u64, Phase), next: Option<Phase>) -> bool {
         sabotage!(may_change(it, from, next));
         it.run == run && it.phase == from && (next == Some(from) || it.may_become(next))
+    }
+
+    /// Whether this old server has a move already. A run can sleep between its look and its first step, while other runs finish the whole move. If the
+    /// databases are empty at that moment, a second move would close them, and bring back keys that applications have deleted.
+    fn has_move_of(&self, source: &[u8]) -> bool {
+        sabotage!(has_move_of());
+        let source = String::from_utf8_lossy(source);
+        self.level >= LEVEL_OF_UNIQUE_MOVES && self.moves.all().any(|it| it.is_from(&source))
+    }
+
+    fn moves_without_databases_max(&self) -> usize {
+        sabotage!(moves_without_databases_max());
+        if self.level >= LEVEL_OF_UNIQUE_MOVES { MOVES_WITHOUT_DATABASES_MAX } else { 0 }
     }
 
     /// Whether a move can have these databases. Returns those that must be emptied for it.
@@ -408,7 +378,7 @@ impl Machine {
 
     fn begin_move(&mut self, session: SessionKey, run: &RunName, databases: u16) {
         let mut moves = self.moves.clone();
-        moves.release(databases);
+        moves.release(databases, self.moves_without_databases_max());
         moves.used.0 &= !databases;
         let now_ms = self.now_ms();
         let it = Move {
@@ -424,7 +394,7 @@ impl Machine {
             source: String::from_utf8_lossy(&run.source).into_owned(),
             note: String::new(),
         };
-        moves.all.push(Known { it, writers: [session].into() });
+        moves.all.push(Known { it, writers: [session].into(), users: UserVersions::new() });
         self.set_moves(moves);
     }
 
@@ -464,7 +434,7 @@ impl Machine {
         // Nothing is ever deleted for it.
         self.check_free(databases, false)?;
         let mut moves = self.moves.clone();
-        moves.release(databases);
+        moves.release(databases, self.moves_without_databases_max());
         if let Some(place) = moves.position(number) {
             moves.all[place].it.databases |= databases;
         }
@@ -484,7 +454,8 @@ impl Machine {
         if next.is_none() || (before.phase, next) == (Phase::GivenBack, Some(Phase::Copying)) {
             self.flush(batch, caller, before.databases, limits);
         }
-        if next == Some(Phase::TakenOver) {
+        // If the move has no database, a record in its former home belongs to another move.
+        if next == Some(Phase::TakenOver) && before.databases != 0 {
             self.run_for_moves(batch, caller, (before.home, &["del", RECORD]), limits);
         }
         let (mut moves, now_ms) = (self.moves.clone(), self.now_ms());
@@ -495,7 +466,7 @@ impl Machine {
                 moves.all.remove(place).writers
             }
             Some(phase) => {
-                let Known { it, writers } = &mut moves.all[place];
+                let Known { it, writers, .. } = &mut moves.all[place];
                 if it.phase != phase {
                     it.since_ms = now_ms;
                 }

@@ -21,6 +21,7 @@ pub use rules::{RuleError, inside, joined};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
 use crate::machine::entry::LoggedWrite;
+use crate::machine::moves::MoveStep;
 use selector::Selector;
 
 /// The user of all connections that have not logged in.
@@ -375,6 +376,10 @@ impl User {
             LoggedWrite::ChangeUsers(UserChange::Delete(_)) => Action::DELETE_USERS,
             LoggedWrite::JoinImport { .. } => Action::JOIN_IMPORT,
             LoggedWrite::EndImport { .. } => Action::END_IMPORT,
+            LoggedWrite::Move(step) if let MoveStep::User(copy) = &**step => {
+                let action = if copy.content.is_some() { Action::SET_USER } else { Action::DELETE_USERS };
+                return [Action::MOVE, action].iter().all(|action| self.check(action, &[]).is_ok());
+            }
             LoggedWrite::Move(_) => Action::MOVE,
             LoggedWrite::ForgetArchive => Action::FORGET_ARCHIVE,
         };

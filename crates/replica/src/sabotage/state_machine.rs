@@ -77,6 +77,21 @@ pub(crate) fn check_free(databases: u16) -> Option<Result<u16, String>> {
     is_on("taken-with-keys").then_some(Ok(databases))
 }
 
+/// A run can write users although another run has come between.
+pub(crate) fn may_copy_user() -> Option<bool> {
+    is_on("user-of-old-run").then_some(true)
+}
+
+/// A first step that comes late begins a second move of the same old server.
+pub(crate) fn has_move_of() -> Option<bool> {
+    is_on("begun-twice").then_some(false)
+}
+
+/// A move is forgotten when other moves have taken its databases.
+pub(crate) fn moves_without_databases_max() -> Option<usize> {
+    is_on("move-forgotten").then_some(0)
+}
+
 /// A command can still run after another copy of it was refused.
 pub(crate) fn refuse_copies() -> Option<()> {
     is_on("refusal-not-final").then_some(())

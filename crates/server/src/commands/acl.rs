@@ -170,7 +170,19 @@ fn first_salt(server: &Server, name: &[u8]) -> anyhow::Result<Arc<str>> {
 
 /// `ACL SETUSER username [rule …]`.
 pub(super) fn setuser(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let (name, rules) = (call.argument(2), &call.arguments[3..]);
+    let name = call.argument(2);
+    let rules = checked_rules(call, name, &call.arguments[3..])?;
+    call.audit(format_args!("ACL SETUSER {}", name.escape_ascii()));
+    let change = UserChange::Set { name: Bytes::copy_from_slice(name), rules, is_first: false };
+    Ok(Outcome::ask(Operation::Write(LoggedWrite::ChangeUsers(change))))
+}
+
+/// The rules for this user as the log stores them, with hashes in place of passwords.
+pub(super) fn checked_rules(
+    call: &Call<'_>,
+    name: &[u8],
+    rules: &[Bytes],
+) -> Result<Vec<Bytes>, CommandError> {
     let Some(rules) = joined(rules) else {
         let open = rules.iter().rfind(|rule| rule.starts_with(b"(")).map_or(&b""[..], |rule| rule);
         let open = String::from_utf8_lossy(open);
@@ -201,9 +213,7 @@ pub(super) fn setuser(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
     }
     check(&hashed)?;
-    call.audit(format_args!("ACL SETUSER {}", name.escape_ascii()));
-    let change = UserChange::Set { name: Bytes::copy_from_slice(name), rules: hashed, is_first: false };
-    Ok(Outcome::ask(Operation::Write(LoggedWrite::ChangeUsers(change))))
+    Ok(hashed)
 }
 
 fn wrong_rule(rule: &[u8], error: &RuleError) -> CommandError {

@@ -5,9 +5,10 @@ use quorate_connections::Client as State;
 use quorate_moving::Phase;
 use quorate_replica::command::{Operation, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
-use quorate_replica::machine::moves::{MoveStep, RunName, TEXT_BYTES_MAX};
+use quorate_replica::machine::moves::{MoveStep, RunName, TEXT_BYTES_MAX, UserCopy};
+use quorate_replica::machine::users::DEFAULT_USER;
 
-use super::{Call, CommandError, Outcome, integer, is_word};
+use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table};
 
 /// The next phase of a move that ends.
 const END: &str = "end";
@@ -62,9 +63,6 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             (Some(cluster), MoveStep::Join { session, number: it, after, run: run(rest)? })
         }
         [word, it, run, from, next, added, rest @ ..] if is_word(word, "change") && rest.len() < 2 => {
-            let phase = |word: &Bytes| {
-                std::str::from_utf8(word).ok().and_then(Phase::named).ok_or(CommandError::Syntax)
-            };
             let next = if is_word(next, END) { None } else { Some(phase(next)?) };
             let (it, run, from, databases) = (number(it)?, number(run)?, phase(from)?, databases(added)?);
             let note = rest.first().map(text).transpose()?;
@@ -78,6 +76,7 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             };
             (None, MoveStep::Exit { after: number(after)?, run: number(run)?, closes })
         }
+        [word, rest @ ..] if is_word(word, "user") => (None, MoveStep::User(user_copy(call, rest)?)),
         _ => return Err(CommandError::Syntax),
     };
     let step = LoggedWrite::Move(Box::new(step));
@@ -85,6 +84,43 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         Some(cluster) => Operation::InSession(cluster, step),
         None => Operation::Write(step),
     }))
+}
+
+/// The words after `IMPORT MOVE USER`: `move run phase name`, and then `DELETE` or `SET version [rule …]`.
+fn user_copy(call: &mut Call<'_>, words: &[Bytes]) -> Result<UserCopy, CommandError> {
+    let [it, run, expected, name, action, rest @ ..] = words else { return Err(CommandError::Syntax) };
+    let (it, run, phase) = (number(it)?, number(run)?, phase(expected)?);
+    let text = std::str::from_utf8(name).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
+    let text = text.ok_or_else(|| CommandError::err("the name of the user is too long, or not UTF-8"))?;
+    let (command, content) = match rest {
+        [] if is_word(action, "delete") && name == DEFAULT_USER => {
+            return Err(CommandError::err("The 'default' user cannot be removed"));
+        }
+        [] if is_word(action, "delete") => ("deluser", None),
+        [version, rules @ ..] if is_word(action, "set") => {
+            let version = u32::try_from(number(version)?).map_err(|_| CommandError::NotAnInteger)?;
+            ("setuser", Some((version, rules)))
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    // Otherwise, the permission to import would be enough to get every other permission.
+    let spec = table::subcommand(b"acl", command.as_bytes()).expect("the table has this command").spec;
+    if !identity::still_allows(call, spec, &[]) {
+        call.check_users()?;
+        return Err(CommandError::Text(format!(
+            "NOPERM copying this user needs the permission for 'acl|{command}'"
+        )));
+    }
+    let content = match content {
+        Some((version, rules)) => Some((version, acl::checked_rules(call, name, rules)?)),
+        None => None,
+    };
+    call.audit(format_args!("ACL {} {}", command.to_uppercase(), name.escape_ascii()));
+    Ok(UserCopy { number: it, run, phase, name: text.to_owned(), content })
+}
+
+fn phase(word: &Bytes) -> Result<Phase, CommandError> {
+    std::str::from_utf8(word).ok().and_then(Phase::named).ok_or(CommandError::Syntax)
 }
 
 /// The session of this connection, which writes for the import from then on.

@@ -22,10 +22,8 @@ impl Exit {
     }
 
     pub(super) fn put(self, out: &mut BytesMut) {
-        if self != Self::default() {
-            out.put_u64_le(self.run);
-            out.put_u8(self.is_closed.into());
-        }
+        out.put_u64_le(self.run);
+        out.put_u8(self.is_closed.into());
     }
 
     pub(super) fn parse(reader: &mut Reader) -> Result<Self, Malformed> {

@@ -3,9 +3,9 @@ use quorate_raft::Index;
 use quorate_storage::ClusterId;
 
 use super::*;
-use crate::cluster::versions::{LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MOVES};
+use crate::cluster::versions::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS, LEVEL_OF_MOVES};
 use crate::command::{Seq, SessionId};
-use crate::machine::entry::{LoggedWrite, UserWrite};
+use crate::machine::entry::{self, LoggedWrite, UserWrite};
 
 /// A cluster whose entries come one by one.
 struct Cluster {
@@ -85,6 +85,21 @@ impl Cluster {
 
     fn keys(&self, database: u8) -> usize {
         self.machine.keyspace().iter(database).count()
+    }
+
+    /// A run writes a user with this version, or deletes it.
+    fn copy_user(
+        &mut self,
+        (number, run, phase): (u64, u64, Phase),
+        name: &str,
+        version: Option<u32>,
+    ) -> Reply {
+        let content = version.map(|version| (version, vec!["on".into()]));
+        self.step(MoveStep::User(UserCopy { number, run, phase, name: name.to_owned(), content }))
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        self.machine.users().get(name.as_bytes()).is_some()
     }
 
     /// Goes on from the first copy until the cluster has taken over.
@@ -224,5 +239,87 @@ fn a_move_leaves_the_position_of_another_one_alone() {
     assert_eq!(cluster.copy(second, 1, RECORD), Reply::OK);
     assert_eq!(cluster.change(1, 1, Phase::TakenOver, Some(Phase::Returning)), Some(Phase::Returning));
     assert_eq!(cluster.change(1, 1, Phase::Returning, Some(Phase::TakenOver)), Some(Phase::TakenOver));
+    assert_eq!(cluster.keys(0), 1);
+}
+
+#[test]
+fn only_the_current_run_writes_users_and_only_before_the_switch() {
+    let mut cluster = Cluster::new(LEVEL_OF_COPIED_USERS);
+    cluster.begin(1, 1, false).unwrap();
+    assert_eq!(cluster.copy_user((1, 1, Phase::Copying), "bob", Some(7)), Reply::OK);
+    assert_eq!(cluster.copy_user((1, 2, Phase::Copying), "eve", Some(7)), Reply::NIL);
+    assert_eq!(cluster.copy_user((1, 1, Phase::Following), "eve", Some(7)), Reply::NIL);
+    cluster.take_over(1);
+    for phase in Phase::ALL {
+        assert_eq!(cluster.copy_user((1, 1, phase), "eve", Some(7)), Reply::NIL);
+        assert_eq!(cluster.copy_user((1, 1, phase), "bob", None), Reply::NIL);
+    }
+    assert!(cluster.has_user("bob") && !cluster.has_user("eve"));
+}
+
+#[test]
+fn a_move_deletes_only_the_users_that_it_has_copied_last() {
+    let mut cluster = Cluster::new(LEVEL_OF_COPIED_USERS);
+    let [first, second] = [1, 2].map(|number| {
+        cluster.begin(number, 1 << number, false).unwrap();
+        (number, number, Phase::Copying)
+    });
+    for (run, name) in [(first, "ann"), (first, "bob"), (second, "bob")] {
+        assert_eq!(cluster.copy_user(run, name, Some(7)), Reply::OK);
+    }
+    let moves = cluster.machine.moves.clone();
+    assert_eq!(Moves::parse(&moves.to_bytes()), Ok(moves));
+    for name in ["ann", "bob"] {
+        assert_eq!(cluster.copy_user(first, name, None), Reply::OK);
+    }
+    assert!(!cluster.has_user("ann") && cluster.has_user("bob"));
+}
+
+#[test]
+fn the_step_for_a_user_survives_its_way_through_the_log() {
+    for content in [None, Some((u32::MAX, vec!["on".into(), "$hash".into()]))] {
+        let copy = UserCopy { number: 1, run: 2, phase: Phase::Switching, name: "bob".to_owned(), content };
+        let write = LoggedWrite::Move(Box::new(MoveStep::User(copy)));
+        let session = SessionKey { index: 1, ordinal: 0 };
+        let head = entry::BundleHead { session, attempt: 1, acknowledged: Seq(0), first: Seq(1) };
+        let bundle = entry::bundle(head, [&entry::encode_write(&write)].into_iter());
+        assert_eq!(entry::writes_of(&entry::batch(1, 0, &[bundle]))[0].write, write);
+    }
+}
+
+/// Entries of the level before must keep their effect.
+#[test]
+fn an_old_server_keeps_its_one_move_from_level_12_on() {
+    for (level, is_kept) in [(LEVEL_OF_MOVES, false), (LEVEL_OF_UNIQUE_MOVES, true)] {
+        let mut cluster = Cluster::new(level);
+        cluster.begin(1, 1, false).unwrap();
+        cluster.take_over(1);
+        // The first step of another run for the same old server comes late.
+        let (session, run) = (cluster.open(), RunName { number: 2, ..run(1) });
+        cluster.step(MoveStep::Begin { session, run, databases: 1, replaces: false });
+        assert_eq!(cluster.set(0, "live"), is_kept);
+        assert_eq!(cluster.phase(1).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn the_number_of_moves_without_databases_is_limited() {
+    let mut cluster = Cluster::new(LEVEL_OF_UNIQUE_MOVES);
+    let last = MOVES_WITHOUT_DATABASES_MAX as u64 + 2;
+    for number in 1..=last {
+        let (session, run) =
+            (cluster.open(), RunName { source: format!("old:{number}").into(), ..run(number) });
+        cluster.step(MoveStep::Begin { session, run, databases: 1, replaces: false });
+        cluster.take_over(number);
+    }
+    assert_eq!((cluster.phase(1), cluster.phase(2)), (None, Some(Phase::TakenOver)));
+    // Such a move can be undone, and leaves the database of the other move alone.
+    assert!(cluster.set(0, RECORD));
+    let phases = [Phase::TakenOver, Phase::Returning, Phase::TakenOver, Phase::Returning, Phase::GivenBack];
+    for pair in phases.windows(2) {
+        assert_eq!(cluster.change(2, 2, pair[0], Some(pair[1])), Some(pair[1]));
+    }
+    assert_eq!(cluster.change(2, 2, Phase::GivenBack, Some(Phase::Copying)), Some(Phase::GivenBack));
+    assert_eq!(cluster.change(2, 2, Phase::GivenBack, None), None);
     assert_eq!(cluster.keys(0), 1);
 }

@@ -290,7 +290,7 @@ pub(super) static ROWS: &[Row] = &[
     row("server", CHANGES, "import|join", 4, OURS, import::join)
         .about("number databases", "Lets this session write into databases that nothing else can change."),
     row("server", CHANGES, "import|move", -3, OURS, import::take_step).about(
-        "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note] | EXIT after run [OPEN | CLOSED]",
+        "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note] | EXIT after run [OPEN | CLOSED] | USER move run phase name DELETE | USER move run phase name SET version [rule ...]",
         "Takes a step of a move from another server or back, and returns how far all moves have come.",
     ),
     row("server", MEMBERS, "members|add", -4, OURS, members::add)

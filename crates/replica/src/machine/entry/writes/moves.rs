@@ -7,21 +7,23 @@
 //! | 3, join | session, number of the move (8), the run before (8), run |
 //! | 4, change | number of the move, run (8 each), phase, next phase or 0 (1 each), databases (2), whether a note follows (1), the note |
 //! | 5, exit | the run before, run (8 each), 0 = as it is, 1 = open, 2 = closed (1) |
+//! | 6, user; since level 12 | number of the move, run (8 each), phase (1), name, 0 = delete or 1 = write (1); to write: version (4), number of rules (4), the rules |
 //!
 //! and a run is its number (8), who runs it, and what identifies the old server.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_moving::Phase;
 
-use super::{parse_session, put_session, put_text};
+use super::{parse_session, parse_texts, put_session, put_text, put_texts};
 use crate::bytes_read::{Malformed, Reader};
-use crate::machine::moves::{MoveStep, RunName, text};
+use crate::machine::moves::{MoveStep, RunName, UserCopy, text};
 
 const LOOK: u8 = 1;
 const BEGIN: u8 = 2;
 const JOIN: u8 = 3;
 const CHANGE: u8 = 4;
 const EXIT: u8 = 5;
+const USER: u8 = 6;
 
 pub(super) fn put(out: &mut BytesMut, step: &MoveStep) {
     match step {
@@ -54,6 +56,18 @@ pub(super) fn put(out: &mut BytesMut, step: &MoveStep) {
             out.put_u64_le(*after);
             out.put_u64_le(*run);
             out.put_u8(closes.map_or(0, |closes| 1 + u8::from(closes)));
+        }
+        MoveStep::User(UserCopy { number, run, phase, name, content }) => {
+            out.put_u8(USER);
+            out.put_u64_le(*number);
+            out.put_u64_le(*run);
+            out.put_u8(*phase as u8);
+            put_text(out, &Bytes::copy_from_slice(name.as_bytes()));
+            out.put_u8(u8::from(content.is_some()));
+            if let Some((version, rules)) = content {
+                out.put_u32_le(*version);
+                put_texts(out, rules);
+            }
         }
     }
 }
@@ -94,6 +108,14 @@ pub(super) fn parse(reader: &mut Reader) -> Result<MoveStep, Malformed> {
         EXIT => {
             let (after, run, closes) = (reader.u64()?, reader.u64()?, reader.u8()?);
             MoveStep::Exit { after, run, closes: (closes > 0).then_some(closes > 1) }
+        }
+        USER => {
+            let (number, run) = (reader.u64()?, reader.u64()?);
+            let phase =
+                Phase::numbered(reader.u8()?).ok_or(Malformed("a user is copied in an unknown phase"))?;
+            let name = text(reader.bytes()?)?;
+            let content = if reader.u8()? == 0 { None } else { Some((reader.u32()?, parse_texts(reader)?)) };
+            MoveStep::User(UserCopy { number, run, phase, name, content })
         }
         _ => return Err(Malformed("an unknown step of a move")),
     })
