@@ -57,7 +57,7 @@ const DELETED_MAX: usize = 1_000;
 pub struct ImportArgs {
     /// A running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such as dump.rdb; `-` reads it from standard input
     source: PathBuf,
-    /// Shows what the file or the running server has that a cluster cannot hold, and what an import needs. Writes nothing
+    /// Shows what the file or the running server has that a cluster cannot hold, and what an import needs. Changes no data. A running server is asked to store its current settings (CONFIG REWRITE), because the switch needs that
     #[arg(long)]
     check: bool,
     /// Replaces keys that exist already. This also continues an import that has ended early
@@ -90,7 +90,7 @@ pub struct ImportArgs {
     /// With --switch: a Redis Sentinel that applications ask for the running server, such as `redis://old-host:26379`. From then on, all Sentinels name the cluster
     #[arg(long, value_name = "URL", requires = "switch")]
     sentinel: Option<Source>,
-    /// Copies the users of the running server, too, with their permissions and the hashes of their passwords
+    /// Copies the users of the running server, too, with their permissions and the hashes of their passwords. The switch brings them up to date
     #[arg(long, conflicts_with_all = ["check", "abort"])]
     users: bool,
     #[command(flatten)]

@@ -124,6 +124,7 @@ impl<'a> Comparison<'a> {
     /// Compares keys. Those that differ are copied again: some commands round numbers in another way than the old server.
     fn compare(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<()> {
         for names in names.chunks(KEYS_MAX) {
+            follower.keep_sessions()?;
             let mut different = self.different(names, follower)?;
             if !different.is_empty() {
                 let count = different.len();

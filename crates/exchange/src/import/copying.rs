@@ -4,17 +4,19 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use quorate_basis::progress::Progress;
+use quorate_keyspace::DATABASES;
+use quorate_rdb::Item;
 
 use super::compare::{Comparison, only_in_cluster};
 use super::events::{Events, HISTORY};
-use super::follow::{Follower, databases_in};
+use super::follow::{Follower, bit, databases_in};
 use super::inflow::{Begins, Inflow, Snapshot};
 use super::load::{self, Items};
 use super::record::{PART, Record};
 use super::scan::all_keys;
 use super::sides::Sides;
 use super::source::Questions;
-use super::users::copy_users;
+use super::users::{OldUsers, copy_users};
 use crate::{complain, print};
 
 /// A copy that has not begun yet: its changes already arrive.
@@ -26,12 +28,30 @@ pub(super) struct Stream {
 }
 
 impl<'a> Sides<'a> {
+    /// Asks the old server for all its data, before the move begins. If it refuses, no database of the cluster has been closed or emptied.
+    pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
+        let live = self.live;
+        if live.copies_users {
+            OldUsers::read(&live.source)?;
+        }
+        if live.scans {
+            let (events, inflow) = Events::begin(&live.source, &live.spool)?;
+            return Ok(Stream { inflow, events: Some(events), history: HISTORY.to_owned(), offset: 0 });
+        }
+        match Inflow::begin(&live.source, None, &live.spool)? {
+            (inflow, Begins::Anew { id, offset }) => Ok(Stream { inflow, events: None, history: id, offset }),
+            (_, Begins::GoesOn { .. }) => bail!("{} goes on with a stream that has not begun", live.source),
+        }
+    }
+
     /// Asks the old server for its changes since the copy. Returns whether it still has them.
     pub(super) fn receive(&mut self, has_copy: bool) -> anyhow::Result<bool> {
         let live = self.live;
-        if live.copies_users {
-            let count = copy_users(&mut Questions::open(&live.source)?, self.writer)?;
-            print(format!("copied {}\n", super::found::plural(count, "user")))?;
+        self.writer.enrol(&self.membership())?;
+        self.users = copy_users(live, self.writer)?;
+        // This run has begun the move, and has asked for the data before that.
+        if self.stream.is_some() {
+            return Ok(false);
         }
         let record = self.writer.record()?.filter(|_| has_copy);
         if live.scans {
@@ -98,6 +118,7 @@ impl<'a> Sides<'a> {
             None => load::items_of(Snapshot { inflow: Arc::clone(&inflow), position: 0 }),
         };
         self.add_used_databases()?;
+        let items = only_in(self.databases(), items);
         let mut progress = Progress::new(format!("copying {}", self.live.source), &complain);
         let (found, ended) =
             load::load(items, self.live.groups, Some(self.membership()), true, &mut |done| {
@@ -106,6 +127,8 @@ impl<'a> Sides<'a> {
         drop(progress);
         ended.context("the copy is incomplete; run the same command again")?;
         print(format!("copied {found}"))?;
+        // The earlier sessions have perhaps expired during the copy, or have made room for its many sessions.
+        self.writer.enrol(&self.membership())?;
         let databases = self.databases();
         let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
         self.writer.begin_record(&record)?;
@@ -139,4 +162,19 @@ impl<'a> Sides<'a> {
         }
         self.writer.select(self.writer.home())
     }
+}
+
+/// Fails at the first key of another database than these. The old server has emptied that database since its snapshot, so the move does not own it, and
+/// the key could replace one of applications or of another move.
+fn only_in(databases: u16, mut items: Items) -> Items {
+    Box::new(move || {
+        let next = items()?;
+        if let Some((Item::Key(key), _)) = &next
+            && key.database < DATABASES as u64
+            && databases & bit(key.database as u8) == 0
+        {
+            bail!("database {} of the old server was emptied or filled just as the copy began", key.database);
+        }
+        Ok(next)
+    })
 }

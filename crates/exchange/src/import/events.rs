@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
 use super::inflow::{Inflow, Link};
-use super::source::{Questions, Source};
+use super::source::{Questions, Source, text};
 use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
 
@@ -57,7 +57,8 @@ struct Counts {
     answered: u64,
     /// Reports about [`PROBE`].
     probed: usize,
-    has_ended: bool,
+    /// Why no more reports come.
+    ended: Option<String>,
 }
 
 impl Events {
@@ -86,7 +87,7 @@ impl Events {
         let state = Arc::clone(&events.state);
         inflow.receive_with(move |inflow| {
             let result = receive(&state, inflow);
-            state.lock().has_ended = true;
+            state.lock().ended = Some(result.as_ref().err().map_or_else(String::new, ToString::to_string));
             state.changed.notify_all();
             result
         })?;
@@ -102,6 +103,10 @@ impl Events {
         let delete = "DEL k";
         let probes: Vec<Vec<String>> =
             CHANGES.iter().flat_map(|change| [delete, change]).chain([delete]).map(words).collect();
+        // A server that cannot save refuses `PING`, too. On this connection, the error comes with advice.
+        questions.ask(&["PING"])?;
+        // The subscription must be in place before the first change.
+        self.arrived()?;
         questions.ask_all(&probes)?;
         self.arrived()?;
         // The first deletion changes nothing.
@@ -119,11 +124,11 @@ impl Events {
         counts.asked += 1;
         let number = counts.asked;
         self.state.changed.notify_all();
-        while counts.answered < number && !counts.has_ended {
+        while counts.answered < number && counts.ended.is_none() {
             counts = self.state.changed.wait(counts).unwrap_or_else(PoisonError::into_inner);
         }
-        if counts.answered < number {
-            bail!("the connection to the old server has ended; run the same command again");
+        if let Some(why) = counts.ended.as_ref().filter(|_| counts.answered < number) {
+            bail!("the connection to the old server has ended: {why}; run the same command again");
         }
         Ok(self.inflow.end())
     }
@@ -198,7 +203,7 @@ impl State {
                         encode_command(&mut changes, &[&b"TOUCH"[..], key]);
                         probed += usize::from(key == PROBE.as_bytes());
                     }
-                    None => has_answer |= is_pong(&frame),
+                    None => has_answer |= is_pong(&frame)?,
                 }
             }
             if !changes.is_empty() {
@@ -226,9 +231,17 @@ fn report(frame: &Frame) -> Option<(&str, &[u8])> {
         .then_some((database, key.as_text()?))
 }
 
-fn is_pong(frame: &Frame) -> bool {
-    let Frame::Array(parts) = frame else { return false };
-    parts.first().and_then(Frame::as_text).is_some_and(|text| **text == *b"pong")
+/// Whether this frame answers `PING`. Redis answers a subscriber with a list, and other servers with a plain status, so every frame counts that does not
+/// belong to the subscription. After an error, no reports would come.
+fn is_pong(frame: &Frame) -> io::Result<bool> {
+    if let Frame::Error(why) = frame {
+        let why = String::from_utf8_lossy(why);
+        return Err(io::Error::other(format!(
+            "it refuses PSUBSCRIBE {CHANNELS} or PING, which --scan needs: {why}"
+        )));
+    }
+    let Frame::Array(parts) = frame else { return Ok(true) };
+    Ok(!parts.first().is_some_and(|kind| ["psubscribe", "pmessage"].contains(&&*text(kind))))
 }
 
 /// How often something has changed without a report.

@@ -1,4 +1,4 @@
-//! `quorate import --check redis://…`: what will not come along from a running server, and what an import needs. It only reads.
+//! `quorate import --check redis://…`: what will not come along from a running server, and what an import needs. It changes no data and no setting.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use quorate_resp::Frame;
 use super::events::PROBE;
 use super::found::{Found, plural};
 use super::live::{Live, sizes};
+use super::old_server::counted_as_replica;
 use super::source::{Questions, text, time_ms};
 use crate::keys::{self, Name, Scan};
 use crate::server_connection::{Info, ask};
@@ -22,7 +23,7 @@ use crate::{Failed, complain, print};
 /// The types that a cluster has.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// These are sent by replicas and by this program.
-const OF_REPLICAS: [&str; 3] = ["psync", "replconf", "sync"];
+const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
 /// The setup of a Redis Cluster, which applications do not use.
 const OF_CLUSTERS: &str = "cluster|";
 /// The oldest version that can pause only its writes.
@@ -83,9 +84,10 @@ pub(super) fn examine(live: &Live<'_>, known: &KnownCommands) -> Result<(), Fail
     let mut old = Questions::open_to_any(&live.source)?;
     let info = old.info("all")?;
     let mut examination = Examination { live, old, info, cluster: live.info().ok(), commands: known };
-    let checks: [(&str, Check); 11] = [
+    let checks: [(&str, Check); 12] = [
         ("server", server),
         ("permissions", permissions),
+        ("settings file", settings_file),
         ("keys", keys),
         ("databases", databases),
         ("commands", commands),
@@ -105,6 +107,9 @@ pub(super) fn examine(live: &Live<'_>, known: &KnownCommands) -> Result<(), Fail
         failed += usize::from(word == "FAILED");
         print(format!("{name:14} {word}: {text}\n"))?;
     }
+    if let Some(warning) = counted_as_replica(&mut examination.old).filter(|_| !live.scans) {
+        print(format!("{:14} warning: {warning}\n", "replicas"))?;
+    }
     if failed > 0 { Err(Failed::not_executed(format!("{failed} of the checks failed"))) } else { Ok(()) }
 }
 
@@ -114,7 +119,7 @@ fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut parts = redis.split('.').map(|part| part.parse().unwrap_or(0));
     let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
     it.live.check_role(&it.info)?;
-    it.old.check_masters()?;
+    it.old.check_supported()?;
     if version < VERSION_OF_PAUSES {
         bail!(
             "{name} can be copied, but --switch needs Redis 6.2: stop the applications instead, and then the import"
@@ -163,6 +168,24 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
             )
         }
     }
+}
+
+/// The switch stores in the configuration file of the old server that it refuses writes. Redis has no way to ask whether it could write that file, so this
+/// lets it store the settings that it has now.
+fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
+        return Ok("the switch does not need one".to_owned());
+    }
+    it.old.ask(&["CONFIG", "REWRITE"]).map_err(|why| {
+        anyhow!(
+            "{why:#}. The switch would fail, because the server would accept writes again after a restart. Give it a configuration file that it can \
+             replace, in a folder that it can write; or stop the applications, and add --writes-stopped to the switch"
+        )
+    })?;
+    Ok(format!(
+        "the server can write {}, and has stored its current settings there",
+        it.info.text("config_file")
+    ))
 }
 
 /// Looks at the type and size of every key.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
+use quorate_client::relay::SESSION_TTL_MS;
 use quorate_resp::Frame;
 
 use super::compare::Changed;
@@ -25,6 +26,8 @@ const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
 /// How long to wait for changes before looking at something else.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
+/// Without any write for this long, the record is written again, so that the sessions of the run do not expire.
+const IDLE_MAX: Duration = Duration::from_millis(SESSION_TTL_MS / 10);
 
 /// A set of databases that contains only this one.
 pub(super) fn bit(database: u8) -> u16 {
@@ -55,6 +58,8 @@ pub(super) struct Follower<'a> {
     pub(super) changed: Option<Changed>,
     /// Commands so far.
     pub(super) changes: u64,
+    /// When the last transaction ran.
+    pub(super) written: Instant,
 }
 
 /// What a command or transaction of the old server changes.
@@ -90,7 +95,16 @@ impl<'a> Follower<'a> {
             ahead,
             changed: None,
             changes: 0,
+            written: Instant::now(),
         }
+    }
+
+    /// Extends the sessions of the run if the old server has been quiet for a long time.
+    pub(super) fn keep_sessions(&mut self) -> anyhow::Result<()> {
+        if self.written.elapsed() < IDLE_MAX {
+            return Ok(());
+        }
+        self.transaction(&[], self.record.clone()).map(drop)
     }
 
     /// The position up to which everything is in the cluster.
@@ -119,6 +133,7 @@ impl<'a> Follower<'a> {
 
     /// Runs what has arrived, or waits for a moment.
     pub(super) fn step(&mut self) -> anyhow::Result<()> {
+        self.keep_sessions()?;
         let (mut units, mut commands, mut bytes) = (Vec::new(), 0, 0);
         while commands < COMMANDS_MAX && bytes < BYTES_MAX {
             if let Some(unit) = self.stream.next()? {

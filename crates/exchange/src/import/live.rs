@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
 use quorate_basis::wording::utc;
-use quorate_moving::{Command, Ending, Move, Run};
+use quorate_moving::{Command, Ending, Move, Phase, Run};
 
 use super::compare::Comparison;
-use super::follow::databases_in;
+use super::follow::{bit, databases_in};
 use super::old_server::{self, Closing};
 use super::record::RECORD;
 use super::returning::Exporter;
@@ -19,9 +19,10 @@ use super::sentinels::{NotWatched, Sentinels};
 use super::sides::Sides;
 use super::source::{Questions, Source};
 use super::steps::{Trouble, host_name};
+use super::transaction::OVERTAKEN;
 use super::writer::{OUTAGE_MAX, Writer};
 use crate::server_connection::{Info, ServerConnection};
-use crate::{Failed, Target, ask_info, print};
+use crate::{Failed, Target, ask_info, complain, print};
 
 /// What to do with a running server.
 pub(super) struct Live<'a> {
@@ -133,6 +134,7 @@ impl Live<'_> {
                 if let Some(sentinels) = &sides.sentinels {
                     sentinels.switch_back(self.first())?;
                 }
+                now.iter().for_each(|now| self.warn_of_open_databases(now));
                 Ok(print(format!(
                     "{source} has taken over; writes were impossible for {pause} ms. The cluster refuses them from now on\n"
                 ))?)
@@ -153,7 +155,10 @@ impl Live<'_> {
             )),
             Ending::NotReplaced => no(format!("the cluster has not taken the place of {source}")),
             Ending::Overtaken => no("another command has taken the place of this one".to_owned()),
-            Ending::Failed(why) => no(format!("{why}. {source} continues as before")),
+            Ending::Failed(why) => {
+                let copy = now.filter(|_| !matches!(command, Command::Abort { .. }));
+                no(format!("{why}. {source} continues as before{}", self.left_closed(why, copy, sides.run)))
+            }
             Ending::Closed(why) => Err(Failed::unknown(format!(
                 "{why}. Perhaps neither side accepts writes now: run the same command again"
             ))),
@@ -185,7 +190,7 @@ impl Live<'_> {
         let is_local =
             address.host == "localhost" || address.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let place = if is_local { format!("@{}", host_name()) } else { String::new() };
-        let info = Questions::open(&self.source).and_then(|mut questions| questions.info("all"));
+        let info = Questions::open_to_any(&self.source).and_then(|mut questions| questions.info("all"));
         let ids = info.map_or_else(
             |_| Vec::new(),
             |info| {
@@ -224,20 +229,50 @@ impl Live<'_> {
         self.groups.iter().map(|group| ask_any(group, ask)).collect()
     }
 
-    /// Each group refuses an import into databases with keys. But by then, the first one could have closed them for applications.
-    pub(super) fn refuse_keys(&self, databases: u16) -> anyhow::Result<()> {
-        if self.groups.len() == 1 || self.replaces {
-            return Ok(());
+    /// Whether a move can probably begin in these databases. With several groups, keys in them are an error here: each group refuses the import too, but
+    /// by then, the first one could have closed the databases for applications.
+    pub(super) fn has_room(&self, databases: u16) -> anyhow::Result<bool> {
+        if self.replaces {
+            return Ok(true);
         }
         let infos = self.current_infos()?;
         for database in databases_in(databases) {
-            if let keys @ 1.. = infos.iter().map(|info| sizes(info, database).0).sum::<u64>() {
-                bail!(
+            match infos.iter().map(|info| sizes(info, database).0).sum::<u64>() {
+                0 => {}
+                _ if self.groups.len() == 1 => return Ok(false),
+                keys => bail!(
                     "database {database} of the cluster has {keys} keys already. With --replace, they are deleted first"
-                );
+                ),
             }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are none.
+    fn left_closed(&self, why: &str, now: Option<&Move>, run: u64) -> String {
+        // Then another run has come between, and this one no longer knows the phase.
+        let is_overtaken = why.contains(OVERTAKEN) || why.contains("SESSIONEXPIRED");
+        let is_left = |now: &&Move| now.run == run && now.phase < Phase::TakenOver && !is_overtaken;
+        let Some(now) = now.filter(is_left) else { return String::new() };
+        let scan = if self.scans && !self.is_quorate { " --scan" } else { "" };
+        format!(
+            ". The cluster refuses writes to {} until the import ends. To give it up, run `quorate import {}{scan} --abort`",
+            named(now.databases),
+            self.source
+        )
+    }
+
+    /// Names the databases with keys that still accept writes after the way back, because they do not belong to the move.
+    fn warn_of_open_databases(&self, now: &Move) {
+        let Ok(info) = self.info() else { return };
+        let open = databases_in(!now.databases).filter(|database| sizes(&info, *database).0 > 0);
+        if let open @ 1.. = open.fold(0, |all, database| all | bit(database)) {
+            complain(&format!(
+                "this move has not closed {} of the cluster. {} has a copy of the keys there, but gets no later change: let their applications use only one side",
+                named(open),
+                self.source
+            ));
+        }
     }
 
     /// Fails unless the old server with this `INFO` belongs to another cluster, which has one group.
@@ -253,6 +288,12 @@ impl Live<'_> {
         }
         Ok(())
     }
+}
+
+/// "database 0" or "databases 0, 3".
+fn named(databases: u16) -> String {
+    let numbers: Vec<String> = databases_in(databases).map(|database| database.to_string()).collect();
+    format!("database{} {}", if numbers.len() == 1 { "" } else { "s" }, numbers.join(", "))
 }
 
 /// Asks one server of a group after the other until one answers.

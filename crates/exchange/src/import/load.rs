@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::BytesMut;
@@ -289,21 +290,31 @@ async fn connect(
 ) -> anyhow::Result<Vec<Cluster>> {
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
-        let cluster = Cluster::open(target, target.timeout.max(OUTAGE_MAX))?;
-        // The next run closes the session. In another one, old values could replace what applications have written since the switch.
-        let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
-        let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
-        commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
-        let answers = cluster.send(&commands).await?;
-        if let Some(text) = error_in(&answers) {
-            bail!("{text}");
-        }
-        if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
-            bail!("{OVERTAKEN}");
-        }
-        connections.push(cluster);
+        connections.push(join_run(target, target.timeout.max(OUTAGE_MAX), import, database).await?);
     }
     Ok(connections)
+}
+
+/// Opens a connection to this database. With `import`, its session writes for that run, and fails once the cluster has closed it.
+pub(super) async fn join_run(
+    target: &Target,
+    patience: Duration,
+    import: Option<&Membership>,
+    database: u64,
+) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::open(target, patience)?;
+    // The next run closes the session. In another one, old values could replace what applications have written since the switch.
+    let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
+    let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
+    commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
+    let answers = cluster.send(&commands).await?;
+    if let Some(text) = error_in(&answers) {
+        bail!("{text}");
+    }
+    if import.is_some_and(|[.., run, _, _]| !has_run(&answers[1], run)) {
+        bail!("{OVERTAKEN}");
+    }
+    Ok(cluster)
 }
 
 /// Waits for the answers of a batch. Returns how much of the file was read then.

@@ -12,7 +12,7 @@ use quorate_basis::address::Address;
 use quorate_resp::Frame;
 use serde::{Deserialize, Serialize};
 
-use super::source::{SCHEME, Source, text};
+use super::source::{Questions, SCHEME, Source, text};
 use crate::complain;
 use crate::server_connection::{Info, ServerConnection};
 use cluster::Exit;
@@ -426,6 +426,19 @@ fn replicas(info: &Info) -> Vec<Address> {
         Some(Address { host: field(text, "ip="), port })
     };
     all.filter_map(address).collect()
+}
+
+/// A warning if the old server accepts writes only while it has replicas, because it counts an import as one of them.
+pub(super) fn counted_as_replica(old: &mut Questions) -> Option<String> {
+    let needed = old.setting("min-replicas-to-write").ok()?;
+    if ["0", REPLICAS_NEVER].contains(&&*needed) || old.setting("min-replicas-max-lag").ok()? == "0" {
+        return None;
+    }
+    let more = needed.parse::<u32>().ok()?.saturating_add(1);
+    Some(format!(
+        "the old server has min-replicas-to-write {needed}, and counts the import as a replica, so it accepts writes with one real replica fewer. To keep \
+         the protection, set it to {more} while the import runs, and back to {needed} before the import ends"
+    ))
 }
 
 /// To pause the writes of a replica does not pause those of its master.

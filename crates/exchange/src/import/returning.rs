@@ -124,6 +124,8 @@ impl Sides<'_> {
         let (mut old, home) = (Questions::open(&self.live.source)?, self.writer.home().to_string());
         let (mark, begun) = (self.run.to_string(), Instant::now());
         old.ask(&["SELECT", &home])?;
+        // The copy before this can take longer than a session lasts.
+        self.writer.enrol(&self.membership())?;
         self.writer.ask(&["SET", MARK, &mark])?;
         for (expected, delete) in [(Some(&mark), true), (None, false)] {
             loop {

@@ -1,10 +1,11 @@
 //! The two sides of a move: does what a [`Run`] asks for.
 
+use std::io;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::progress::Progress;
-use quorate_moving::{Act, Answer, Command, Move, Phase, Run};
+use quorate_moving::{Act, Answer, Command, Move, Phase, Run, UserScope};
 
 use super::compare::Comparison;
 use super::copying::Stream;
@@ -12,12 +13,13 @@ use super::events::silent_changes;
 use super::follow::{Follower, bit, databases_in};
 use super::groups::Runner;
 use super::live::{Live, sizes};
-use super::old_server::{Closing, OldServer, PAUSE, Settings, check_role};
+use super::old_server::{Closing, OldServer, PAUSE, Settings, check_role, counted_as_replica};
 use super::record::{RECORD, settings_of_older};
 use super::scan::copy_libraries;
 use super::sentinels::{Sentinels, refuse_without};
 use super::source::Questions;
 use super::steps::{Known, SignsOfLife, Trouble, change, join, name_of_run};
+use super::users::update_users;
 use super::writer::Writer;
 use crate::server_connection::Info;
 use crate::{complain, pause};
@@ -30,7 +32,7 @@ const IDLE_MAX: Duration = Duration::from_secs(20);
 /// For how long the cluster may come no nearer.
 const STALLED_MAX: Duration = Duration::from_secs(60);
 /// What helps if the old server is gone.
-const LOST: &str = "if the old server does not come back, add --source-lost to --switch or --abort";
+const LOST: &str = "If the old server does not come back, add --source-lost to --switch or --abort";
 /// Without a way to close the old server, nothing may change there for so long.
 const QUIET: Duration = Duration::from_secs(5);
 
@@ -49,6 +51,8 @@ pub(super) struct Sides<'a> {
     pub(super) follower: Option<Follower<'a>>,
     comparison: Option<Comparison<'a>>,
     signs_of_life: Option<SignsOfLife>,
+    /// The users that the switch copies once more, if the move has users.
+    pub(super) users: Option<UserScope>,
     /// The password that the old server had for its master.
     pub(super) master_password: Option<String>,
     /// The cluster had keys of an earlier copy.
@@ -86,6 +90,7 @@ impl<'a> Sides<'a> {
             follower: None,
             comparison: None,
             signs_of_life: None,
+            users: None,
             master_password: None,
             had_keys: false,
             silent: 0,
@@ -175,12 +180,15 @@ impl<'a> Sides<'a> {
 
     fn begin(&mut self) -> Result<Answer, Trouble> {
         let databases = used_databases(&self.old()?.info("keyspace")?).max(1);
-        self.live.refuse_keys(databases)?;
+        // The snapshot is expensive for the old server, so it is not asked if the cluster is going to refuse the step.
+        let stream = if self.live.has_room(databases)? { Some(self.ask_for_everything()?) } else { None };
         let (run, databases) = (self.run.to_string(), databases.to_string());
         let mut words = vec!["BEGIN", &*run, &*self.by, &*self.source, &*databases];
         words.extend(self.live.replaces.then_some("REPLACE"));
         let found = self.step(&words)?;
-        self.joined(found)
+        let answer = self.joined(found)?;
+        self.stream = stream.filter(|_| self.now().is_some_and(|now| now.run == self.run));
+        Ok(answer)
     }
 
     fn join(&mut self, after: u64) -> Result<Answer, Trouble> {
@@ -193,8 +201,12 @@ impl<'a> Sides<'a> {
     fn joined(&mut self, found: Vec<Known>) -> Result<Answer, Trouble> {
         self.note(found)?;
         let now = self.now();
-        if now.as_ref().is_some_and(|now| now.run == self.run) {
+        if let Some(now) = now.as_ref().filter(|now| now.run == self.run) {
             self.signs_of_life = Some(SignsOfLife::begin(self.live.groups, self.membership())?);
+            // The run has taken a new number, which has closed its earlier sessions.
+            if self.writer.is_enrolled() && now.phase < Phase::TakenOver {
+                self.writer.enrol(&self.membership())?;
+            }
         }
         Ok(Answer::Changed(now))
     }
@@ -296,9 +308,19 @@ impl<'a> Sides<'a> {
     fn connect(&mut self) -> anyhow::Result<()> {
         let (source, wait) = (&self.live.source, self.live.timeout());
         let how = (self.live.scans, self.live.is_stopped);
-        // Also refuses one of several masters of a Redis Cluster, before anything changes.
-        let mut questions = Questions::open(source).context(LOST)?;
-        let mut old = OldServer::connect(source, wait, &self.connection_name(), how).context(LOST)?;
+        let mut questions = Questions::open_to_any(source).map_err(|why| self.with_advice(why))?;
+        // An import of a server that is refused here must still be able to end.
+        if !matches!(self.command, Command::Abort { .. }) {
+            questions.check_supported()?;
+        }
+        let old = OldServer::connect(source, wait, &self.connection_name(), how);
+        let mut old = old.map_err(|why| self.with_advice(why))?;
+        if !self.live.scans
+            && matches!(self.command, Command::Import | Command::Switch { .. })
+            && let Some(warning) = counted_as_replica(&mut questions)
+        {
+            complain(&warning);
+        }
         if questions.is_quorate {
             self.live.refuse_itself(&old.info("all")?)?;
             old.meet_cluster()?;
@@ -322,6 +344,16 @@ impl<'a> Sides<'a> {
         }
         self.old = Some(old);
         Ok(())
+    }
+
+    /// Adds the advice for a lost server if the old server does not answer, and if there is a copy to continue with or to delete.
+    fn with_advice(&self, why: anyhow::Error) -> anyhow::Error {
+        // With these errors, the server is there: it refuses the login, or TLS has failed.
+        let has_answered = [io::ErrorKind::PermissionDenied, io::ErrorKind::InvalidData];
+        let is_silent =
+            why.downcast_ref::<io::Error>().is_some_and(|error| !has_answered.contains(&error.kind()));
+        let has_copy = self.now().is_some_and(|now| now.phase < Phase::TakenOver);
+        if is_silent && has_copy { anyhow!("{why:#}. {LOST}") } else { why }
     }
 
     /// Keys that never expire: in the old server, and in the databases of the move.
@@ -458,6 +490,9 @@ impl<'a> Sides<'a> {
         }
         let comparison = self.comparison.as_mut().context("nothing was compared")?;
         comparison.finish(follower)?;
+        if let Some(scope) = self.users {
+            update_users(&self.live.source, self.writer, scope)?;
+        }
         if self.live.accepts(comparison)? {
             return Ok(());
         }

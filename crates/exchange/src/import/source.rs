@@ -208,6 +208,7 @@ pub(super) struct Questions {
     is_clustered: bool,
     /// It belongs to a cluster of Quorate.
     pub(super) is_quorate: bool,
+    is_kvrocks: bool,
     /// The last `SELECT`, and when the connection was used.
     selected: Option<Vec<u8>>,
     used: Instant,
@@ -227,7 +228,7 @@ pub(super) struct Found {
 impl Questions {
     pub(super) fn open(source: &Source) -> anyhow::Result<Self> {
         let mut questions = Self::open_to_any(source)?;
-        questions.check_masters()?;
+        questions.check_supported()?;
         Ok(questions)
     }
 
@@ -238,27 +239,45 @@ impl Questions {
             let connection = ServerConnection::open_to(&source.address, login, tls, source.timeout)?;
             let mut connection = connection.with_limits(REPLY_LIMITS);
             let info = connection.call(&["INFO", "server"], source.timeout)?;
-            Ok((connection, info))
+            let cluster = connection.call(&["INFO", "cluster"], source.timeout)?;
+            Ok((connection, info, cluster))
         };
-        let (connection, info) = connect().map_err(|error| explained(source, error))?;
+        let (connection, info, cluster) = connect().map_err(|error| explained(source, error))?;
         let mut questions = Self {
             connection,
             source: source.clone(),
             run_id: String::new(),
             is_clustered: false,
             is_quorate: false,
+            is_kvrocks: false,
             selected: None,
             used: Instant::now(),
         };
         let info = Info::parse(&questions.accepted(&["INFO"], info)?)?;
         info.text("run_id").clone_into(&mut questions.run_id);
-        questions.is_clustered = info.text("redis_mode") == "cluster";
+        // Valkey has no field `redis_mode`. The names of the mode count as well, because a managed service can hide a section of `INFO`.
+        questions.is_clustered = Info::parse(&cluster)
+            .is_ok_and(|cluster| cluster.number("cluster_enabled") == 1)
+            || ["redis_mode", "server_mode"].iter().any(|field| info.text(field) == "cluster");
+        questions.is_kvrocks = !info.text("kvrocks_version").is_empty();
         questions.is_quorate = !info.text("quorate_version").is_empty();
         Ok(questions)
     }
 
+    /// Fails if an import cannot get all keys from this server.
+    pub(super) fn check_supported(&mut self) -> anyhow::Result<()> {
+        if self.is_kvrocks {
+            bail!(
+                "{} is Kvrocks, which neither sends its data as Redis does nor reports changes of keys. Copy it into a Redis first, for example with \
+                 kvrocks2redis, and import that Redis",
+                self.source
+            );
+        }
+        self.check_masters()
+    }
+
     /// Of several masters with slots, only the keys of this one would come along.
-    pub(super) fn check_masters(&mut self) -> anyhow::Result<()> {
+    fn check_masters(&mut self) -> anyhow::Result<()> {
         if !self.is_clustered {
             return Ok(());
         }

@@ -19,7 +19,7 @@ impl Live<'_> {
         let Some(known) = moves.into_iter().rfind(|known| known.it.is_from(&source)) else {
             return Ok(print(format!("nothing of {} was copied\n", self.source))?);
         };
-        let Known { it, idle_ms } = &known;
+        let Known { it, idle_ms, .. } = &known;
         let databases = databases_in(it.databases).map(|database| database.to_string());
         let databases = databases.collect::<Vec<_>>().join(", ");
         let old = OldServer::connect(&self.source, self.timeout(), "quorate-status", (self.scans, false));

@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
-use quorate_moving::{Move, Phase};
+use anyhow::{Context as _, anyhow};
+use quorate_moving::{Move, Phase, UserVersions};
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 
 use super::groups::Runner;
 use super::record::{RECORD, Record};
 use super::source::text;
-use super::transaction::OVERTAKEN;
 use super::writer::Writer;
 use crate::Target;
 
@@ -41,6 +40,8 @@ impl<E: Into<anyhow::Error>> From<E> for Trouble {
 pub(crate) struct Known {
     pub(crate) it: Move,
     pub(crate) idle_ms: u64,
+    /// The users that it has copied. Only the answer to `LOOK` has them.
+    pub(crate) users: UserVersions,
 }
 
 impl Known {
@@ -70,17 +71,14 @@ pub(crate) fn name_of_run(command: &str) -> String {
 impl Writer {
     /// Takes a step in one group, and returns all its moves as they are then.
     pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
-        let command = [&["IMPORT", "MOVE"], words].concat();
-        let answers = self.send_to(group, &[command]).map_err(|why| Trouble { why, is_open: true })?;
-        match answers.into_iter().next() {
-            Some(Frame::Array(moves)) => {
-                Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
-            }
-            Some(Frame::Error(why)) => {
-                Err(anyhow!("{}", String::from_utf8_lossy(&why).trim_start_matches("ERR ")).into())
-            }
-            answer => Err(anyhow!("the cluster has not answered IMPORT: {answer:?}").into()),
+        let answer = self.send_step(group, words).map_err(|why| Trouble { why, is_open: true })?;
+        if let Frame::Error(why) = &answer {
+            return Err(anyhow!("{}", String::from_utf8_lossy(why).trim_start_matches("ERR ")).into());
         }
+        let Frame::Array(moves) = &answer else {
+            return Err(anyhow!("the cluster has not answered IMPORT: {answer:?}").into());
+        };
+        Ok(moves.iter().map(known).collect::<Option<_>>().context("an unknown answer")?)
     }
 }
 
@@ -102,16 +100,7 @@ impl Writer {
 impl Writer {
     /// Stores the first record of this run. Each later write checks that it is still there.
     pub(super) fn begin_record(&self, record: &Record) -> anyhow::Result<()> {
-        self.ask(&["SET", RECORD, &record.to_text()])?;
-        // After a switch, every client can write it.
-        let (now, run) = self.position().context("there is no import")?;
-        let moves = self.step(0, &["LOOK"]).map_err(|trouble| trouble.why)?;
-        let found = moves.iter().map(|known| &known.it).find(|it| it.number == now.number);
-        if found.is_none_or(|it| it.run != run) {
-            self.send(&[vec!["DEL", RECORD]])?;
-            bail!("{OVERTAKEN}");
-        }
-        Ok(())
+        self.ask(&["SET", RECORD, &record.to_text()]).map(drop)
     }
 }
 
@@ -131,7 +120,10 @@ fn known(fields: &Frame) -> Option<Known> {
     let field = |name: &str| pairs.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
     let it = Move::of_fields(field)?;
     let idle_ms = field("now-ms")?.parse::<u64>().ok()?.saturating_sub(it.heard_ms);
-    Some(Known { it, idle_ms })
+    let users = field("users").unwrap_or_default();
+    let users: Vec<&str> = users.split(' ').collect();
+    let users = users.chunks_exact(2).map(|pair| Some((pair[0].to_owned(), pair[1].parse().ok()?)));
+    Some(Known { it, idle_ms, users: users.collect::<Option<_>>()? })
 }
 
 /// The words that let a session write for a run.

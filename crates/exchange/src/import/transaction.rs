@@ -1,5 +1,7 @@
 //! Runs changes of the old server together with the record of their position.
 
+use std::time::Instant;
+
 use anyhow::bail;
 use bytes::Bytes;
 use quorate_resp::Frame;
@@ -49,6 +51,7 @@ impl Follower<'_> {
     /// Of several groups, each runs its part in turn. So the whole is never refused: a command that is not possible gets an error.
     pub(super) fn transaction(&mut self, commands: &[Step], next: Record) -> anyhow::Result<Done> {
         let groups = self.writer.count();
+        self.written = Instant::now();
         let done = match groups {
             1 => self.in_group(0, &Vec::from_iter(commands), &next)?,
             _ => {

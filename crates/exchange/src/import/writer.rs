@@ -10,8 +10,10 @@ use quorate_moving::Move;
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 
+use super::load::{Membership, join_run};
 use super::record::{RECORD, Record};
 use super::route::{Route, group_of};
+use super::transaction::OVERTAKEN;
 use crate::Target;
 use crate::cluster::Cluster;
 use crate::keys::{Name, Pieces, Scan, Words, select};
@@ -19,10 +21,15 @@ use crate::keys::{Name, Pieces, Scan, Words, select};
 /// For how long no server of the cluster may answer while an import loads a file, or only follows.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
-/// A connection to each group of the cluster, whose session belongs to the import. Groups are counted from 0 here.
+/// The connections to each group of the cluster. Groups are counted from 0 here.
 pub(super) struct Writer {
     runtime: Runtime,
+    targets: Vec<Target>,
+    patience: Duration,
+    /// For the steps of a move. They open a new session when theirs has ended, because each step names its run.
     groups: Vec<Cluster>,
+    /// For everything else, after [`Self::enrol`]. They never open a second session.
+    enrolled: RefCell<Vec<Cluster>>,
     /// See [`Self::settle`].
     home: Cell<u8>,
     /// All connections have this database.
@@ -42,11 +49,51 @@ impl Writer {
     /// `patience`: how long to try if no server answers.
     pub(super) fn open(groups: &[Target], patience: Duration) -> anyhow::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
-        let guard = runtime.enter();
+        let (guard, targets) = (runtime.enter(), groups.to_vec());
         let groups =
             groups.iter().map(|group| Cluster::open(group, patience)).collect::<anyhow::Result<_>>()?;
         drop(guard);
-        Ok(Self { runtime, groups, home: Cell::new(0), selected: Cell::new(0), now: RefCell::new(None) })
+        let (enrolled, home, selected, now) = Default::default();
+        Ok(Self { runtime, targets, patience, groups, enrolled, home, selected, now })
+    }
+
+    /// Opens a session in each group that writes for this run, and sends all data in these sessions from now on. The switch, an abort and the next run
+    /// close them. After that, nothing of this run can change keys, functions or scripts, not even in a database that accepts writes again.
+    pub(super) fn enrol(&self, membership: &Membership) -> anyhow::Result<()> {
+        let join = |target| join_run(target, self.patience, Some(membership), self.home().into());
+        let groups = self.targets.iter().map(|target| self.runtime.block_on(join(target)));
+        self.enrolled.replace(groups.collect::<anyhow::Result<_>>()?);
+        self.selected.set(self.home());
+        Ok(())
+    }
+
+    pub(super) fn is_enrolled(&self) -> bool {
+        !self.enrolled.borrow().is_empty()
+    }
+
+    /// The connection for the data of this group.
+    fn data(&self, group: usize) -> Cluster {
+        self.enrolled.borrow().get(group).unwrap_or(&self.groups[group]).clone()
+    }
+
+    /// Sends a step of a move to one group. Returns the answer, also an error.
+    pub(super) fn send_step(&self, group: usize, words: &[&str]) -> anyhow::Result<Frame> {
+        let command = [[&["IMPORT", "MOVE"], words].concat()];
+        let mut answers = self.in_group(group, self.runtime.block_on(self.groups[group].send(&command)))?;
+        answers.pop().context("the cluster has not answered IMPORT")
+    }
+
+    /// Adds to an error which group it concerns, and what the end of an enrolled session means.
+    fn in_group<T>(&self, group: usize, result: anyhow::Result<T>) -> anyhow::Result<T> {
+        let result = result.map_err(|error| {
+            let has_ended = self.is_enrolled() && error.to_string().contains("SESSIONEXPIRED");
+            if has_ended {
+                anyhow!("{OVERTAKEN}, or this one was idle for longer than its session lasts")
+            } else {
+                error
+            }
+        });
+        if self.count() == 1 { result } else { result.with_context(|| format!("group {}", group + 1)) }
     }
 
     /// The number of groups.
@@ -69,8 +116,7 @@ impl Writer {
 
     /// From now on, this database has the record.
     pub(super) fn settle(&self, home: u8) -> anyhow::Result<()> {
-        self.home.set(home);
-        self.select(home)
+        if self.home.replace(home) == home { Ok(()) } else { self.select(home) }
     }
 
     pub(super) fn select(&self, database: u8) -> anyhow::Result<()> {
@@ -83,11 +129,11 @@ impl Writer {
 
     /// The record of all groups together. `None` if one has no record.
     pub(super) fn record(&self) -> anyhow::Result<Option<Record>> {
-        let read = |group: &Cluster| {
-            let text = self.runtime.block_on(group.ask(&["GET", RECORD]))?;
+        let read = |group| {
+            let text = self.runtime.block_on(self.data(group).ask(&["GET", RECORD]))?;
             Ok(text.as_text().and_then(|text| serde_json::from_slice(text).ok()))
         };
-        let records = self.groups.iter().map(read).collect::<anyhow::Result<Vec<Option<Record>>>>()?;
+        let records = (0..self.count()).map(read).collect::<anyhow::Result<Vec<Option<Record>>>>()?;
         Ok(records.into_iter().reduce(|all, next| all?.and(&next?)).flatten())
     }
 
@@ -97,8 +143,7 @@ impl Writer {
         group: usize,
         commands: &[Vec<A>],
     ) -> anyhow::Result<Vec<Frame>> {
-        let answers = self.runtime.block_on(self.groups[group].send(commands));
-        if self.count() == 1 { answers } else { answers.with_context(|| format!("group {}", group + 1)) }
+        self.in_group(group, self.runtime.block_on(self.data(group).send(commands)))
     }
 
     /// The same, each to the groups that it concerns. Of several answers, an error counts, or else the first.
@@ -120,14 +165,14 @@ impl Writer {
                 places.push(place);
             }
         }
-        let send = |(group, (request, places)): (&Cluster, (BytesMut, Vec<usize>))| {
-            let group = group.clone();
+        let send = |(group, (request, places)): (usize, (BytesMut, Vec<usize>))| {
+            let group = self.data(group);
             (places, self.runtime.spawn(async move { group.send_encoded(request).await }))
         };
-        let sent: Vec<_> = self.groups.iter().zip(parts).map(send).collect();
+        let sent: Vec<_> = parts.into_iter().enumerate().map(send).collect();
         let mut all: Vec<Option<Frame>> = vec![None; commands.len()];
-        for (group, (places, answers)) in (1..).zip(sent) {
-            let answers = self.runtime.block_on(answers)?.with_context(|| format!("group {group}"))?;
+        for (group, (places, answers)) in sent.into_iter().enumerate() {
+            let answers = self.in_group(group, self.runtime.block_on(answers)?)?;
             for (place, answer) in places.into_iter().zip(answers) {
                 if all[place].is_none() || matches!(answer, Frame::Error(_)) {
                     all[place] = Some(answer);
@@ -172,8 +217,8 @@ impl Writer {
     /// Builds a large value for this key, or says why that is not possible.
     pub(super) fn build(&self, (database, key): &Name, pieces: Pieces) -> anyhow::Result<Result<(), String>> {
         self.select(*database)?;
-        let built =
-            self.runtime.block_on(self.groups[group_of(*database, key, self.count())].build(pieces))?;
+        let group = group_of(*database, key, self.count());
+        let built = self.in_group(group, self.runtime.block_on(self.data(group).build(pieces)))?;
         self.select(self.home())?;
         Ok(built)
     }

@@ -3,6 +3,7 @@
 mod backups;
 mod clients;
 mod cluster_ports;
+mod imported_users;
 mod importing;
 mod outages;
 mod plain_port;

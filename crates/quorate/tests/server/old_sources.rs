@@ -331,7 +331,7 @@ fn an_import_does_not_count_for_wait() {
 }
 
 /// Members of a Redis Cluster, each with a part of the slots.
-fn redis_cluster(slots: &[[&str; 2]]) -> Vec<Redis> {
+pub(crate) fn redis_cluster(slots: &[[&str; 2]]) -> Vec<Redis> {
     let start = |_| {
         Redis::start_as(&format!(
             "cluster-enabled yes\ncluster-port {}\nrepl-diskless-sync-delay 0\n",
