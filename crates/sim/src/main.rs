@@ -112,6 +112,9 @@ enum Command {
         /// Find every deliberate bug instead.
         #[arg(long)]
         sabotage: bool,
+        /// Two old servers with users compete for the same databases.
+        #[arg(long, conflicts_with = "sabotage")]
+        shared: bool,
     },
     /// Applications behind two proxies, in front of groups that die and return.
     Groups {
@@ -195,7 +198,9 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
         Command::Groups { from, count, sabotage: false } => cli::groups::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::moves::hunt(&mut out, from),
-        Command::Moves { from, count, sabotage: false } => cli::moves::run(&mut out, from, count),
+        Command::Moves { from, count, sabotage: false, shared } => {
+            cli::moves::run(&mut out, from, count, shared)
+        }
         Command::Explore => explore_all(&mut out),
         Command::Speed { from, count } => speed(&mut out, from, count),
         Command::Determinism { seed } => cli::determinism::compare(&mut out, seed),

@@ -1,6 +1,6 @@
 //! Moves between an old server and a cluster lose nothing, and the simulator would notice it.
 
-use quorate_sim::moves::{BUGS, hunt, run};
+use quorate_sim::moves::{BUGS, SHARED_BUGS, hunt, hunt_shared, run, run_shared};
 
 #[test]
 fn no_side_loses_a_number() {
@@ -15,6 +15,20 @@ fn every_rule_prevents_a_loss() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
+#[test]
+fn two_moves_that_share_databases_lose_nothing_and_bring_nothing_back() {
+    let run = |seed| run_shared(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}"));
+    let handed_over: usize = (1..=40).map(|seed| run(seed).handed_over).sum();
+    assert!(handed_over > 0, "no move has taken a database from the other");
+}
+
+#[test]
+fn every_rule_for_users_and_shared_databases_is_needed() {
+    let bugs = SHARED_BUGS.iter().map(|(bug, _)| *bug);
+    let missed: Vec<&str> = bugs.filter(|bug| hunt_shared(bug, 1).is_none()).collect();
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
+
 /// The code asks for a bug by its name, so a misspelled bug would never be on.
 #[test]
 fn the_code_knows_every_bug_by_name() {
@@ -24,7 +38,11 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../src/moves/old.rs"),
         include_str!("../src/moves/runs.rs"),
     );
-    let unknown: Vec<&str> =
-        BUGS.iter().map(|(bug, _)| *bug).filter(|bug| !code.contains(&format!("\"{bug}\""))).collect();
+    let unknown: Vec<&str> = BUGS
+        .iter()
+        .chain(&SHARED_BUGS)
+        .map(|(bug, _)| *bug)
+        .filter(|bug| !code.contains(&format!("\"{bug}\"")))
+        .collect();
     assert!(unknown.is_empty(), "no code asks for {unknown:?}");
 }

@@ -2,17 +2,19 @@
 
 use std::io;
 
-use quorate_sim::moves::{self, BUGS, Summary};
+use quorate_sim::moves::{self, BUGS, SHARED_BUGS, Summary};
 
-/// Returns false if a seed fails.
-pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result<bool> {
+/// Returns false if a seed fails. `is_shared`: two old servers compete for the same databases.
+pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bool) -> io::Result<bool> {
+    let run = if is_shared { moves::run_shared } else { moves::run };
     let mut all = Summary::default();
     for seed in from..from.saturating_add(count) {
-        match moves::run(seed) {
-            Ok(Summary { confirmed, taken_over, given_back }) => {
+        match run(seed) {
+            Ok(Summary { confirmed, taken_over, given_back, handed_over }) => {
                 all.confirmed += confirmed;
                 all.taken_over += taken_over;
                 all.given_back += given_back;
+                all.handed_over += handed_over;
             }
             Err(violation) => {
                 writeln!(out, "{violation}\nseed {seed} fails")?;
@@ -20,17 +22,21 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result
             }
         }
     }
-    let Summary { confirmed, taken_over, given_back } = all;
+    let Summary { confirmed, taken_over, given_back, handed_over } = all;
     writeln!(
         out,
         "{count} seeds pass: {confirmed} confirmed numbers; clusters took over {taken_over} times, old servers {given_back} times"
     )?;
+    if is_shared {
+        writeln!(out, "one move took a database from the other {handed_over} times")?;
+    }
     Ok(true)
 }
 
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
-    hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))
+    let is_found = hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))?;
+    Ok(hunt_all(out, &SHARED_BUGS, |bug| moves::hunt_shared(bug, from))? && is_found)
 }
 
 /// `hunt` returns the seed that finds a bug.

@@ -46,8 +46,12 @@ pub(crate) fn push(number: u64) -> Call {
 }
 
 fn call(words: &[&str]) -> Call {
+    call_in(0, words)
+}
+
+pub(super) fn call_in(database: u8, words: &[&str]) -> Call {
     let spec = commands::by_name(words[0].as_bytes()).expect("a command");
-    Call::new(0, spec, &words[1..])
+    Call::new(database, spec, &words[1..])
 }
 
 impl Cluster {
@@ -109,6 +113,10 @@ impl Cluster {
         self.machine.moves().last().cloned()
     }
 
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
     pub(crate) fn has_taken_over(&self) -> bool {
         self.machine.moves().last().is_some_and(|it| it.phase == Phase::TakenOver)
     }
@@ -117,15 +125,22 @@ impl Cluster {
         self.machine.now_ms()
     }
 
-    fn read(&self, words: &[&str]) -> Data {
+    fn read(&self, call: Call) -> Data {
         let limits = StateLimits::default();
         let (key_bytes_max, value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
         let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
-        self.machine.keyspace().read(&Command::Single(call(words)), &Context::new(limits, 0, 0))
+        self.machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0))
     }
 
     pub(crate) fn numbers(&self) -> Vec<u64> {
-        let Data::Array(numbers) = self.read(&["lrange", NUMBERS, "0", "-1"]) else { return Vec::new() };
+        self.list(0, NUMBERS)
+    }
+
+    /// The numbers in the list with this key.
+    pub(super) fn list(&self, database: u8, key: &str) -> Vec<u64> {
+        let Data::Array(numbers) = self.read(call_in(database, &["lrange", key, "0", "-1"])) else {
+            return Vec::new();
+        };
         let number = |reply: &Data| {
             let Data::Value(value) = reply else { return None };
             String::from_utf8_lossy(&value.to_bytes()).parse().ok()
@@ -135,7 +150,7 @@ impl Cluster {
 
     /// The record of the import.
     pub(crate) fn record(&self) -> Option<(u64, usize)> {
-        let Data::Value(value) = self.read(&["get", RECORD]) else { return None };
+        let Data::Value(value) = self.read(call(&["get", RECORD])) else { return None };
         let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
         let (history, position) = text.split_once(' ')?;
         Some((history.parse().ok()?, position.parse().ok()?))

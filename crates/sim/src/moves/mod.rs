@@ -3,12 +3,15 @@
 //!
 //! The order of steps is the real one ([`quorate_moving`]), and so is the state machine of the cluster. The old server, its replica and the copying of
 //! data are simulated. After each event, at most one side may accept writes. At the end, each confirmed number is there once.
+//!
+//! A second scene ([`run_shared`]) has two old servers that compete for the same databases, and users.
 
 mod applications;
 pub(crate) mod cluster;
 mod old;
 mod runs;
 mod scene;
+mod shared;
 
 use std::fmt;
 
@@ -34,6 +37,18 @@ pub const BUGS: [(&str, &str); 13] = [
     ("unpaused-first", "writes that have waited since the switch run in the old server"),
 ];
 
+/// The same for [`run_shared`].
+pub const SHARED_BUGS: [(&str, &str); 5] = [
+    ("taken-with-keys", "an import deletes the keys of another old server"),
+    ("begun-twice", "a first step that comes after the switch brings back deleted keys"),
+    (
+        "move-forgotten",
+        "a repeated import brings back deleted keys, because another move had taken their database",
+    ),
+    ("user-of-old-run", "a run that has slept through the switch brings back an old password"),
+    ("deleted-user-stays", "a user that the old server has deleted can log in to the cluster"),
+];
+
 /// A property that does not hold, and the last events before that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
@@ -55,6 +70,8 @@ pub struct Summary {
     pub confirmed: usize,
     pub taken_over: usize,
     pub given_back: usize,
+    /// How often a move has taken a database from another one.
+    pub handed_over: usize,
 }
 
 /// Runs one seed.
@@ -65,8 +82,25 @@ pub fn run(seed: u64) -> Result<Summary, Violation> {
     scene::Scene::new(seed).run()
 }
 
+/// Runs one seed with two old servers.
+///
+/// # Errors
+/// If a property does not hold.
+pub fn run_shared(seed: u64) -> Result<Summary, Violation> {
+    shared::Scene::new(seed).run()
+}
+
 /// Tries seeds until one fails with the bug and passes without it.
 pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
+    hunt_in(run, bug, from)
+}
+
+/// The same with two old servers.
+pub fn hunt_shared(bug: &'static str, from: u64) -> Option<u64> {
+    hunt_in(run_shared, bug, from)
+}
+
+fn hunt_in(run: fn(u64) -> Result<Summary, Violation>, bug: &'static str, from: u64) -> Option<u64> {
     (from..from + SEEDS).find(|seed| {
         quorate_raft::sabotage::turn_on(Some(bug));
         let with = run(*seed);
