@@ -35,8 +35,8 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
 
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
-    let is_found = hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))?;
-    Ok(hunt_all(out, &SHARED_BUGS, |bug| moves::hunt_shared(bug, from))? && is_found)
+    let is_found = hunt_all(out, &SHARED_BUGS, |bug| moves::hunt_shared(bug, from))?;
+    Ok(hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))? && is_found)
 }
 
 /// `hunt` returns the seed that finds a bug.

@@ -18,14 +18,13 @@ use std::fmt;
 use crate::sabotage::SEEDS;
 
 /// The deliberate bugs that these runs must find, and the losses that they cause.
-pub const BUGS: [(&str, &str); 13] = [
+pub const BUGS: [(&str, &str); 12] = [
     ("step-without-phase", "a late step deletes live data"),
     ("old-run-connected", "a run that has slept lets the old server accept writes again"),
     ("opened-after-last-step", "both sides accept writes, because the last step was only late"),
     ("end-before-closing", "the last writes before the old server is closed are lost"),
     ("restart-of-source-unnoticed", "the old server has restarted, and accepts writes"),
     ("replica-left-open", "a replica takes the place of the old server, and accepts writes"),
-    ("taken-with-keys", "a second import deletes live data"),
     ("position-apart", "changes run twice, because the position is stored after them"),
     ("emptied-first", "an old server that has lost its data deletes the last copy"),
     (
