@@ -87,7 +87,7 @@ function heard(relay, reply, error) {
 
 function isAnswerToMark(reply, error) {
   // Other errors answer commands of the client, because `PING` fails only for these reasons.
-  if (error) return isTemporary(reply) || isNotSent(error) || /^(NOPERM|NOAUTH)/.test(error);
+  if (error) return isTemporary(reply) || isNotSent(error) || /^(NOPERM.*'ping' command|NOAUTH)/.test(error);
   // In RESP2, a subscriber gets a list of `pong` and the text.
   if (lengthOf(reply) === 2) return texts(reply)[1]?.toString() === MARK;
   return String(reply) === `$${MARK.length}\r\n${MARK}\r\n`;

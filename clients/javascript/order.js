@@ -54,7 +54,8 @@ const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
 const FEED = "__changes@";
 
 const ROLES = {
-  multi: () => Role.MULTI,
+  // With arguments, it is refused and begins no transaction.
+  multi: (words) => (words.length === 1 ? Role.MULTI : Role.ORDINARY),
   exec: () => Role.EXEC,
   discard: () => Role.DISCARD,
   watch: () => Role.WATCH,

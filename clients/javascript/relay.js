@@ -394,8 +394,9 @@ class Relay {
     if (this.link !== Link.TALKING || this.answered === this.sent) return true;
     const command = this.commands.at(this.answered);
     // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
-    // with `CLUSTERDOWN`, and run nothing more.
-    if (this.answered + 1 < this.sent) return isRead(command.frame) || changesSettings(command);
+    // with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+    const isTransaction = this.isCollecting || command.role === Role.MULTI;
+    if (this.answered + 1 < this.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
     // This attempt has not reached a server.
     if (this.isCounted) command.sends -= 1;
     return true;

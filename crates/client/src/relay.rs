@@ -349,8 +349,11 @@ impl Relay {
     /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs those after it has answered
     /// with [`UNSENT`], so sending the write again would change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more.
     fn may_be_overtaken(&self) -> bool {
-        let is_write = |order: &Order| !order.is_read() && !order.changes_settings();
+        // A transaction is always sent again, because its other commands must not run without this one.
+        let is_write =
+            |order: &Order| !order.is_read() && !order.changes_settings() && order.role != Role::Multi;
         self.link == Link::Talking
+            && !self.is_collecting
             && self.answered + 1 < self.sent
             && is_write(&self.commands[self.answered].order)
     }

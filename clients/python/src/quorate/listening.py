@@ -15,8 +15,8 @@ from .state import State
 
 # The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
 MARK = b"no more messages"
-# `PING` fails only for these reasons.
-REFUSALS_OF_MARK = (*TEMPORARY, b"NOPERM", b"NOAUTH", NOT_SENT)
+# `PING` fails only for these reasons, or for lack of a permission.
+REFUSALS_OF_MARK = (*TEMPORARY, b"NOAUTH", NOT_SENT)
 # These commands change the connection.
 BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.SILENCE)
 
@@ -102,7 +102,8 @@ def heard_last(relay: State, reply: bytes, error: bytes | None) -> None:
 
 def _is_answer_to_mark(reply: bytes, error: bytes | None) -> bool:
     if error is not None:
-        return error.startswith(REFUSALS_OF_MARK)
+        may_not_ping = error.startswith(b"NOPERM") and b"'ping' command" in error
+        return may_not_ping or error.startswith(REFUSALS_OF_MARK)
     # In RESP2, a subscriber gets a list of `pong` and the text.
     if reply.startswith(b"*2\r\n"):
         return list(islice(texts(reply), 1, 2)) == [MARK]

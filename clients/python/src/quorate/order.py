@@ -71,6 +71,9 @@ def role_of(words: list[bytes]) -> Role:
     name, first = words[0], words[1] if len(words) > 1 else b""
     if name.endswith(b"subscribe") or name == b"session" and first == b"use":
         return Role.LISTEN
+    if name == b"multi" and len(words) > 1:
+        # It is refused, and begins no transaction.
+        return Role.ORDINARY
     if name == b"hello":
         return Role.LOGIN if b"auth" in words else Role.SETTING
     if name == b"client" and first in CLIENT_SETTINGS:

@@ -405,8 +405,9 @@ class Relay(State):
             command = self._next_to_answer()
             if self.answered + 1 < self.sent:
                 # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
-                # proxies answer with `CLUSTERDOWN`, and run nothing more.
-                return command.only_reads or command.changes_settings
+                # proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+                is_transaction = self.is_collecting or command.role is Role.MULTI
+                return is_transaction or command.only_reads or command.changes_settings
             if self.is_counted:
                 # This attempt has not reached a server.
                 command.sends -= 1

@@ -1,6 +1,7 @@
 //! While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at
 //! which the last subscription has ended, because it numbers the commands again from then on.
 
+use memchr::memmem;
 use quorate_resp::encode_command;
 
 use super::order::{Order, Role};
@@ -116,7 +117,8 @@ fn is_answer_to_mark(reply: &impl Reply) -> bool {
     if let Some(error) = reply.error() {
         // Other errors answer commands of the client, because `PING` fails only for these reasons.
         let is_refusal = |word: &&str| error.starts_with(word.as_bytes());
-        return Relay::is_temporary(error) || ["NOPERM", "NOAUTH", UNSENT].iter().any(is_refusal);
+        let may_not_ping = error.starts_with(b"NOPERM") && memmem::find(error, b"'ping' command").is_some();
+        return Relay::is_temporary(error) || may_not_ping || ["NOAUTH", UNSENT].iter().any(is_refusal);
     }
     // In RESP2, a subscriber gets a list of `pong` and the text.
     let text = if reply.length() == Some(2) { reply.second_text() } else { reply.text() };

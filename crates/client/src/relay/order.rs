@@ -71,7 +71,8 @@ impl Order {
         let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         drop(words);
         order.role = match &*name {
-            b"multi" => Role::Multi,
+            // With arguments, it is refused and begins no transaction.
+            b"multi" if self::words(&order.bytes).nth(1).is_none() => Role::Multi,
             b"exec" => Role::Exec,
             b"once" if order.wraps_exec() => Role::Exec,
             b"discard" => Role::Discard,

@@ -31,20 +31,17 @@ struct Scenario {
     record: String,
 }
 
-/// Names the seed if the relay or the model panics.
-struct Seed(u64);
-
-impl Drop for Seed {
+/// Shows the seed and the steps if the relay or the model panics.
+impl Drop for Scenario {
     #[allow(clippy::print_stderr, reason = "it belongs to the output of a failed test")]
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("replay: QUORATE_RELAY_SEEDS_FROM={} QUORATE_RELAY_SEEDS=1", self.0);
+            eprintln!("{}", self.record);
         }
     }
 }
 
 pub(crate) fn record(seed: u64) -> String {
-    let _seed = Seed(seed);
     let mut dice = Dice(seed);
     let window = dice.pick(&[2, 3, 7, 1_000]);
     let mut scenario = Scenario {
@@ -61,7 +58,7 @@ pub(crate) fn record(seed: u64) -> String {
     let (faults, crashes) = (scenario.dice.pick(&[3, 10, 20]), scenario.dice.pick(&[20, 90]));
     for _ in 0..TURNS {
         match scenario.dice.below(100) {
-            _ if scenario.relay.is_over() => return scenario.record,
+            _ if scenario.relay.is_over() => return std::mem::take(&mut scenario.record),
             roll if roll < faults => scenario.fail(crashes),
             // Most applications wait for their answers.
             roll if roll >= if scenario.relay.is_idle() { 65 } else { 94 } => scenario.send(),
@@ -71,11 +68,11 @@ pub(crate) fn record(seed: u64) -> String {
     scenario.cluster.failures = 0;
     for _ in 0..LAST_TURNS_MAX {
         if scenario.relay.is_over() || scenario.relay.is_idle() {
-            return scenario.record;
+            return std::mem::take(&mut scenario.record);
         }
         scenario.proceed();
     }
-    panic!("a command gets no answer:\n{}", scenario.record);
+    panic!("a command gets no answer");
 }
 
 fn shown(bytes: &[u8]) -> String {

@@ -132,7 +132,7 @@ impl Connection {
         match texts[..] {
             ["subscribe", "secret"] => return "-NOPERM no such channel^".to_owned(),
             [name, ..] if name.ends_with("subscribe") => return self.subscribe(name, &texts[1..]),
-            ["ping", _] if fails => return "-NOPERM no ping^".to_owned(),
+            ["ping", _] if fails => return "-NOPERM no permissions to run the 'ping' command^".to_owned(),
             ["ping", ..] if is_limited => return format!("*2^$4^pong^{}", bulk(texts.get(1).unwrap_or(&""))),
             ["ping", text] => return bulk(text),
             ["reset"] => self.subscriptions.clear(),
