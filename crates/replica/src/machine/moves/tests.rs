@@ -261,7 +261,9 @@ fn only_the_current_run_writes_users_and_only_before_the_switch() {
 fn a_move_deletes_only_the_users_that_it_has_copied_last() {
     let mut cluster = Cluster::new(LEVEL_OF_COPIED_USERS);
     let [first, second] = [1, 2].map(|number| {
-        cluster.begin(number, 1 << number, false).unwrap();
+        let (session, run) =
+            (cluster.open(), RunName { source: format!("old:{number}").into(), ..run(number) });
+        cluster.step(MoveStep::Begin { session, run, databases: 1 << number, replaces: false });
         (number, number, Phase::Copying)
     });
     for (run, name) in [(first, "ann"), (first, "bob"), (second, "bob")] {
