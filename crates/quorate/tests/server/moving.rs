@@ -95,8 +95,11 @@ impl Import {
             .spawn()
             .unwrap();
         let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
-        let has_copied = said.by_ref().map_while(Result::ok).any(|line| line.contains("changes follow"));
-        assert!(has_copied, "the copy has ended early");
+        let mut lines = Vec::new();
+        let read = said.by_ref().map_while(Result::ok);
+        let has_copied =
+            read.inspect(|line| lines.push(line.clone())).any(|line| line.contains("changes follow"));
+        assert!(has_copied, "the copy has ended early: {lines:#?}");
         thread::spawn(move || said.for_each(drop));
         Self(child)
     }
