@@ -86,8 +86,7 @@ function heard(relay, reply, error) {
 }
 
 function isAnswerToMark(reply, error) {
-  // Other errors answer commands of the client, because `PING` fails only for these reasons.
-  if (error) return isTemporary(reply) || isNotSent(error) || /^(NOPERM.*'ping' command|NOAUTH)/.test(error);
+  if (error) return /^NOPERM.*'ping' command/.test(error);
   // In RESP2, a subscriber gets a list of `pong` and the text.
   if (lengthOf(reply) === 2) return texts(reply)[1]?.toString() === MARK;
   return String(reply) === `$${MARK.length}\r\n${MARK}\r\n`;
@@ -97,6 +96,8 @@ function isAnswerToMark(reply, error) {
 function heardLast(relay, reply, error) {
   if (!isAnswerToMark(reply, error)) {
     relay.listener.note(reply);
+    // These errors can answer the `PING` or a command of the client, so later replies could go to the wrong commands.
+    relay.isOver ||= isTemporary(reply) || isNotSent(error) || error.startsWith("NOAUTH");
     relay.toClient.push(reply);
   } else if (relay.listener.isSubscribed) {
     // A command that was already on its way has subscribed again.

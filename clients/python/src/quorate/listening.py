@@ -15,8 +15,8 @@ from .state import State
 
 # The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
 MARK = b"no more messages"
-# `PING` fails only for these reasons, or for lack of a permission.
-REFUSALS_OF_MARK = (*TEMPORARY, b"NOAUTH", NOT_SENT)
+# These errors can answer that `PING` or a command of the client, so later replies could go to the wrong commands.
+UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
 # These commands change the connection.
 BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.SILENCE)
 
@@ -92,6 +92,7 @@ def heard_last(relay: State, reply: bytes, error: bytes | None) -> None:
     """A reply that comes while the relay waits for the answer to its `PING`."""
     if not _is_answer_to_mark(reply, error):
         note(relay, reply)
+        relay.is_over |= error is not None and error.startswith(UNCLEAR)
         relay.to_client.append(reply)
     elif relay.has_channels or relay.has_shards:
         # A command that was already on its way has subscribed again.
@@ -102,8 +103,7 @@ def heard_last(relay: State, reply: bytes, error: bytes | None) -> None:
 
 def _is_answer_to_mark(reply: bytes, error: bytes | None) -> bool:
     if error is not None:
-        may_not_ping = error.startswith(b"NOPERM") and b"'ping' command" in error
-        return may_not_ping or error.startswith(REFUSALS_OF_MARK)
+        return error.startswith(b"NOPERM") and b"'ping' command" in error
     # In RESP2, a subscriber gets a list of `pong` and the text.
     if reply.startswith(b"*2\r\n"):
         return list(islice(texts(reply), 1, 2)) == [MARK]

@@ -103,6 +103,13 @@ impl Relay {
     pub(super) fn heard_last<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         if !is_answer_to_mark(&reply) {
             self.listener.note(&reply);
+            // These errors can answer the `PING` or a command of the client, so later replies could go to the wrong commands.
+            let is_unclear = |error: &[u8]| {
+                Self::is_temporary(error)
+                    || error.starts_with(b"NOAUTH")
+                    || error.starts_with(UNSENT.as_bytes())
+            };
+            self.is_over |= reply.error().is_some_and(is_unclear);
             out.client.push(Answer::Reply(reply));
         } else if self.listener.is_subscribed() {
             // A command that was already on its way has subscribed again.
@@ -115,10 +122,7 @@ impl Relay {
 
 fn is_answer_to_mark(reply: &impl Reply) -> bool {
     if let Some(error) = reply.error() {
-        // Other errors answer commands of the client, because `PING` fails only for these reasons.
-        let is_refusal = |word: &&str| error.starts_with(word.as_bytes());
-        let may_not_ping = error.starts_with(b"NOPERM") && memmem::find(error, b"'ping' command").is_some();
-        return Relay::is_temporary(error) || may_not_ping || ["NOAUTH", UNSENT].iter().any(is_refusal);
+        return error.starts_with(b"NOPERM") && memmem::find(error, b"'ping' command").is_some();
     }
     // In RESP2, a subscriber gets a list of `pong` and the text.
     let text = if reply.length() == Some(2) { reply.second_text() } else { reply.text() };
