@@ -92,9 +92,10 @@ impl Client {
         let is_known = watched.is_some();
         let transaction = Transaction { watched: watched.unwrap_or_default(), commands };
         let command = keyspace::Command::Transaction(Box::new(transaction));
-        let numbered = self.once(&command);
-        let operation = match numbered {
-            _ if is_known => transaction::operation(command, once.or(numbered)),
+        // The reply to `ONCE … EXEC` is stored under the number that it names, even if the connection continues another session.
+        let once = once.or(self.once(&command));
+        let operation = match once {
+            _ if is_known => transaction::operation(command, once),
             // It may have run on another connection. If not, it never will.
             Some(once) => once.discard(),
             None => {

@@ -119,3 +119,23 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
     ];
     assert_eq!(driver.out.client[4..], replies.map(Answer::Reply));
 }
+
+/// A relay repeats the transaction on a new connection, without its `WATCH`. The answer nil would make the application run it again.
+#[test]
+fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let server = crate::support::Plan::alone(folder.path()).start();
+    server.serving();
+    let [of_relay, of_client] = [(); 2].map(|()| text(&server.client().call(&["SESSION", "OPEN"])));
+    let transaction = |beginning: &[&[&str]]| {
+        let mut client = server.client();
+        for command in beginning.iter().copied().chain([&["MULTI"][..], &["INCR", "n"]]) {
+            assert!(matches!(client.call(command), Frame::Simple(_)), "{command:?}");
+        }
+        client.call(&["ONCE", &of_client, "1", "0", "EXEC"])
+    };
+    let ran = Frame::Array(vec![Frame::Integer(1)]);
+    assert_eq!(transaction(&[&["SESSION", "USE", &of_relay, "1", "0"], &["WATCH", "n"]]), ran);
+    assert_eq!(transaction(&[&["SESSION", "USE", &of_relay, "2", "4", "WATCHED"]]), ran);
+    assert_eq!(text(&server.client().call(&["GET", "n"])), "1");
+}
