@@ -69,6 +69,16 @@
 
 #![forbid(unsafe_code)]
 
+/// Lets a deliberate bug replace the result of a function. Without the feature `sabotage`, it is nothing.
+macro_rules! sabotage {
+    ($wrong:ident($($argument:expr),*)) => {
+        #[cfg(feature = "sabotage")]
+        if let Some(wrong) = crate::sabotage::$wrong($($argument),*) {
+            return wrong;
+        }
+    };
+}
+
 mod attempts;
 pub mod blocking;
 #[cfg(feature = "redis")]
@@ -84,6 +94,8 @@ pub mod pipeline;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod relay;
+#[cfg(feature = "sabotage")]
+mod sabotage;
 mod servers;
 mod session;
 #[cfg(feature = "redis")]

@@ -141,6 +141,7 @@ impl Command {
     }
 
     fn changes_settings(&self) -> bool {
+        sabotage!(changes_settings());
         self.order.changes_settings() || self.transaction.iter().any(Self::changes_settings)
     }
 }

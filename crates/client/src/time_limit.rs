@@ -69,6 +69,7 @@ impl TimeLimit {
     /// The server cannot be reached, has crashed, or has failed a health check. `since_ms` is the current time, or an earlier one if the
     /// caller knows that no server has served since then.
     pub fn server_failed(&mut self, since_ms: u64) {
+        sabotage!(server_failed());
         let earlier_ms = self.failing_since_ms.filter(|_| self.prospect != Prospect::Well);
         self.failing_since_ms = Some(earlier_ms.map_or(since_ms, |earlier_ms| earlier_ms.min(since_ms)));
         self.prospect = Prospect::Failing;

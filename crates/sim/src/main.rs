@@ -116,7 +116,7 @@ enum Command {
         #[arg(long, conflicts_with = "sabotage")]
         shared: bool,
     },
-    /// Applications behind two proxies, in front of groups that die and return.
+    /// Applications behind two proxies, in front of groups whose servers are killed and frozen.
     Groups {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
@@ -127,6 +127,9 @@ enum Command {
         /// Find every deliberate bug instead.
         #[arg(long)]
         sabotage: bool,
+        /// Print what applications, proxies and servers send each other during the first seed.
+        #[arg(long, conflicts_with = "sabotage")]
+        trace: bool,
     },
     /// Tries every order of events of three real nodes. Takes minutes and up to half a gigabyte of memory.
     Explore,
@@ -196,7 +199,8 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             sabotage::command::one(&mut out, &name.unwrap_or_default(), from, seeds)
         }
         Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
-        Command::Groups { from, count, sabotage: false } => cli::groups::run(&mut out, from, count),
+        Command::Groups { from, trace: true, .. } => cli::groups::trace(&mut out, from),
+        Command::Groups { from, count, .. } => cli::groups::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::moves::hunt(&mut out, from),
         Command::Moves { from, count, sabotage: false, shared } => {
             cli::moves::run(&mut out, from, count, shared)

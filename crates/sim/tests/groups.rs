@@ -20,3 +20,9 @@ fn every_rule_prevents_harm() {
     let missed: Vec<&str> = BUGS.iter().map(|(bug, ..)| *bug).filter(|bug| hunt(bug, 1).is_none()).collect();
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
+
+/// The server refuses the second `SSUBSCRIBE` of a pipeline while the relay waits for the answer to its own `PING`.
+#[test]
+fn a_subscriber_does_not_hang_if_its_group_fails_between_two_subscriptions() {
+    run(736).unwrap();
+}

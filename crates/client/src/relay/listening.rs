@@ -42,6 +42,7 @@ impl Listener {
     }
 
     fn is_subscribed(&self) -> bool {
+        sabotage!(is_subscribed());
         self.has_channels || self.has_shards
     }
 }
@@ -121,6 +122,7 @@ impl Relay {
 }
 
 fn is_answer_to_mark(reply: &impl Reply) -> bool {
+    sabotage!(is_answer_to_mark(reply));
     if let Some(error) = reply.error() {
         return error.starts_with(b"NOPERM") && memmem::find(error, b"'ping' command").is_some();
     }

@@ -118,11 +118,13 @@ impl Order {
 
     /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay.
     pub(crate) fn names_session(&self) -> bool {
+        sabotage!(names_session());
         self.is_once() || self.is_named(b"session")
     }
 
     /// Whether the command in `ONCE <session> <sequence> <acknowledged> <command>` is `EXEC`.
     fn wraps_exec(&self) -> bool {
+        sabotage!(wraps_exec());
         words(&self.bytes).nth(4).is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
     }
 

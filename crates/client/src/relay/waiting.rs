@@ -13,6 +13,7 @@ impl Relay {
     /// The connection was idle for a while, so it may have ended unnoticed, and the session may have expired. The next command is sent
     /// only after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
     pub fn was_idle(&mut self) {
+        sabotage!(was_idle());
         if self.link == Link::Talking && self.commands.is_empty() {
             self.kept = self.kept.max(self.kept_max);
         }

@@ -10,6 +10,7 @@ const GIVEN_UP: [&[u8]; 2] = [b"-INDOUBT", b"-ERR the command was not sent"];
 impl Router {
     /// A line has sent this reply, and the router has expected it for this reason.
     pub(super) fn end_if_setting_is_given_up(&mut self, expected: &Expected, reply: &[u8]) {
+        sabotage!(end_if_setting_is_given_up());
         if !GIVEN_UP.iter().any(|start| reply.starts_with(start)) {
             return;
         }

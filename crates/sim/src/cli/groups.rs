@@ -19,6 +19,12 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result
     Ok(writes.is_ok())
 }
 
+/// Runs one seed and prints its trace. Returns false if it fails.
+pub(crate) fn trace(out: &mut impl io::Write, seed: u64) -> io::Result<bool> {
+    out.write_all(groups::trace(seed).as_bytes())?;
+    run(out, seed, 1)
+}
+
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
     super::moves::hunt_all(out, &BUGS.map(|(bug, about, _)| (bug, about)), |bug| groups::hunt(bug, from))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_client::relay::UNSENT;
 use quorate_resp::Frame;
 use quorate_routing::{GroupSet, Output, Router};
 
@@ -42,6 +43,8 @@ pub(super) struct Application {
     listens: bool,
     /// It has no wish to end its subscription.
     stays: bool,
+    /// Its last answer says that a `SELECT` or a login was given up, so the router must disconnect it.
+    pub(super) has_lost_setting: bool,
     /// The numbers of its writes that have run.
     pub(super) written: BTreeSet<u64>,
     /// Messages that it must still get.
@@ -60,6 +63,7 @@ impl Application {
             user: String::new(),
             listens: false,
             stays: false,
+            has_lost_setting: false,
             written: BTreeSet::new(),
             owed: BTreeSet::new(),
         }
@@ -148,6 +152,8 @@ impl Application {
         if !is_right {
             return Err(format!("{expected:?} is answered with {frame:?}"));
         }
+        self.has_lost_setting = matches!(expected, Expected::Database(_) | Expected::User(_))
+            && error.is_some_and(|text| text.starts_with(UNSENT.as_bytes()));
         match expected {
             _ if error.is_some() => {}
             Expected::Database(database) => self.database = database,

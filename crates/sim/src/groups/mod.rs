@@ -1,17 +1,20 @@
-//! Several groups, and what stands between them and their clients. Each seed runs four scenes:
+//! Several groups, and what stands between them and their clients. Each seed runs five scenes:
 //!
 //! | module | what happens | real | model |
 //! |---|---|---|---|
+//! | `outages` | servers and proxies are killed and frozen, also for longer than every time limit | groups of three replicas, `Clients`, routers, relays, time limits | sockets, health checks, the table of commands |
 //! | `scene` | applications behind two proxies, while groups die and return | routers, the data of the groups | the servers with their relays |
 //! | `packages` | applications with sessions, while proxies die, too | their relays, routers, state machines | how a server counts commands |
 //! | `restores` | backups are restored beside living groups | what servers and proxies decide | everything else |
 //! | `import` | another cluster moves into two groups | the order of steps, state machines | the copying of data |
 //!
-//! A group is one server here that never forgets anything: the main simulation shows that its servers together are that.
+//! Only `outages` has real groups. In the other scenes, a group is one server that never forgets anything, so they try many more orders of
+//! events in the same time.
 
 mod application;
 mod group;
 mod import;
+mod outages;
 mod packages;
 mod restores;
 mod scene;
@@ -25,16 +28,30 @@ use crate::sabotage::SEEDS;
 type Scene = fn(u64) -> Result<u64, String>;
 
 const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
-const SCENES: [Scene; 4] = [ROUTING, packages::run, restores::run, import::run];
+const SCENES: [Scene; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 23] = [
+pub const BUGS: [(&str, &str, Scene); 37] = [
+    ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
+    ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
+    ("proxy-waits-for-frozen-servers", "the same for --wait alone", outages::run),
+    ("package-waits-for-frozen-servers", "the same for retry_for alone", outages::run),
+    ("idle-connection-trusted", "a write gets SESSIONEXPIRED although it was never sent", outages::run),
+    ("health-check-names-key", "one failed group makes all proxies look dead", outages::run),
+    ("once-exec-ends-nothing", "after an outage, a write is answered with QUEUED", outages::run),
+    ("closed-session-resent", "ONCE with a closed session is sent until the time ends", outages::run),
+    ("given-up-setting-forgotten", "after an outage, writes land in database 0", outages::run),
+    ("round-waits-for-failed-group", "a write for a healthy group waits behind SESSION OPEN", outages::run),
+    ("flush-without-a-part", "FLUSHALL runs in some groups, although all are healthy", outages::run),
+    ("script-in-one-group", "EVALSHA fails in another group than EVAL", outages::run),
+    ("script-missed-for-good", "the same in a group that was down", outages::run),
     ("group-of-settings", "a restored group answers for the wrong keys", restores::run),
     ("declared-keys-only", "a script writes a key in a group in which no client reads it", ROUTING),
     ("next-group-at-once", "a worker finds a job without its data", ROUTING),
     ("login-in-one-group", "a command runs with the permissions of another user", ROUTING),
     ("database-in-one-group", "a command runs in another database", ROUTING),
     ("transaction-without-multi", "the commands of a transaction run one by one", ROUTING),
+    ("on-after-given-up-setting", "after an outage, commands run in another database", ROUTING),
     ("numbers-of-one-group", "a repeated write has another number, and runs twice", packages::run),
     ("on-after-expiry", "a later write runs, and again in the next session", packages::run),
     ("used-session-extended", "a repeat finds no session, and the application gets an error", packages::run),
@@ -60,6 +77,11 @@ pub const BUGS: [(&str, &str, Scene); 23] = [
 /// The property that does not hold.
 pub fn run(seed: u64) -> Result<Vec<u64>, String> {
     SCENES.iter().map(|scene| scene(seed)).collect()
+}
+
+/// What the processes of the scene with real groups send each other during this seed.
+pub fn trace(seed: u64) -> String {
+    outages::trace(seed)
 }
 
 /// Tries seeds until one fails with the bug and passes without it.

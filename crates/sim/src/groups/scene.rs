@@ -180,10 +180,14 @@ impl Scene {
             application.reads(&frame, &self.groups)?;
         }
         if application.router.is_over() {
-            if !application.is_subscriber() {
+            let is_subscriber = application.is_subscriber();
+            if !is_subscriber && !application.has_lost_setting {
                 return Err("a client without subscriptions is disconnected".to_owned());
             }
-            *application = Application::new(self.groups.len() as u8, self.serving[at % PROXIES], true);
+            *application =
+                Application::new(self.groups.len() as u8, self.serving[at % PROXIES], is_subscriber);
+        } else if application.has_lost_setting {
+            return Err("a client stays connected although its setting was given up".to_owned());
         }
         Ok(())
     }

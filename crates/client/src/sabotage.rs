@@ -1,0 +1,40 @@
+//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work.
+
+use quorate_raft::sabotage::is_on;
+
+use crate::relay::Reply;
+
+/// The relay takes the end of one kind of subscriptions for the end of all, …
+pub(crate) fn is_subscribed() -> Option<bool> {
+    is_on("subscription-kinds-mixed").then_some(false)
+}
+
+/// … so it does not expect the list with which a server answers the `PING` of a subscriber.
+pub(crate) fn is_answer_to_mark(reply: &impl Reply) -> Option<bool> {
+    (is_on("subscription-kinds-mixed") && reply.length().is_some()).then_some(false)
+}
+
+/// `ONCE … EXEC` does not end the transaction for the relay.
+pub(crate) fn wraps_exec() -> Option<bool> {
+    is_on("once-exec-ends-nothing").then_some(false)
+}
+
+/// The relay takes `SESSIONEXPIRED` for the end of its own session, although the command names another one.
+pub(crate) fn names_session() -> Option<bool> {
+    is_on("closed-session-resent").then_some(false)
+}
+
+/// The client stays connected although its `SELECT` was given up.
+pub(crate) fn changes_settings() -> Option<bool> {
+    is_on("given-up-setting-forgotten").then_some(false)
+}
+
+/// The first write after a long pause is sent at once, so it counts as an attempt even if the connection has ended long ago.
+pub(crate) fn was_idle() -> Option<()> {
+    is_on("idle-connection-trusted").then_some(())
+}
+
+/// A server that fails its health check does not start the time limit.
+pub(crate) fn server_failed() -> Option<()> {
+    is_on("silence-is-no-failure").then_some(())
+}

@@ -1,0 +1,272 @@
+//! Applications in front of one to three real groups, while servers and proxies are killed and frozen. Some outages are longer than every
+//! time limit: `--wait` of the proxies, `retry_for` of the packages, and the life of a session.
+//!
+//! | module | content |
+//! |---|---|
+//! | `network` | the clock and the connections |
+//! | `faults` | the outages, and what "healthy" means |
+//! | `server`, `dispatch` | a real replica with the real `Clients` |
+//! | `uplink`, `health` | a real relay with its connection, and health checks |
+//! | `proxy`, `line` | a proxy with real routers |
+//! | `package` | a client library of Quorate |
+//! | `application` | the promises about time limits and healthy groups |
+//! | `workload` | the commands, and the check that each write runs once, in its order and in its database |
+
+mod application;
+mod dispatch;
+mod faults;
+mod health;
+mod line;
+mod network;
+mod package;
+mod proxy;
+mod server;
+mod uplink;
+mod workload;
+
+use quorate_client::relay::SESSION_TTL_MS;
+use quorate_keyspace::{Call, Command, Context, Limits, Placement, Reply, commands};
+use quorate_replica::{Event, Machine};
+use quorate_storage::Incarnation;
+
+use super::text;
+use crate::world::prng::Prng;
+use crate::world::schedule::{MS, Micros, SECOND};
+use application::Application;
+use faults::{Fault, Record, State};
+use network::{Happening, Network, Process};
+use proxy::Proxy;
+use server::{GROUP_SIZE, Server, TICK};
+
+const APPLICATIONS: usize = 8;
+const PROXIES: usize = 2;
+/// The applications go on for this time after the last repair.
+const LAST_COMMANDS: Micros = 7 * SECOND;
+
+/// What the operator has chosen.
+#[derive(Clone, Copy, Debug)]
+struct Settings {
+    groups: u8,
+    /// `--wait` of the proxies.
+    wait: Micros,
+    /// `retry_for` of the packages.
+    retry_for: Micros,
+}
+
+impl Settings {
+    const SESSION_LIFE: Micros = SESSION_TTL_MS * MS / dispatch::SESSION_FACTOR;
+}
+
+fn proxies() -> Vec<Process> {
+    (0..PROXIES).map(Process::Proxy).collect()
+}
+
+struct Scene {
+    settings: Settings,
+    network: Network,
+    record: Record,
+    servers: Vec<Server>,
+    proxies: [Option<Proxy>; PROXIES],
+    applications: Vec<Application>,
+    /// The applications send nothing after this time.
+    end: Micros,
+}
+
+pub(super) fn run(seed: u64) -> Result<u64, String> {
+    Scene::new(seed, false).run()
+}
+
+/// Everything that the processes send each other during this seed, except health checks and messages between servers.
+pub(super) fn trace(seed: u64) -> String {
+    let mut scene = Scene::new(seed, true);
+    // The caller learns the result from a run without a trace.
+    let _ = scene.run();
+    scene.network.trace.unwrap_or_default()
+}
+
+impl Scene {
+    fn new(seed: u64, is_traced: bool) -> Self {
+        let mut prng = Prng::new(seed);
+        let settings = Settings {
+            groups: [1, 1, 2, 2, 3][prng.below(5) as usize],
+            wait: prng.between(4, 12) * SECOND,
+            retry_for: prng.between(5, 10) * SECOND,
+        };
+        let placements = (1..=settings.groups).filter_map(|group| Placement::new(group, settings.groups));
+        let servers = placements.flat_map(|placement| [placement; GROUP_SIZE]).enumerate();
+        let servers = servers
+            .map(|(place, placement)| Server::new(place, placement, Incarnation(prng.draw())))
+            .collect();
+        let mut network = Network::new(prng, is_traced);
+        network.note(format_args!("{settings:?}"));
+        let end = faults::plan(settings, &mut network) + LAST_COMMANDS;
+        let applications =
+            (0..APPLICATIONS).map(|place| Application::new(place, settings, &mut network)).collect();
+        Self {
+            settings,
+            network,
+            record: Record::default(),
+            servers,
+            proxies: Default::default(),
+            applications,
+            end,
+        }
+    }
+
+    fn run(&mut self) -> Result<u64, String> {
+        self.processes().try_for_each(|process| self.repair(process))?;
+        self.network.schedule.at(0, Happening::Tick);
+        // The time limit of the commands ends this loop.
+        while self.network.now() < self.end || !self.applications.iter().all(Application::is_idle) {
+            match self.network.schedule.next().expect("each tick schedules the next one") {
+                Happening::Tick => self.tick()?,
+                Happening::Wake(process) => self.wake(process)?,
+                Happening::ForReplica(place, event) => {
+                    self.servers[place].give(event);
+                    self.wake(Process::Server(place))?;
+                }
+                Happening::Fault(fault) => self.strike(fault)?,
+            }
+        }
+        self.check_lists()?;
+        Ok(self.applications.iter().map(|application| application.workload.confirmed()).sum())
+    }
+
+    /// The servers and the proxies.
+    fn processes(&self) -> impl Iterator<Item = Process> + use<> {
+        (0..self.servers.len()).map(Process::Server).chain((0..PROXIES).map(Process::Proxy))
+    }
+
+    fn tick(&mut self) -> Result<(), String> {
+        self.network.schedule.after(TICK, Happening::Tick);
+        for (place, server) in self.servers.iter_mut().enumerate() {
+            if self.record.state(Process::Server(place)) == State::Running {
+                server.give(Event::Tick);
+            }
+        }
+        self.processes()
+            .chain((0..APPLICATIONS).map(Process::Application))
+            .try_for_each(|process| self.wake(process))
+    }
+
+    fn wake(&mut self, process: Process) -> Result<(), String> {
+        let network = &mut self.network;
+        match process {
+            Process::Application(place) => {
+                let result = self.applications[place].work(network.now() < self.end, &self.record, network);
+                result.map_err(|violation| format!("{process:?} at {} ms: {violation}", network.now() / MS))
+            }
+            _ if self.record.state(process) != State::Running => Ok(()),
+            Process::Server(place) => self.servers[place].work(network),
+            Process::Proxy(place) => {
+                self.proxies[place].iter_mut().for_each(|proxy| proxy.work(network));
+                Ok(())
+            }
+        }
+    }
+
+    fn strike(&mut self, fault: Fault) -> Result<(), String> {
+        let now = self.network.now();
+        self.network.note(format_args!("{fault:?}"));
+        match fault {
+            Fault::Kill(process) if self.record.state(process) != State::Dead => self.kill(process),
+            Fault::Freeze(process) if self.record.state(process) == State::Running => {
+                self.record.set(process, State::Frozen, now);
+            }
+            Fault::Repair(process) if self.record.state(process) != State::Running => self.repair(process)?,
+            Fault::Rush => {
+                self.applications.iter_mut().for_each(|application| application.hurry(now));
+                (0..APPLICATIONS).try_for_each(|place| self.wake(Process::Application(place)))?;
+            }
+            // Outages can overlap.
+            Fault::Kill(_) | Fault::Freeze(_) | Fault::Repair(_) => {}
+        }
+        Ok(())
+    }
+
+    fn kill(&mut self, process: Process) {
+        self.record.set(process, State::Dead, self.network.now());
+        self.network.close_all(process);
+        match process {
+            Process::Server(place) => {
+                self.servers[place].kill();
+                let node = self.servers[place].node();
+                for other in neighbours(place) {
+                    let link_down = Happening::ForReplica(other, Event::LinkDown(node));
+                    self.network.schedule.after(self.network.latency_max / 2, link_down);
+                }
+            }
+            Process::Proxy(place) => self.proxies[place] = None,
+            Process::Application(_) => unreachable!("applications do not fail"),
+        }
+    }
+
+    fn repair(&mut self, process: Process) -> Result<(), String> {
+        let was_frozen = self.record.state(process) == State::Frozen;
+        self.record.set(process, State::Running, self.network.now());
+        match process {
+            _ if was_frozen => {}
+            Process::Server(place) => {
+                self.servers[place].start(&mut self.network)?;
+                for other in neighbours(place)
+                    .filter(|other| self.record.state(Process::Server(*other)) != State::Dead)
+                {
+                    for (from, to) in [(place, other), (other, place)] {
+                        self.servers[from]
+                            .greeting()
+                            .into_iter()
+                            .for_each(|event| self.servers[to].give(event));
+                    }
+                }
+            }
+            Process::Proxy(place) => {
+                self.proxies[place] = Some(Proxy::start(process, self.settings, &mut self.network));
+            }
+            Process::Application(_) => unreachable!("applications do not fail"),
+        }
+        Ok(())
+    }
+
+    /// Checks the lists of all applications in the server of each group that has applied the most.
+    fn check_lists(&self) -> Result<(), String> {
+        for Application { workload, .. } in &self.applications {
+            for (list, (key, group)) in workload.lists.iter().enumerate() {
+                let servers = &self.servers[usize::from(group - 1) * GROUP_SIZE..][..GROUP_SIZE];
+                let machine =
+                    servers.iter().filter_map(Server::machine).max_by_key(|machine| machine.applied());
+                let machine = machine.ok_or_else(|| format!("group {group} was never founded"))?;
+                workload.check_list(list, &numbers_in(machine, workload.database, key))?;
+            }
+            let machines = self.servers.iter().filter_map(Server::machine);
+            let is_misplaced =
+                |key: &str| machines.clone().any(|it| !numbers_in(it, 1 - workload.database, key).is_empty());
+            if let Some((key, _)) = workload.lists.iter().find(|(key, _)| is_misplaced(key)) {
+                return Err(format!(
+                    "{key} was written in another database than its application has selected"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The numbers in a list.
+fn numbers_in(machine: &Machine, database: u8, key: &str) -> Vec<u64> {
+    let read = Call::new(database, commands::by_name(b"lrange").expect("a command"), &[key, "0", "-1"]);
+    let limits = Limits { key_bytes_max: 100, value_bytes_max: 100, memory_bytes_max: 0, other_bytes: 0 };
+    // A group that does not have this key answers with an error.
+    let Reply::Array(items) = machine.keyspace().read(&Command::Single(read), &Context::new(limits, 0, 0))
+    else {
+        return Vec::new();
+    };
+    let number = |item: &Reply| {
+        if let Reply::Value(value) = item { text(&value.to_bytes()).parse().ok() } else { None }
+    };
+    items.iter().filter_map(number).collect()
+}
+
+/// The other servers of the same group.
+fn neighbours(place: usize) -> impl Iterator<Item = usize> {
+    let first = place - place % GROUP_SIZE;
+    (first..first + GROUP_SIZE).filter(move |other| *other != place)
+}

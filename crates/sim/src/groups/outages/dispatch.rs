@@ -1,0 +1,117 @@
+//! What a server does with the words of a command. The real table of commands is part of the socket code, so this is a model of the rows
+//! that the applications, relays and routers of this scene use.
+
+use bytes::Bytes;
+use quorate_connections::{Client, Clients, ConnectionId, Exec, Kind, Numbering, Once, Order, Then};
+use quorate_keyspace::{Call, Command, commands};
+use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
+use quorate_replica::machine::entry::LoggedWrite;
+
+use crate::groups::text;
+
+/// Sessions live this many times shorter than their clients ask, and proxies extend them this many times more often. So an outage that
+/// is longer than the life of a session needs few ticks.
+pub(super) const SESSION_FACTOR: u64 = 20;
+
+pub(super) enum Handling {
+    /// The server knows the answer.
+    Answer(Vec<u8>),
+    Order(Order),
+}
+
+/// # Errors
+/// The error that the client gets.
+pub(super) fn handling_of(
+    words: &[Bytes],
+    clients: &Clients,
+    from: ConnectionId,
+    level: u16,
+) -> Result<Handling, String> {
+    let client = clients.get(from).expect("it has sent this command");
+    let (name, is_subscriber) = (text(&words[0]).to_ascii_lowercase(), clients.channels().count(from) > 0);
+    let order = match name.as_str() {
+        "ping" => return Ok(Handling::Answer(pong(words.get(1), is_subscriber))),
+        "subscribe" => Order::Subscribe(Kind::Channel),
+        "ssubscribe" => Order::Subscribe(Kind::Shard),
+        "unsubscribe" => Order::Unsubscribe(Kind::Channel),
+        "sunsubscribe" => Order::Unsubscribe(Kind::Shard),
+        _ if is_subscriber => return Err(format!("ERR Can't execute '{name}' in this context")),
+        "multi" => Order::Multi,
+        "exec" => Order::Exec(Box::new(Exec { once: Ok(None), own: Vec::new() })),
+        "discard" => Order::Discard,
+        "unwatch" => Order::Unwatch,
+        "select" => Order::Select,
+        "session" if level < LEVEL_MAX => {
+            return Err("TRYAGAIN this server does not know the data yet".to_owned());
+        }
+        "session" => session_order(words, client)?,
+        "once" => once_order(words, client)?,
+        _ => Order::Data(commands::find(words).ok_or_else(|| format!("ERR unknown command '{name}'"))?),
+    };
+    Ok(Handling::Order(order))
+}
+
+fn pong(word: Option<&Bytes>, is_subscriber: bool) -> Vec<u8> {
+    let bulk = |word: &[u8]| format!("${}\r\n{}\r\n", word.len(), text(word));
+    let answer = match word {
+        _ if is_subscriber => format!("*2\r\n{}{}", bulk(b"pong"), bulk(word.map_or(&[], |word| word))),
+        Some(word) => bulk(word),
+        None => "+PONG\r\n".to_owned(),
+    };
+    answer.into_bytes()
+}
+
+fn number(word: &[u8]) -> u64 {
+    text(word).parse().expect("relays and routers send valid numbers")
+}
+
+fn session(word: &[u8]) -> Result<SessionId, String> {
+    text(word).parse().map_err(|_| ReplyError::SessionExpired.to_string())
+}
+
+fn ask(operation: Operation, then: Then) -> Order {
+    Order::Ask(Box::new((operation, then)))
+}
+
+fn session_order(words: &[Bytes], client: &Client) -> Result<Order, String> {
+    Ok(match &words[1].to_ascii_lowercase()[..] {
+        b"open" => {
+            let ttl_ms = Some(number(&words[3]) / SESSION_FACTOR);
+            ask(Operation::Write(LoggedWrite::OpenSession { ttl_ms }), Then::OpenSession)
+        }
+        b"close" => {
+            let SessionId { cluster, key } = session(&words[2])?;
+            ask(Operation::InSession(cluster, LoggedWrite::CloseSession { session: key }), Then::CloseSession)
+        }
+        b"extend" => {
+            let SessionId { cluster, key } = session(&words[2])?;
+            ask(Operation::InSession(cluster, LoggedWrite::ExtendSession { session: key }), Then::Send)
+        }
+        b"at" => {
+            let numbering = client.numbering_at(Seq(number(&words[2])));
+            Order::Continue(Box::new(numbering.ok_or("ERR SESSION AT must follow SESSION USE")?), false)
+        }
+        b"use" => {
+            let numbering =
+                Numbering::new(session(&words[2])?, Seq(number(&words[3])), Seq(number(&words[4])));
+            Order::Continue(Box::new(numbering), words.len() > 5)
+        }
+        other => return Err(format!("ERR unknown subcommand '{}'", text(other))),
+    })
+}
+
+/// `ONCE <session> <sequence> <acknowledged> <command> …`.
+fn once_order(words: &[Bytes], client: &Client) -> Result<Order, String> {
+    let (seq, acknowledged) = (Seq(number(&words[2])), Seq(number(&words[3])));
+    let once = session(&words[1]).map(|session| Once { session, seq, acknowledged, is_counted: false });
+    Ok(match &words[4].to_ascii_lowercase()[..] {
+        b"exec" => Order::Exec(Box::new(Exec { once: once.map(Some), own: Vec::new() })),
+        _ if client.is_collecting() => return Err("ERR Command not allowed inside a transaction".to_owned()),
+        b"discard" => ask(once?.discard(), Then::Send),
+        _ => {
+            let spec = commands::find(&words[4..]).ok_or("ERR ONCE does not wrap this command")?;
+            ask(once?.run(Command::Single(Call::new(client.database, spec, &words[5..]))), Then::Send)
+        }
+    })
+}

@@ -1,0 +1,156 @@
+//! The faults of a run, and which processes have been running since when.
+
+use std::collections::BTreeMap;
+
+use quorate_routing::GroupSet;
+
+use super::network::{Happening, Network, Process};
+use super::server::{GROUP_SIZE, servers_of};
+use super::{Settings, proxies};
+use crate::world::prng::Prng;
+use crate::world::schedule::{MS, Micros, SECOND};
+
+/// The groups are founded before the first fault.
+const FIRST_FAULT_AT: Micros = 4 * SECOND;
+/// No outage begins after this time.
+const LAST_OUTAGE_AT: Micros = 45 * SECOND;
+/// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed that.
+const SETTLING: Micros = 4 * SECOND;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault {
+    /// `SIGKILL`: the kernel closes the connections, and refuses new ones.
+    Kill(Process),
+    /// `SIGSTOP`: the kernel keeps the connections, and accepts new ones.
+    Freeze(Process),
+    /// The process starts again, or continues.
+    Repair(Process),
+    /// The applications send commands, so that the next fault hits these on their way.
+    Rush,
+}
+
+/// Schedules the faults of a run. Returns the time of the last repair.
+pub(super) fn plan(settings: Settings, network: &mut Network) -> Micros {
+    let mut prng = network.prng.fork();
+    let (mut begin, mut last_repair) = (FIRST_FAULT_AT, 0);
+    while begin < LAST_OUTAGE_AT {
+        let mut end = begin;
+        for (process, from, until) in outage(settings, &mut prng) {
+            let fault = if from.is_freeze { Fault::Freeze(process) } else { Fault::Kill(process) };
+            let (from, until) = (begin + from.after, begin + until);
+            if prng.chance(0.6) {
+                network
+                    .schedule
+                    .at(from - prng.below(6 * network.latency_max), Happening::Fault(Fault::Rush));
+            }
+            network.schedule.at(from, Happening::Fault(fault));
+            network.schedule.at(until, Happening::Fault(Fault::Repair(process)));
+            end = end.max(until);
+        }
+        last_repair = last_repair.max(end);
+        begin = if prng.chance(0.3) { prng.between(begin, end) } else { end + prng.below(2 * SETTLING) };
+    }
+    last_repair
+}
+
+/// How and when a process fails, counted from the beginning of its outage.
+struct Failure {
+    after: Micros,
+    is_freeze: bool,
+}
+
+/// The processes of one outage, each with its failure and the time of its repair.
+fn outage(settings: Settings, prng: &mut Prng) -> Vec<(Process, Failure, Micros)> {
+    let group = prng.between(1, settings.groups.into()) as u8;
+    let mut processes = if prng.chance(0.3) { proxies() } else { servers_of(group).into() };
+    prng.shuffle(&mut processes);
+    if prng.chance(0.25) {
+        let turn = prng.between(SECOND, 3 * SECOND);
+        let restart =
+            |(at, process)| (process, Failure { after: at * turn, is_freeze: false }, at * turn + turn / 3);
+        return (0..).zip(processes).map(restart).collect();
+    }
+    processes.truncate(prng.between(1, processes.len() as u64) as usize);
+    let limits = settings.wait + settings.retry_for;
+    let length = match prng.below(4) {
+        0 => prng.between(100 * MS, settings.wait),
+        1 => prng.between(settings.wait, limits),
+        2 => limits + prng.between(0, 15 * SECOND),
+        _ => Settings::SESSION_LIFE + prng.between(SECOND, 10 * SECOND),
+    };
+    let (freezes, spread) =
+        ([0.0, 0.5, 1.0, 1.0][prng.below(4) as usize], [0, 90 * MS][prng.below(2) as usize]);
+    let fail = |process| {
+        let failure = Failure { after: prng.between(0, spread), is_freeze: prng.chance(freezes) };
+        (process, failure, length + prng.between(0, spread))
+    };
+    processes.into_iter().map(fail).collect()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Running,
+    Frozen,
+    Dead,
+}
+
+/// What has happened to the servers and proxies. Only the checks know this; the processes have to find it out.
+#[derive(Default)]
+pub(super) struct Record {
+    /// The state of each process, and since when it has been in that state.
+    states: BTreeMap<Process, (State, Micros)>,
+    /// The times at which processes were killed or frozen.
+    failures: Vec<(Micros, Process)>,
+}
+
+/// The processes that commands depend on.
+#[derive(Clone, Copy)]
+pub(super) struct Needs<'a> {
+    /// They need a majority of each of these groups, …
+    pub(super) groups: GroupSet,
+    /// … and one of these processes, to which the application can connect.
+    pub(super) peers: &'a [Process],
+}
+
+impl Needs<'_> {
+    fn contains(&self, process: Process) -> bool {
+        self.peers.contains(&process) || self.groups.iter().any(|group| servers_of(group).contains(&process))
+    }
+}
+
+impl Record {
+    pub(super) fn state(&self, process: Process) -> State {
+        self.states.get(&process).map_or(State::Dead, |(state, _)| *state)
+    }
+
+    pub(super) fn set(&mut self, process: Process, state: State, now: Micros) {
+        self.states.insert(process, (state, now));
+        self.failures.extend((state != State::Running).then_some((now, process)));
+    }
+
+    /// The time of the latest fault or repair of one of these processes.
+    pub(super) fn last_change(&self, needs: Needs<'_>) -> Micros {
+        let changes = self.states.iter().filter(|(process, _)| needs.contains(**process));
+        changes.map(|(_, (_, since))| *since).max().unwrap_or(0)
+    }
+
+    /// Whether all these processes have been running without a break since this time.
+    pub(super) fn all_run_since(&self, begin: Micros, processes: &[Process]) -> bool {
+        processes.iter().all(|process| self.runs_since(begin, *process))
+    }
+
+    fn runs_since(&self, begin: Micros, process: Process) -> bool {
+        self.states.get(&process).is_some_and(|(state, since)| *state == State::Running && *since <= begin)
+    }
+
+    /// Whether commands that began at this time have had all that they need until now. Other groups may fail in any way. A process
+    /// that the commands need may fail, too, if that is the only failure.
+    pub(super) fn is_healthy_since(&self, begin: Micros, needs: Needs<'_>) -> bool {
+        let Some(settled) = begin.checked_sub(SETTLING) else { return false };
+        let runs = |process: &&Process| self.runs_since(settled, **process);
+        let has_majority = |group| servers_of(group).iter().filter(runs).count() > GROUP_SIZE / 2;
+        let failures = || self.failures.iter().filter(|(at, _)| *at > settled);
+        let is_spared = failures().count() <= 1 || !failures().any(|(_, process)| needs.contains(*process));
+        needs.groups.iter().all(has_majority) && needs.peers.iter().any(|peer| runs(&peer)) && is_spared
+    }
+}

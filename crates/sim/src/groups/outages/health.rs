@@ -1,0 +1,143 @@
+//! Health checks: one question on a connection of its own, and how a proxy chooses a server with such questions. This is a model of
+//! `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
+
+use bytes::BytesMut;
+use quorate_client::relay::{RawReplies, Relay, Reply as _};
+use quorate_client::upstream;
+use quorate_resp::encode_command;
+
+use super::network::{Network, Process, Socket};
+use super::server::servers_of;
+use crate::world::schedule::{MS, Micros};
+
+/// How long a server or proxy may take to answer a health check.
+pub(super) const SILENCE: Micros = upstream::SILENCE.as_micros() as Micros;
+/// The time between two checks of a proxy.
+const CHECK_EVERY: Micros = 500 * MS;
+/// How long the server in use may take before a proxy checks all servers.
+const PATIENCE: Micros = 400 * MS;
+/// A server needs a majority to answer this, and a proxy answers at once if it lacks a group.
+pub(super) const QUESTION: &[&str] = &["DBSIZE"];
+const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
+
+/// The result of a health check, from the worst to the best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    Unwell,
+    /// A proxy works, but cannot reach all of its groups.
+    LacksGroups,
+    Well,
+}
+
+/// A health check that is under way.
+pub(super) struct Probe {
+    peer: Process,
+    /// `None` if the connection was refused.
+    socket: Option<Socket>,
+    input: BytesMut,
+    deadline: Micros,
+}
+
+impl Probe {
+    pub(super) fn new(
+        (own, peer): (Process, Process),
+        question: &[&str],
+        patience: Micros,
+        network: &mut Network,
+    ) -> Self {
+        let (socket, mut bytes) = (network.connect(own, peer, false), BytesMut::new());
+        encode_command(&mut bytes, question);
+        socket.into_iter().for_each(|socket| network.send(socket, &mut bytes));
+        Self { peer, socket, input: BytesMut::new(), deadline: network.now() + patience }
+    }
+
+    /// Removes the checks that have ended, and returns the best of their results with its peer.
+    pub(super) fn best(probes: &mut Vec<Self>, network: &mut Network) -> Option<(Process, Condition)> {
+        let mut results = Vec::new();
+        probes.retain_mut(|probe| {
+            let result = probe.result(network);
+            results.extend(result.map(|condition| (probe.peer, condition)));
+            result.is_none()
+        });
+        results.into_iter().max_by_key(|(_, condition)| *condition)
+    }
+
+    fn result(&mut self, network: &mut Network) -> Option<Condition> {
+        let is_open = self.socket.is_some_and(|socket| network.receive(socket, &mut self.input));
+        let condition = match RawReplies::default().decode(&mut self.input) {
+            Ok(Some(reply)) => match reply.error() {
+                Some(error) if error.starts_with(NEEDS_ALL_GROUPS) => Condition::LacksGroups,
+                Some(error) if Relay::is_temporary(error) => Condition::Unwell,
+                Some(_) | None => Condition::Well,
+            },
+            Ok(None) if is_open && network.now() < self.deadline => return None,
+            Ok(None) | Err(_) => Condition::Unwell,
+        };
+        self.cancel(network);
+        Some(condition)
+    }
+
+    pub(super) fn cancel(&mut self, network: &mut Network) {
+        self.socket.take().into_iter().for_each(|socket| network.close(socket));
+    }
+}
+
+/// What one proxy knows about one group.
+pub(super) struct Health {
+    proxy: Process,
+    group: u8,
+    /// The server to use.
+    pub(super) server: Process,
+    /// Since when no server answers.
+    pub(super) down_since: Option<Micros>,
+    /// The checks that are under way: first that of the server in use, and if that fails, those of all servers.
+    probes: Vec<Probe>,
+    asks_all: bool,
+    next_check_at: Micros,
+}
+
+impl Health {
+    /// The proxy has not reached this group yet.
+    pub(super) fn new(proxy: Process, group: u8, network: &mut Network) -> Self {
+        let server = *network.prng.pick(&servers_of(group)).expect("a group has servers");
+        let down_since = Some(network.now());
+        Self { proxy, group, server, down_since, probes: Vec::new(), asks_all: false, next_check_at: 0 }
+    }
+
+    pub(super) fn is_well(&self) -> bool {
+        self.down_since.is_none()
+    }
+
+    /// A client has lost its connection, so the next check begins at once.
+    pub(super) fn hurry(&mut self) {
+        self.next_check_at = 0;
+    }
+
+    pub(super) fn work(&mut self, network: &mut Network) {
+        let (now, proxy) = (network.now(), self.proxy);
+        if self.probes.is_empty() && now >= self.next_check_at {
+            self.probes.push(Probe::new((proxy, self.server), QUESTION, PATIENCE, network));
+        }
+        match Probe::best(&mut self.probes, network) {
+            Some((server, Condition::Well)) => self.choose(server, None, network),
+            Some(_) if !self.asks_all => {
+                let ask = |server| Probe::new((proxy, server), QUESTION, SILENCE, network);
+                (self.asks_all, self.probes) = (true, servers_of(self.group).map(ask).into());
+            }
+            Some(_) if self.probes.is_empty() => {
+                self.choose(self.server, self.down_since.or(Some(now)), network)
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    fn choose(&mut self, server: Process, down_since: Option<Micros>, network: &mut Network) {
+        if (server, down_since) != (self.server, self.down_since) {
+            let choice = down_since.is_none().then_some(server);
+            network.note(format_args!("{:?} chooses {choice:?} for group {}", self.proxy, self.group));
+        }
+        self.probes.drain(..).for_each(|mut probe| probe.cancel(network));
+        (self.server, self.down_since) = (server, down_since);
+        (self.asks_all, self.next_check_at) = (false, network.now() + CHECK_EVERY);
+    }
+}

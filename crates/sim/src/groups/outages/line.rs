@@ -1,0 +1,110 @@
+//! How a proxy serves one client of one group. This is a model of `client.rs` in `quorate-proxy`, around the real relay and the real time
+//! limit.
+
+use bytes::Bytes;
+use quorate_client::relay::Answer;
+use quorate_raft::sabotage::is_on;
+
+use super::Settings;
+use super::health::{Health, SILENCE};
+use super::network::{Network, Process};
+use super::uplink::{End, Reading, Uplink};
+use crate::world::schedule::MS;
+
+pub(super) struct Line {
+    uplink: Uplink,
+    has_several_groups: bool,
+    /// Commands that the proxy has not read, because it is connecting for the earlier ones.
+    unread: Vec<Bytes>,
+    /// No server has passed the last health check.
+    is_down: bool,
+}
+
+impl Line {
+    pub(super) fn new(proxy: Process, settings: Settings, network: &mut Network) -> Self {
+        let has_several_groups = settings.groups > 1;
+        let mut uplink = Uplink::new(proxy, settings.wait, network);
+        uplink.relay = std::mem::take(&mut uplink.relay).behind_router(has_several_groups);
+        Self { uplink, has_several_groups, unread: Vec::new(), is_down: false }
+    }
+
+    pub(super) fn command(&mut self, bytes: Bytes) {
+        self.unread.push(bytes);
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.uplink.relay.is_over()
+    }
+
+    pub(super) fn close(&mut self, network: &mut Network) {
+        self.uplink.close(network);
+    }
+
+    /// Returns the replies for the client.
+    pub(super) fn work(&mut self, health: &mut Health, network: &mut Network) -> Vec<Bytes> {
+        let reading = self.uplink.read(network);
+        if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {
+            self.uplink.restart();
+        }
+        match reading {
+            Reading::Nothing | Reading::Replies => {}
+            Reading::Unusable => self.end_link(End::Refused, network),
+            Reading::Closed => {
+                health.hurry();
+                self.end_link(End::Closed, network);
+            }
+        }
+        self.follow_choice(health, network);
+        if !self.unread.is_empty() && !self.uplink.relay.needs_connection() && !self.is_over() {
+            self.uplink.commands(self.unread.drain(..), network);
+        }
+        self.check_time(health, network);
+        if self.uplink.may_connect(network)
+            && health.is_well()
+            && !self.uplink.connect(health.server, network)
+        {
+            health.hurry();
+        }
+        self.uplink.flush(network);
+        self.uplink.take_replies()
+    }
+
+    fn follow_choice(&mut self, health: &Health, network: &mut Network) {
+        match self.uplink.peer() {
+            Some(server) if health.is_well() && server != health.server => self.end_link(End::Left, network),
+            Some(_) if health.is_well() && self.is_down => self.uplink.limit.server_is_well(),
+            Some(_) if !health.is_well() => self.credit_link(network),
+            Some(_) | None => {}
+        }
+        self.is_down = !health.is_well();
+    }
+
+    /// Tells the time limit if the server was well for long enough to have passed a health check during this connection.
+    fn credit_link(&mut self, network: &Network) {
+        if !self.is_down && self.uplink.link_age(network).is_some_and(|age| age > SILENCE) {
+            self.uplink.limit.server_is_well();
+        }
+    }
+
+    fn end_link(&mut self, end: End, network: &mut Network) {
+        self.credit_link(network);
+        self.uplink.end_link(end, network);
+    }
+
+    fn check_time(&mut self, health: &Health, network: &mut Network) {
+        let Uplink { relay, limit, .. } = &mut self.uplink;
+        if relay.is_idle() && !relay.is_waiting() {
+            return limit.restart();
+        }
+        if relay.is_connected() && is_on("proxy-waits-for-frozen-servers") {
+            return;
+        }
+        if let Some(since) = health.down_since {
+            // The commands for other groups wait behind this one, so the time counts from the failure of the group.
+            limit.server_failed(if self.has_several_groups { since } else { network.now() } / MS);
+        }
+        if limit.is_over(network.now() / MS) {
+            self.uplink.give_up(network);
+        }
+    }
+}

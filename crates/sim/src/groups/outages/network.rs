@@ -1,0 +1,161 @@
+//! The clock of the scene, and the TCP connections between its processes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::{self, Write as _};
+
+use bytes::{Bytes, BytesMut};
+use quorate_replica::Event;
+
+use super::faults::Fault;
+use crate::world::prng::Prng;
+use crate::world::schedule::{Micros, SECOND, Schedule};
+
+/// The shortest time that bytes need from one process to another.
+const LATENCY_MIN: Micros = 100;
+
+/// A process, with its place among those of its kind. The three servers of a group have neighbouring places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Process {
+    Server(usize),
+    Proxy(usize),
+    Application(usize),
+}
+
+/// Everything that can be scheduled.
+pub(super) enum Happening {
+    /// All processes look at their timers.
+    Tick,
+    /// Something has arrived on a connection of this process, or its disk has synced a write.
+    Wake(Process),
+    /// An event for the replica of this server. It is lost if the server is down.
+    ForReplica(usize, Event),
+    Fault(Fault),
+}
+
+/// One end of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Socket(usize);
+
+struct End {
+    owner: Process,
+    is_closed: bool,
+    /// What the other end has sent, with the time of arrival. `None` is the end of the connection.
+    incoming: VecDeque<(Micros, Option<Bytes>)>,
+    /// Health checks are left out of the trace.
+    is_traced: bool,
+}
+
+pub(super) struct Network {
+    pub(super) schedule: Schedule<Happening>,
+    pub(super) prng: Prng,
+    pub(super) latency_max: Micros,
+    /// The two ends of a connection are neighbours, and the end of the client comes first.
+    ends: Vec<End>,
+    /// The processes that listen, and the connections that they have not accepted yet.
+    backlogs: BTreeMap<Process, Vec<Socket>>,
+    pub(super) trace: Option<String>,
+}
+
+impl Network {
+    pub(super) fn new(mut prng: Prng, is_traced: bool) -> Self {
+        Self {
+            schedule: Schedule::default(),
+            latency_max: prng.between(LATENCY_MIN, 80 * LATENCY_MIN),
+            prng,
+            ends: Vec::new(),
+            backlogs: BTreeMap::new(),
+            trace: is_traced.then(String::new),
+        }
+    }
+
+    pub(super) fn now(&self) -> Micros {
+        self.schedule.now()
+    }
+
+    pub(super) fn note(&mut self, what: fmt::Arguments<'_>) {
+        if let Some(trace) = &mut self.trace {
+            let seconds = self.schedule.now() as f64 / SECOND as f64;
+            writeln!(trace, "{seconds:9.4} {what}").expect("a string takes any text");
+        }
+    }
+
+    pub(super) fn listen(&mut self, process: Process) {
+        self.backlogs.insert(process, Vec::new());
+    }
+
+    /// Whether a connection to this process would be accepted. The kernel does that also for a frozen process.
+    pub(super) fn is_listening(&self, process: Process) -> bool {
+        self.backlogs.contains_key(&process)
+    }
+
+    /// The process has died, so the kernel closes its sockets.
+    pub(super) fn close_all(&mut self, process: Process) {
+        self.backlogs.remove(&process);
+        for at in 0..self.ends.len() {
+            if self.ends[at].owner == process {
+                self.close(Socket(at));
+            }
+        }
+    }
+
+    /// Returns `None` if the connection is refused.
+    pub(super) fn connect(&mut self, from: Process, to: Process, is_traced: bool) -> Option<Socket> {
+        let own = self.ends.len();
+        self.backlogs.get_mut(&to)?.push(Socket(own + 1));
+        let end = |owner| End { owner, is_closed: false, incoming: VecDeque::new(), is_traced };
+        self.ends.extend([from, to].map(end));
+        Some(Socket(own))
+    }
+
+    pub(super) fn accept(&mut self, process: Process) -> Vec<Socket> {
+        self.backlogs.get_mut(&process).map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Sends and removes these bytes. As with TCP, that succeeds although the other end is closed.
+    pub(super) fn send(&mut self, socket: Socket, bytes: &mut BytesMut) {
+        if !bytes.is_empty() {
+            self.transmit(socket, Some(bytes.split().freeze()));
+        }
+    }
+
+    pub(super) fn close(&mut self, socket: Socket) {
+        if !std::mem::replace(&mut self.ends[socket.0].is_closed, true) {
+            self.ends[socket.0].incoming = VecDeque::new();
+            self.transmit(socket, None);
+        }
+    }
+
+    fn transmit(&mut self, Socket(from): Socket, bytes: Option<Bytes>) {
+        let (sender, receiver) = (self.ends[from].owner, self.ends[from ^ 1].owner);
+        if self.trace.is_some() && self.ends[from].is_traced {
+            let text = bytes.as_deref().map_or_else(|| "(closes)".to_owned(), readable);
+            self.note(format_args!("#{} {sender:?} → {receiver:?}: {text}", from / 2));
+        }
+        let to = &mut self.ends[from ^ 1];
+        if !to.is_closed {
+            let earliest = to.incoming.back().map_or(0, |(arrival, _)| *arrival);
+            let arrival =
+                earliest.max(self.schedule.now() + self.prng.between(LATENCY_MIN, self.latency_max));
+            to.incoming.push_back((arrival, bytes));
+            self.schedule.at(arrival, Happening::Wake(receiver));
+        }
+    }
+
+    /// Appends what has arrived. Returns false if the connection ends after these bytes.
+    pub(super) fn receive(&mut self, socket: Socket, input: &mut BytesMut) -> bool {
+        let (now, incoming) = (self.schedule.now(), &mut self.ends[socket.0].incoming);
+        while let Some((_, bytes)) = incoming.front().filter(|(arrival, _)| *arrival <= now) {
+            let Some(bytes) = bytes else { return false };
+            input.extend_from_slice(bytes);
+            incoming.pop_front();
+        }
+        true
+    }
+}
+
+/// Commands or replies without the lengths of their words.
+fn readable(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let words = text.lines().filter(|line| !line.starts_with('$') || *line == "$-1");
+    words.collect::<Vec<_>>().join(" ")
+}

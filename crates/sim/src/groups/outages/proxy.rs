@@ -1,0 +1,178 @@
+//! A proxy: each client has a line to each group that it uses, and the real [`Router`] if there are several groups. This is a model of
+//! `routed.rs` in `quorate-proxy`.
+
+use bytes::{Bytes, BytesMut};
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToLines};
+
+use super::Settings;
+use super::dispatch::SESSION_FACTOR;
+use super::health::Health;
+use super::line::Line;
+use super::network::{Network, Process, Socket};
+use crate::world::schedule::{MS, Micros};
+
+const EXTEND_EVERY: Micros = EXTEND_EVERY_MS * MS / SESSION_FACTOR;
+
+pub(super) struct Proxy {
+    own: Process,
+    settings: Settings,
+    /// One for each group.
+    health: Vec<Health>,
+    serving: GroupSet,
+    scripts: SharedScripts,
+    clients: Vec<Client>,
+}
+
+struct Client {
+    socket: Socket,
+    input: BytesMut,
+    decoder: CommandDecoder,
+    /// `None` if there is only one group.
+    router: Option<Router>,
+    out: Output,
+    lines: Vec<Option<Line>>,
+    extended_at: Micros,
+    /// Its only line has ended.
+    is_over: bool,
+}
+
+impl Proxy {
+    pub(super) fn start(own: Process, settings: Settings, network: &mut Network) -> Self {
+        network.listen(own);
+        Self {
+            own,
+            settings,
+            health: (1..=settings.groups).map(|group| Health::new(own, group, network)).collect(),
+            serving: GroupSet::default(),
+            scripts: SharedScripts::default(),
+            clients: Vec::new(),
+        }
+    }
+
+    pub(super) fn work(&mut self, network: &mut Network) {
+        self.health.iter_mut().for_each(|health| health.work(network));
+        let serving =
+            (1..).zip(&self.health).filter(|(_, it)| it.is_well()).map(|(group, _)| group).collect();
+        let has_changed = std::mem::replace(&mut self.serving, serving) != serving;
+        for socket in network.accept(self.own) {
+            let mut client = Client::new(socket, self.settings.groups, serving, network.now());
+            client.router.iter_mut().for_each(|router| router.share_scripts(self.scripts.clone()));
+            self.clients.push(client);
+        }
+        self.clients.retain_mut(|client| {
+            if let Some(router) = client.router.as_mut().filter(|_| has_changed) {
+                router.serving(serving, &mut client.out);
+            }
+            client.extend_session(network.now());
+            let is_open = client.read_commands(network);
+            while client.work_on_lines(self.own, &mut self.health, self.settings, network) {}
+            network.send(client.socket, &mut client.out.client);
+            let stays = is_open && !client.is_over && !client.router.as_ref().is_some_and(Router::is_over);
+            if !stays {
+                client.lines.iter_mut().flatten().for_each(|line| line.close(network));
+                network.close(client.socket);
+            }
+            stays
+        });
+    }
+}
+
+impl Client {
+    fn new(socket: Socket, groups: u8, serving: GroupSet, now: Micros) -> Self {
+        Self {
+            socket,
+            input: BytesMut::new(),
+            decoder: CommandDecoder::new(CommandLimits::default()),
+            router: (groups > 1).then(|| Router::new(groups, serving, "", None)),
+            out: Output::default(),
+            lines: (0..groups).map(|_| None).collect(),
+            extended_at: now,
+            is_over: false,
+        }
+    }
+
+    fn extend_session(&mut self, now: Micros) {
+        let is_due = now >= self.extended_at + EXTEND_EVERY;
+        if let Some(router) = self.router.as_mut().filter(|router| is_due && router.has_session()) {
+            self.extended_at = now;
+            router.extend_session(&mut self.out);
+        }
+    }
+
+    /// Returns false if the client has gone.
+    fn read_commands(&mut self, network: &mut Network) -> bool {
+        let is_open = network.receive(self.socket, &mut self.input);
+        while !self.input.is_empty()
+            && let Some(Incoming::Command(command)) =
+                self.decoder.decode(&mut self.input).expect("valid commands")
+        {
+            if let Some(router) = &mut self.router {
+                router.command(Ok(command.into_arguments()), &mut self.out);
+            } else {
+                let mut bytes = BytesMut::new();
+                encode_command(&mut bytes, command.arguments());
+                self.out.lines.push(ToLines::Send(1, bytes.freeze()));
+            }
+        }
+        is_open
+    }
+
+    /// Does what the router wants, and gives it the replies. Returns whether it wants more.
+    fn work_on_lines(
+        &mut self,
+        proxy: Process,
+        health: &mut [Health],
+        settings: Settings,
+        network: &mut Network,
+    ) -> bool {
+        self.follow(proxy, settings, network);
+        let mut has_replies = false;
+        for (at, health) in health.iter_mut().enumerate() {
+            let Some(line) = &mut self.lines[at] else { continue };
+            let (replies, group) = (line.work(health, network), at as u8 + 1);
+            let mut has_ended = line.is_over();
+            for reply in replies {
+                has_replies = true;
+                self.received(group, reply);
+                // The rest of what a closed line has sent must not reach the router.
+                let is_closed = self.out.lines.contains(&ToLines::Close(group));
+                self.follow(proxy, settings, network);
+                if is_closed {
+                    has_ended = false;
+                    break;
+                }
+            }
+            if let Some(mut line) = self.lines[at].take_if(|_| has_ended) {
+                line.close(network);
+                match &mut self.router {
+                    Some(router) => router.lost(group),
+                    None => self.is_over = true,
+                }
+            }
+        }
+        has_replies
+    }
+
+    fn received(&mut self, group: u8, reply: Bytes) {
+        match &mut self.router {
+            Some(router) => router.received(group, reply, &mut self.out),
+            None => self.out.client.extend_from_slice(&reply),
+        }
+    }
+
+    fn follow(&mut self, proxy: Process, settings: Settings, network: &mut Network) {
+        for order in self.out.lines.drain(..) {
+            match order {
+                ToLines::Send(group, command) => {
+                    self.lines[usize::from(group - 1)]
+                        .get_or_insert_with(|| Line::new(proxy, settings, network))
+                        .command(command);
+                }
+                ToLines::Close(group) => {
+                    self.lines[usize::from(group - 1)].take().iter_mut().for_each(|line| line.close(network));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! One server of a group: the real [`Replica`] and the real [`Clients`], with a log in memory. Damaged disks and snapshots are left to
+//! the main simulation.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use quorate_connections::{ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
+use quorate_keyspace::Placement;
+use quorate_raft::{Limits, NodeId, Restored};
+use quorate_replica::cluster::versions::{Greeted, LEVEL_MAX, LEVEL_MIN};
+use quorate_replica::event::ChangedKey;
+use quorate_replica::machine::users::Caller;
+use quorate_replica::replica::{DiskWrite, Now, TICK_MS};
+use quorate_replica::wire::{PROTOCOL_VERSION, PeerEnvelope};
+use quorate_replica::{Actions, Config, ConnectionId, Event, Machine, Replica, Standing};
+use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
+use quorate_storage::{Identity, Incarnation, KnownBoots};
+
+use super::dispatch::{Handling, handling_of};
+use super::network::{Happening, Network, Process, Socket};
+use crate::world::host::{host_of, node_id};
+use crate::world::schedule::{MS, Micros};
+
+/// The servers of one group.
+pub(super) const GROUP_SIZE: usize = 3;
+/// A replica ticks this many times less often than in a real server, because idle ticks are most of the work of a run. The timeouts that
+/// count ticks are shortened to match.
+const TICK_FACTOR: u64 = 10;
+/// The time between two ticks of the scene.
+pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;
+const EPOCH_MS: u64 = 1_800_000_000_000;
+
+/// Groups count from 1.
+pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
+    std::array::from_fn(|at| Process::Server(usize::from(group - 1) * GROUP_SIZE + at))
+}
+
+pub(super) struct Server {
+    place: usize,
+    placement: Placement,
+    // These three are on the disk.
+    identity: Identity,
+    boots: KnownBoots,
+    log: Restored,
+    running: Option<Running>,
+}
+
+/// Everything that a crash destroys.
+struct Running {
+    replica: Replica,
+    /// Events that the replica has not seen. They pile up while the process is frozen.
+    inbox: Vec<Event>,
+    /// Writes to the log, with the time at which they are synced.
+    unsynced: VecDeque<(Micros, DiskWrite)>,
+    clients: Clients,
+    connections: BTreeMap<ConnectionId, Connection>,
+    accepted: u64,
+}
+
+struct Connection {
+    socket: Socket,
+    input: BytesMut,
+    decoder: CommandDecoder,
+}
+
+impl Server {
+    pub(super) fn new(place: usize, placement: Placement, incarnation: Incarnation) -> Self {
+        let identity = Identity::new(node_id(place % GROUP_SIZE), incarnation);
+        Self {
+            place,
+            placement,
+            identity,
+            boots: KnownBoots::default(),
+            log: Restored::default(),
+            running: None,
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.identity.node
+    }
+
+    pub(super) fn machine(&self) -> Option<&Machine> {
+        self.running.as_ref()?.replica.machine()
+    }
+
+    pub(super) fn start(&mut self, network: &mut Network) -> Result<(), String> {
+        let nonce = network.prng.draw();
+        self.identity = self.identity.booted(nonce);
+        let mut config =
+            Config::new(self.node(), (0..GROUP_SIZE).map(node_id).collect(), nonce, network.prng.draw());
+        config.placement = self.placement;
+        config.election_hold_ms /= TICK_FACTOR;
+        config.request_timeout_ms /= TICK_FACTOR;
+        config.raft = Limits {
+            heartbeat_ticks: 2,
+            election_ticks_min: 4,
+            election_ticks_max: 7,
+            retry_ticks_min: 3,
+            retry_ticks_max: 4,
+            notice_ticks: 3,
+            ..config.raft
+        };
+        let (identity, boots, log) = (self.identity.clone(), self.boots.clone(), self.log.clone());
+        let (replica, actions) = Replica::new(config, identity, boots, log, None, clocks(network));
+        self.running = Some(Running {
+            replica,
+            inbox: Vec::new(),
+            unsynced: VecDeque::new(),
+            clients: Clients::default(),
+            connections: BTreeMap::new(),
+            accepted: 0,
+        });
+        network.listen(Process::Server(self.place));
+        self.perform(actions, network)
+    }
+
+    /// The writes that were not synced are lost.
+    pub(super) fn kill(&mut self) {
+        self.running = None;
+    }
+
+    /// What another server of the group hears when its connection to this one begins.
+    pub(super) fn greeting(&self) -> [Event; 2] {
+        let greeted = Greeted {
+            node: self.node(),
+            incarnation: self.identity.incarnation,
+            address: Box::default(),
+            client_address: Box::default(),
+            program: env!("CARGO_PKG_VERSION").into(),
+            protocol: PROTOCOL_VERSION,
+            level_min: LEVEL_MIN,
+            level_max: LEVEL_MAX,
+        };
+        [Event::Greeted(greeted), Event::LinkUp(self.node())]
+    }
+
+    /// The replica sees this event in the next [`Self::work`].
+    pub(super) fn give(&mut self, event: Event) {
+        if let Some(running) = &mut self.running {
+            running.inbox.push(event);
+        }
+    }
+
+    /// Handles everything that has arrived.
+    pub(super) fn work(&mut self, network: &mut Network) -> Result<(), String> {
+        self.finish_writes(network);
+        let Some(running) = &mut self.running else { return Ok(()) };
+        running.read_connections(self.place, network);
+        let mut has_more_work = false;
+        while let Some(running) = self.running.as_mut().filter(|it| has_more_work || !it.inbox.is_empty()) {
+            let actions = running.replica.step(clocks(network), &mut running.inbox);
+            has_more_work = actions.has_more_work;
+            self.perform(actions, network)?;
+        }
+        Ok(())
+    }
+
+    fn finish_writes(&mut self, network: &mut Network) {
+        let now = network.now();
+        while let Some((_, write)) =
+            self.running.as_mut().and_then(|it| it.unsynced.pop_front_if(|(at, _)| *at <= now))
+        {
+            self.log.hard_state = write.hard_state.unwrap_or(self.log.hard_state);
+            if let Some(first) = write.entries.first() {
+                let kept =
+                    self.log.entries.partition_point(|entry| entry.position.index < first.position.index);
+                self.log.entries.truncate(kept);
+                self.log.entries.extend(write.entries);
+            }
+            write.send_after.into_iter().for_each(|envelope| self.send(envelope, network));
+            self.give(Event::Persisted(write.write));
+        }
+    }
+
+    /// All messages between servers take the same time, so they keep their order, as they do with TCP.
+    fn send(&self, envelope: PeerEnvelope, network: &mut Network) {
+        let to = self.place - self.place % GROUP_SIZE + host_of(envelope.to);
+        network.schedule.after(network.latency_max / 2, Happening::ForReplica(to, Event::Peer(envelope)));
+    }
+
+    fn perform(&mut self, actions: Actions, network: &mut Network) -> Result<(), String> {
+        if let Some(why) = actions.halt {
+            return Err(format!("server {} stops: {why}", self.place));
+        }
+        if actions.begin_anew.is_some() || !actions.snapshot_jobs.is_empty() {
+            return Err(format!(
+                "server {} wants a new folder or a snapshot, although its log is short and intact",
+                self.place
+            ));
+        }
+        actions.send.into_iter().for_each(|envelope| self.send(envelope, network));
+        for envelope in actions.announce {
+            for to in (0..GROUP_SIZE).map(node_id).filter(|to| *to != self.node()) {
+                self.send(PeerEnvelope { to, ..envelope.clone() }, network);
+            }
+        }
+        if let Some(identity) = actions.store_identity {
+            self.identity = identity;
+            self.give(Event::IdentityStored);
+        }
+        if let Some(boots) = actions.store_boots {
+            self.boots = boots;
+            self.give(Event::BootsStored);
+        }
+        let Some(running) = &mut self.running else { return Ok(()) };
+        for write in actions.persist {
+            let synced_at = network.now() + network.prng.below(network.latency_max);
+            running.unsynced.push_back((synced_at, write));
+            network.schedule.at(synced_at, Happening::Wake(Process::Server(self.place)));
+        }
+        running.inbox.extend(actions.long_reads.into_iter().map(|read| Event::Read(read.run())));
+        if running.connections.is_empty() && actions.heard.is_empty() {
+            return Ok(());
+        }
+        actions.heard.into_iter().for_each(|heard| running.step_clients(Input::Heard(heard), network));
+        running.step_clients(Input::Published(&actions.published), network);
+        running.step_clients(Input::Changed(actions.changed.as_deref(), &actions.answers), network);
+        actions.answers.into_iter().for_each(|answer| running.step_clients(Input::Answer(answer), network));
+        running.look(actions.changed.as_deref(), network);
+        running.take_turns(network);
+        Ok(())
+    }
+}
+
+fn clocks(network: &Network) -> Now {
+    Now { wall_ms: EPOCH_MS + network.now() / MS, steady_us: network.now() }
+}
+
+impl Running {
+    fn read_connections(&mut self, place: usize, network: &mut Network) {
+        for socket in network.accept(Process::Server(place)) {
+            self.accepted += 1;
+            let (input, decoder) = (BytesMut::new(), CommandDecoder::new(CommandLimits::default()));
+            self.connections.insert(ConnectionId(self.accepted), Connection { socket, input, decoder });
+            self.step_clients(Input::Connected(ConnectionId(self.accepted)), network);
+        }
+        let (mut commands, mut ended) = (Vec::new(), Vec::new());
+        for (id, Connection { socket, input, decoder }) in &mut self.connections {
+            if !network.receive(*socket, input) {
+                ended.push(*id);
+            }
+            while !input.is_empty()
+                && let Some(Incoming::Command(command)) =
+                    decoder.decode(input).expect("relays send valid commands")
+            {
+                commands.push((*id, command.into_arguments()));
+            }
+        }
+        // Commands also run if their client has gone long ago, for example while this server was frozen.
+        for (id, words) in commands {
+            let arrived = Duration::from_micros(network.now());
+            self.clients.keep(id, SentCommand { words: Ok(words), arrived });
+        }
+        self.take_turns(network);
+        ended.into_iter().for_each(|id| self.disconnect(id, network));
+    }
+
+    fn disconnect(&mut self, id: ConnectionId, network: &mut Network) {
+        if let Some(connection) = self.connections.remove(&id) {
+            network.close(connection.socket);
+            self.step_clients(Input::Disconnected(id), network);
+            self.inbox.push(Event::Disconnected(id));
+        }
+    }
+
+    fn take_turns(&mut self, network: &mut Network) {
+        while let Some(id) = self.clients.begin_turn() {
+            while let Some(SentCommand { words: Ok(words), arrived }) = self.clients.next_command(id) {
+                self.execute(id, &words, arrived, network);
+            }
+            self.clients.end_turn(id);
+        }
+    }
+
+    fn execute(&mut self, from: ConnectionId, words: &[Bytes], arrived: Duration, network: &mut Network) {
+        let level = self.replica.machine().map_or(0, Machine::level);
+        match handling_of(words, &self.clients, from, level) {
+            Ok(Handling::Answer(answer)) => self.step_clients(Input::Answered(from, &answer), network),
+            Ok(Handling::Order(order)) => {
+                let (bytes, caller) = (bytes_of(words), &Caller::default());
+                let command =
+                    ClientCommand { from, order, name: "", arguments: words, bytes, caller, arrived };
+                self.step_clients(Input::Command(command), network);
+                self.look(Some(&[]), network);
+            }
+            Err(error) => self.step_clients(Input::Refused(from, &error), network),
+        }
+    }
+
+    /// Lets the clients go on that wait for an element, for the end of their timeout, or for other servers.
+    fn look(&mut self, changed: Option<&[ChangedKey]>, network: &mut Network) {
+        if !self.clients.wants_look() {
+            return;
+        }
+        let machine = self.replica.machine().filter(|_| self.replica.standing() == Standing::Member);
+        let (keyspace, sessions) = (machine.map(Machine::keyspace), machine.map(Machine::sessions));
+        let now = Duration::from_micros(network.now());
+        let look = Look { keyspace, sessions, changed, now, is_leaving: false, is_connected: &|_| true };
+        let mut output = Output::default();
+        self.clients.step(Input::Look(look), &mut output);
+        self.carry_out(output, network);
+    }
+
+    fn step_clients(&mut self, input: Input<'_>, network: &mut Network) {
+        let mut output = Output::default();
+        self.clients.step(input, &mut output);
+        self.carry_out(output, network);
+    }
+
+    fn carry_out(&mut self, output: Output, network: &mut Network) {
+        self.inbox.extend(output.told.into_iter().map(|(to, message)| Event::Tell(to, message)));
+        self.inbox.extend(output.wanted.map(Event::Want));
+        self.inbox.extend(output.requests.into_iter().map(Event::Request));
+        for id in output.answered {
+            let Some(connection) = self.connections.get(&id) else { continue };
+            let mut page = Page::default();
+            // The result matters only for a client that has closed one direction of its connection.
+            let _ = self.clients.send(id, |part| page.put(part));
+            network.send(connection.socket, &mut BytesMut::from(&page.read()[..]));
+        }
+        output.closed.into_iter().for_each(|(id, _)| self.disconnect(id, network));
+    }
+}

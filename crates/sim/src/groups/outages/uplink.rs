@@ -1,0 +1,184 @@
+//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and packages differ in how they choose the other end.
+
+use bytes::{Bytes, BytesMut};
+use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};
+use quorate_client::time_limit::TimeLimit;
+use quorate_client::upstream::IDLE_AFTER;
+
+use super::network::{Network, Process, Socket};
+use crate::world::schedule::{MS, Micros, SECOND};
+
+/// The pauses between attempts double from the first of these to the second.
+const PAUSE_MIN: Micros = 20 * MS;
+const PAUSE_MAX: Micros = 500 * MS;
+/// A command that makes a server crash does so within this time.
+const CRASHED_SOON: Micros = SECOND;
+
+pub(super) struct Uplink {
+    pub(super) relay: Relay,
+    pub(super) out: Output<RawReply>,
+    pub(super) limit: TimeLimit,
+    owner: Process,
+    link: Option<Link>,
+    pause: Micros,
+    /// The next attempt begins at this time, or later.
+    paused_until: Micros,
+    /// When the client sent its last commands.
+    used_at: Micros,
+}
+
+struct Link {
+    socket: Socket,
+    input: BytesMut,
+    replies: RawReplies,
+    peer: Process,
+    since: Micros,
+}
+
+/// The result of [`Uplink::read`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    Nothing,
+    Replies,
+    /// The relay wants another server.
+    Unusable,
+    /// The other side has closed the connection.
+    Closed,
+}
+
+/// Why a connection ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    /// The other side has failed a health check, or another one is better.
+    Left,
+    /// It has answered with a temporary error.
+    Refused,
+    /// It has closed the connection. If it refuses a new one, it has crashed.
+    Closed,
+}
+
+impl Uplink {
+    pub(super) fn new(owner: Process, limit: Micros, network: &mut Network) -> Self {
+        Self {
+            relay: Relay::new(network.prng.between(3, 100)),
+            out: Output::default(),
+            limit: TimeLimit::new(limit / MS),
+            owner,
+            link: None,
+            pause: 0,
+            paused_until: 0,
+            used_at: network.now(),
+        }
+    }
+
+    /// The client has sent these.
+    pub(super) fn commands(&mut self, commands: impl IntoIterator<Item = Bytes>, network: &Network) {
+        let idle_since = std::mem::replace(&mut self.used_at, network.now());
+        if u128::from(network.now() - idle_since) > IDLE_AFTER.as_micros() {
+            self.relay.was_idle();
+        }
+        commands.into_iter().for_each(|bytes| self.relay.command(bytes, &mut self.out));
+    }
+
+    /// The answers of the relay, as the client of a proxy reads them.
+    pub(super) fn take_replies(&mut self) -> Vec<Bytes> {
+        let line = |kind: &[u8], text: &[u8]| Bytes::from([kind, text, b"\r\n"].concat());
+        let encoded = |answer| match answer {
+            Answer::Reply(RawReply(bytes)) => bytes,
+            Answer::Status(text) => line(b"+", text.as_bytes()),
+            Answer::Refused(text) => line(b"-", &text),
+            Answer::Unknown => line(b"-", b"INDOUBT the command may have run, or may still run"),
+            Answer::Unsent => line(b"-", UNSENT.as_bytes()),
+            Answer::Forget => unreachable!("no application of this scene caches keys"),
+        };
+        self.out.client.drain(..).map(encoded).collect()
+    }
+
+    pub(super) fn peer(&self) -> Option<Process> {
+        self.link.as_ref().map(|link| link.peer)
+    }
+
+    pub(super) fn link_age(&self, network: &Network) -> Option<Micros> {
+        self.link.as_ref().map(|link| network.now() - link.since)
+    }
+
+    /// The next command gets the whole time, and its first attempt begins at once.
+    pub(super) fn restart(&mut self) {
+        self.limit.restart();
+        (self.pause, self.paused_until) = (0, 0);
+    }
+
+    pub(super) fn give_up(&mut self, network: &mut Network) {
+        self.close(network);
+        self.relay.give_up(&mut self.out);
+        self.restart();
+    }
+
+    fn pause(&mut self, network: &mut Network) {
+        self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
+        self.paused_until = network.now() + network.prng.between(self.pause / 2, self.pause);
+    }
+
+    pub(super) fn may_connect(&self, network: &Network) -> bool {
+        self.relay.needs_connection() && network.now() >= self.paused_until
+    }
+
+    /// Returns false if the connection is refused.
+    pub(super) fn connect(&mut self, peer: Process, network: &mut Network) -> bool {
+        let Some(socket) = network.connect(self.owner, peer, true) else {
+            self.limit.server_failed(network.now() / MS);
+            self.pause(network);
+            return false;
+        };
+        let (input, replies) = (BytesMut::new(), RawReplies::default());
+        self.link = Some(Link { socket, input, replies, peer, since: network.now() });
+        self.limit.connected(network.now() / MS);
+        self.relay.connected(&[], &mut self.out);
+        true
+    }
+
+    /// Sends what the relay wants to send, or closes a connection that it no longer uses.
+    pub(super) fn flush(&mut self, network: &mut Network) {
+        match &self.link {
+            Some(link) if self.relay.is_connected() => network.send(link.socket, &mut self.out.server),
+            Some(_) | None => self.close(network),
+        }
+    }
+
+    /// Gives the relay what has arrived.
+    pub(super) fn read(&mut self, network: &mut Network) -> Reading {
+        let Some(Link { socket, input, replies, .. }) = &mut self.link else { return Reading::Nothing };
+        let (is_open, mut reading) = (network.receive(*socket, input), Reading::Nothing);
+        while let Some(reply) = replies.decode(input).expect("servers and proxies send valid replies") {
+            if self.relay.received(reply, &mut self.out).is_err() {
+                return Reading::Unusable;
+            }
+            reading = Reading::Replies;
+        }
+        if is_open { reading } else { Reading::Closed }
+    }
+
+    pub(super) fn close(&mut self, network: &mut Network) {
+        self.link.take().into_iter().for_each(|link| network.close(link.socket));
+        self.out.server.clear();
+    }
+
+    pub(super) fn end_link(&mut self, end: End, network: &mut Network) {
+        let Some(Link { peer, since, .. }) = self.link else { return };
+        let (now, has_crashed) = (network.now(), end == End::Closed && !network.is_listening(peer));
+        self.close(network);
+        if end == End::Left || has_crashed {
+            self.limit.server_failed(now / MS);
+        } else {
+            self.limit.server_refused(now / MS);
+        }
+        if !self.relay.is_idle() {
+            self.pause(network);
+        }
+        if has_crashed && self.relay.is_waiting() {
+            self.relay.crashed(now - since < CRASHED_SOON, &mut self.out);
+        } else {
+            self.relay.lost(false, &mut self.out);
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! What an application sends, which answers are right, and what must be in the groups at the end.
+
+use std::collections::BTreeMap;
+
+use quorate_client::relay::UNSENT;
+use quorate_keyspace::Home;
+use quorate_resp::Frame;
+use quorate_routing::GroupSet;
+
+use crate::groups::text;
+use crate::world::prng::Prng;
+use crate::world::schedule::{Micros, SECOND};
+
+/// The beginnings of errors after which a command never runs, …
+const NOT_EXECUTED: [&str; 5] = [UNSENT, "ERR not executed", "EXECABORT", "CLUSTERDOWN", "TRYAGAIN"];
+/// … and of those after which it may have run.
+const IN_DOUBT: [&str; 3] = ["INDOUBT", "SESSIONEXPIRED", "PARTIAL"];
+
+/// A command, and the answer that is right if nothing fails.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) command: String,
+    pub(super) groups: GroupSet,
+    pub(super) expected: Expected,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expected {
+    Status(&'static str),
+    /// The write with this number has run.
+    Written(u64),
+    /// The length of a list is at least this.
+    Length(usize),
+    /// No element comes, so the answer is nil after this time.
+    Timeout(Micros),
+    /// The confirmation of a change to the subscriptions, or the answer to `PING` of a subscriber.
+    Subscriber,
+    Opened,
+    Closed,
+    /// The name of the script that has just run.
+    ScriptName,
+    /// The answer of a script that the application has sent before, perhaps for another group.
+    KnownScript,
+    /// The write with this number names a closed session.
+    Expired(u64),
+}
+
+/// What the application has heard about a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Unknown,
+    Confirmed,
+    Refused,
+}
+
+/// What the next commands continue.
+enum Sequel {
+    /// The steps of a session that the application has opened for `ONCE`, with its id.
+    Opened(String),
+    Used(String),
+    Closed(String),
+    /// The name of a script.
+    Script(String),
+    /// The remaining commands of a subscriber, the next one last.
+    Subscriber(Vec<&'static str>),
+}
+
+pub(super) struct Workload {
+    pub(super) database: u8,
+    groups: u8,
+    /// Its lists, each with its group. They contain the numbers of its writes.
+    pub(super) lists: Vec<(String, u8)>,
+    /// The place of a write is its number. Each has the place of its list.
+    writes: Vec<(usize, Fate)>,
+    sequel: Option<Sequel>,
+    /// A package can continue on another connection without the application noticing it.
+    has_package: bool,
+    /// Most of its commands wait for an element.
+    is_worker: bool,
+}
+
+impl Workload {
+    pub(super) fn new(application: usize, groups: u8, has_package: bool, prng: &mut Prng) -> Self {
+        let (database, is_worker) = (prng.chance(0.25).into(), prng.chance(0.2));
+        let keys = (0..40).map(|at| format!("list{application}.{at}"));
+        let by_group: BTreeMap<u8, String> =
+            keys.map(|key| (Home::of(database, key.as_bytes()).group(groups), key)).collect();
+        let lists = by_group.into_iter().map(|(group, key)| (key, group)).collect();
+        Self { database, groups, lists, writes: Vec::new(), sequel: None, has_package, is_worker }
+    }
+
+    /// Whether its next commands depend on the earlier ones.
+    pub(super) fn continues(&self) -> bool {
+        self.sequel.is_some()
+    }
+
+    /// Its subscriptions have ended with its connection, and the next connection need not know its script.
+    pub(super) fn disconnected(&mut self) {
+        self.sequel.take_if(|sequel| matches!(sequel, Sequel::Script(_) | Sequel::Subscriber(_)));
+    }
+
+    pub(super) fn confirmed(&self) -> u64 {
+        self.writes.iter().filter(|(_, fate)| *fate == Fate::Confirmed).count() as u64
+    }
+
+    /// What each connection begins with. Like many libraries, the application does not wait for the answer.
+    pub(super) fn preparation(&self) -> Option<Request> {
+        let command = format!("SELECT {}", self.database);
+        (self.database != 0).then(|| self.request(0, command, Expected::Status("OK")))
+    }
+
+    /// The commands that it sends next, all at once.
+    pub(super) fn next(&mut self, prng: &mut Prng) -> Vec<Request> {
+        let any_list = |prng: &mut Prng, lists: usize| prng.below(lists as u64) as usize;
+        let list = any_list(prng, self.lists.len());
+        let key = self.lists[list].0.clone();
+        if let Some(sequel) = self.sequel.take() {
+            return self.go_on(sequel, list, prng);
+        }
+        match if self.is_worker && prng.chance(0.7) { 3 } else { prng.below(24) } {
+            0 => vec![self.request_for_all("PING", Expected::Status("PONG"))],
+            1 => self.begin_subscriptions(prng),
+            2 => vec![self.request_for_all("SESSION OPEN TTL 600000", Expected::Opened)],
+            3 => {
+                let seconds = prng.between(1, 20);
+                vec![self.request(
+                    list,
+                    format!("BLPOP {{{key}}}.empty {seconds}"),
+                    Expected::Timeout(seconds * SECOND),
+                )]
+            }
+            4 | 5 => {
+                let least = self.writes.iter().filter(|write| **write == (list, Fate::Confirmed)).count();
+                vec![self.request(list, format!("LLEN {key}"), Expected::Length(least))]
+            }
+            6..9 => self.transaction(list, "EXEC".to_owned()),
+            9..12 => {
+                (0..3).map(|_| self.write(any_list(prng, self.lists.len()), "", Expected::Written)).collect()
+            }
+            12 => {
+                let script = format!("return(redis.sha1hex(ARGV[1]))--{}", prng.draw());
+                vec![self.request(list, format!("EVAL {script} 1 {key} {script}"), Expected::ScriptName)]
+            }
+            // Like `FLUSHALL`, it is a write to all groups. But it leaves the lists.
+            13 => vec![self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"))],
+            _ => vec![self.write(list, "", Expected::Written)],
+        }
+    }
+
+    fn request(&self, list: usize, command: String, expected: Expected) -> Request {
+        Request { command, groups: [self.lists[list].1].into_iter().collect(), expected }
+    }
+
+    fn request_for_all(&self, command: &str, expected: Expected) -> Request {
+        Request { command: command.to_owned(), groups: (1..=self.groups).collect(), expected }
+    }
+
+    fn write(&mut self, list: usize, prefix: &str, expected: impl FnOnce(u64) -> Expected) -> Request {
+        let number = self.writes.len() as u64;
+        self.writes.push((list, Fate::Unknown));
+        self.request(list, format!("{prefix}RPUSH {} {number}", self.lists[list].0), expected(number))
+    }
+
+    fn transaction(&mut self, list: usize, end: String) -> Vec<Request> {
+        let written = Expected::Written(self.writes.len() as u64);
+        let write = self.write(list, "", |_| Expected::Status("QUEUED"));
+        vec![
+            self.request(list, "MULTI".to_owned(), Expected::Status("OK")),
+            write,
+            self.request(list, end, written),
+        ]
+    }
+
+    /// Changes subscriptions of both kinds, and ends all of them. Each of these commands has one answer.
+    fn begin_subscriptions(&mut self, prng: &mut Prng) -> Vec<Request> {
+        let changes = ["SUBSCRIBE a", "SSUBSCRIBE s", "UNSUBSCRIBE", "SUNSUBSCRIBE", "PING"];
+        let mut commands = vec!["UNSUBSCRIBE", "SUNSUBSCRIBE"];
+        prng.shuffle(&mut commands);
+        commands.extend((0..prng.below(4)).map(|_| changes[prng.below(5) as usize]));
+        commands.push(changes[prng.below(2) as usize]);
+        self.go_on(Sequel::Subscriber(commands), 0, prng)
+    }
+
+    fn go_on(&mut self, sequel: Sequel, list: usize, prng: &mut Prng) -> Vec<Request> {
+        match sequel {
+            Sequel::Opened(id) => {
+                let once = format!("ONCE {id} 1 0 ");
+                self.sequel = Some(Sequel::Used(id));
+                // With several groups, `ONCE` wraps only single commands.
+                if self.groups == 1 && prng.chance(0.7) {
+                    return self.transaction(list, once + "EXEC");
+                }
+                vec![self.write(list, &once, Expected::Written)]
+            }
+            Sequel::Used(id) => {
+                let close = self.request_for_all(&format!("SESSION CLOSE {id}"), Expected::Closed);
+                self.sequel = Some(Sequel::Closed(id));
+                vec![close]
+            }
+            Sequel::Closed(id) => vec![self.write(list, &format!("ONCE {id} 2 1 "), Expected::Expired)],
+            Sequel::Script(name) => {
+                self.sequel = prng.chance(0.6).then(|| Sequel::Script(name.clone()));
+                vec![self.request(
+                    list,
+                    format!("EVALSHA {name} 1 {} text", self.lists[list].0),
+                    Expected::KnownScript,
+                )]
+            }
+            Sequel::Subscriber(mut commands) => {
+                let next = commands.split_off(prng.below(commands.len() as u64) as usize);
+                self.sequel = (!commands.is_empty()).then_some(Sequel::Subscriber(commands));
+                next.iter().rev().map(|command| self.request_for_all(command, Expected::Subscriber)).collect()
+            }
+        }
+    }
+
+    /// Takes an answer. Returns whether it is the expected one, or else a failure that can happen during an outage.
+    ///
+    /// # Errors
+    /// If no outage can explain it.
+    pub(super) fn answered(&mut self, request: &Request, answer: &Frame) -> Result<bool, String> {
+        let error = if let Frame::Error(error) = answer { text(error) } else { String::new() };
+        let is_among = |beginnings: &[&str]| beginnings.iter().any(|beginning| error.starts_with(beginning));
+        match (request.expected, answer) {
+            (Expected::Expired(number), _) if error.starts_with("SESSIONEXPIRED") => {
+                self.settle(number, Fate::Refused)
+            }
+            (Expected::Written(number), _) if is_among(&NOT_EXECUTED) => {
+                self.settle(number, Fate::Refused);
+                return Ok(false);
+            }
+            _ if is_among(&NOT_EXECUTED) || is_among(&IN_DOUBT) => return Ok(false),
+            // The session was not closed, because of an outage.
+            (Expected::Expired(_), Frame::Integer(_)) => return Ok(false),
+            (Expected::Written(number), Frame::Integer(_) | Frame::Array(_)) => {
+                self.settle(number, Fate::Confirmed)
+            }
+            (Expected::Opened, Frame::Bulk(id)) => self.sequel = Some(Sequel::Opened(text(id))),
+            (Expected::ScriptName, Frame::Bulk(name)) => self.sequel = Some(Sequel::Script(text(name))),
+            (Expected::KnownScript, _) if self.has_package && error.starts_with("NOSCRIPT") => {
+                return Ok(false);
+            }
+            (Expected::Status(status), _) if *answer == Frame::simple(status) => {}
+            (Expected::Length(least), Frame::Integer(length)) if *length >= least as i64 => {}
+            (Expected::Timeout(_), Frame::Null)
+            | (Expected::KnownScript, Frame::Bulk(_))
+            | (Expected::Subscriber, Frame::Array(_) | Frame::Simple(_))
+            | (Expected::Closed, Frame::Simple(_)) => {}
+            _ => return Err(format!("{} is answered with {answer:?}", request.command)),
+        }
+        Ok(true)
+    }
+
+    fn settle(&mut self, number: u64, fate: Fate) {
+        self.writes[number as usize].1 = fate;
+    }
+
+    /// Checks the numbers that one of its lists has at the end.
+    pub(super) fn check_list(&self, list: usize, numbers: &[u64]) -> Result<(), String> {
+        for (number, (_, fate)) in (0..).zip(&self.writes).filter(|(_, (own, _))| *own == list) {
+            let runs = numbers.iter().filter(|other| **other == number).count();
+            if !matches!((fate, runs), (Fate::Confirmed, 1) | (Fate::Refused, 0) | (Fate::Unknown, 0 | 1)) {
+                return Err(format!(
+                    "write {number} is {fate:?}, and is {runs} times in {}",
+                    self.lists[list].0
+                ));
+            }
+        }
+        let confirmed = numbers.iter().filter(|number| self.writes[**number as usize].1 == Fate::Confirmed);
+        if confirmed.is_sorted() {
+            Ok(())
+        } else {
+            Err(format!("the writes to {} are out of order", self.lists[list].0))
+        }
+    }
+}
