@@ -12,6 +12,8 @@ use crate::world::prng::Prng;
 
 /// Writes a second key that the command does not name as one.
 const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1)";
+/// Names no key, so in database 0 it would count the keys of only one group.
+const COUNTING_SCRIPT: &str = "return redis.call('dbsize')";
 /// Keys with this beginning are written only in transactions.
 pub(super) const OF_TRANSACTIONS: &str = "t";
 /// Commands without an answer.
@@ -29,6 +31,8 @@ enum Expected {
     Listens(bool),
     Status(&'static str),
     Script,
+    /// The number of all keys in the database.
+    Count,
 }
 
 pub(super) struct Application {
@@ -112,6 +116,7 @@ impl Application {
             }
             1 => self.say(Expected::User(text.clone()), &["auth", &text]),
             2 => self.say(Expected::Changed(text.clone()), &["acl", "setuser", &text]),
+            3 if prng.chance(0.2) => self.say(Expected::Count, &["eval", COUNTING_SCRIPT, "0"]),
             3 => self.say(Expected::Script, &["eval", SCRIPT, "1", &key, &format!("k{}", prng.below(20))]),
             4..=6 => {
                 self.say(Expected::Status("OK"), &["multi"]);
@@ -145,6 +150,7 @@ impl Application {
             (Expected::Changed(change), None) => have(change) == groups.len(),
             (Expected::Changed(change), Some(text)) => !text.starts_with(b"CLUSTERDOWN") || have(change) == 0,
             (Expected::Script, _) | (_, Some(_)) => true,
+            (Expected::Count, None) => self.database != 0,
             (Expected::Status(text), None) => *frame == Frame::simple(text),
             (Expected::Database(_) | Expected::User(_), None) => *frame == Frame::simple("OK"),
             (Expected::Listens(_), None) => matches!(frame, Frame::Array(_)),
@@ -159,7 +165,11 @@ impl Application {
             Expected::Database(database) => self.database = database,
             Expected::User(user) => self.user = user,
             Expected::Listens(listens) => self.listens = listens,
-            Expected::Written(_) | Expected::Changed(_) | Expected::Status(_) | Expected::Script => {}
+            Expected::Written(_)
+            | Expected::Changed(_)
+            | Expected::Status(_)
+            | Expected::Script
+            | Expected::Count => {}
         }
         Ok(())
     }

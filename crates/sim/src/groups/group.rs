@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_connections::{Page, Part};
-use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
+use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Protocol;
@@ -104,7 +104,8 @@ impl Group {
         if is_on("declared-keys-only") && command.runs_script() {
             self.keyspace.set_placement(Placement::ALONE);
         }
-        let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(LEVEL_OF_REAL_WORK));
+        let level = LEVEL_OF_SCRIPT_SCOPES - u16::from(is_on("script-counts-one-group"));
+        let reply = self.keyspace.write(command, &Context::new(LIMITS, 0, 0).at_level(level));
         self.keyspace.set_placement(placement);
         let calls = if matches!(reply, Reply::Error(_)) { Vec::new() } else { command.calls().to_vec() };
         let mut page = Page::default();

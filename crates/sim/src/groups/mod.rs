@@ -31,7 +31,7 @@ const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
 const SCENES: [Scene; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 37] = [
+pub const BUGS: [(&str, &str, Scene); 38] = [
     ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
     ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
     ("proxy-waits-for-frozen-servers", "the same for --wait alone", outages::run),
@@ -47,6 +47,7 @@ pub const BUGS: [(&str, &str, Scene); 37] = [
     ("script-missed-for-good", "the same in a group that was down", outages::run),
     ("group-of-settings", "a restored group answers for the wrong keys", restores::run),
     ("declared-keys-only", "a script writes a key in a group in which no client reads it", ROUTING),
+    ("script-counts-one-group", "a script takes the keys of its group for all keys", ROUTING),
     ("next-group-at-once", "a worker finds a job without its data", ROUTING),
     ("login-in-one-group", "a command runs with the permissions of another user", ROUTING),
     ("database-in-one-group", "a command runs in another database", ROUTING),
