@@ -150,7 +150,7 @@ impl Application {
         }
         match connection {
             Connection::Plain(socket, _) => {
-                commands.into_iter().for_each(|bytes| network.send(*socket, &mut bytes.into()))
+                commands.into_iter().for_each(|bytes| network.send(*socket, &mut bytes.into()));
             }
             Connection::Package(package) => package.commands(commands, network),
         }

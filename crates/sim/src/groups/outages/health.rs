@@ -125,7 +125,7 @@ impl Health {
                 (self.asks_all, self.probes) = (true, servers_of(self.group).map(ask).into());
             }
             Some(_) if self.probes.is_empty() => {
-                self.choose(self.server, self.down_since.or(Some(now)), network)
+                self.choose(self.server, self.down_since.or(Some(now)), network);
             }
             Some(_) | None => {}
         }

@@ -223,7 +223,7 @@ impl Workload {
         let is_among = |beginnings: &[&str]| beginnings.iter().any(|beginning| error.starts_with(beginning));
         match (request.expected, answer) {
             (Expected::Expired(number), _) if error.starts_with("SESSIONEXPIRED") => {
-                self.settle(number, Fate::Refused)
+                self.settle(number, Fate::Refused);
             }
             (Expected::Written(number), _) if is_among(&NOT_EXECUTED) => {
                 self.settle(number, Fate::Refused);
@@ -233,7 +233,7 @@ impl Workload {
             // The session was not closed, because of an outage.
             (Expected::Expired(_), Frame::Integer(_)) => return Ok(false),
             (Expected::Written(number), Frame::Integer(_) | Frame::Array(_)) => {
-                self.settle(number, Fate::Confirmed)
+                self.settle(number, Fate::Confirmed);
             }
             (Expected::Opened, Frame::Bulk(id)) => self.sequel = Some(Sequel::Opened(text(id))),
             (Expected::ScriptName, Frame::Bulk(name)) => self.sequel = Some(Sequel::Script(text(name))),
