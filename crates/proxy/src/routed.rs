@@ -84,23 +84,23 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
     loop {
         let is_stopping = news.borrow().is_stopping;
         tokio::select! {
-                    biased;
-                    // The sender lives as long as the proxy.
-                    _ = news.changed() => {
-                        let news = news.borrow_and_update().clone();
-                        port.iter().for_each(|port| client.router.update_node(port.node(&groups, &news)));
-        client.router.check_killed();
-                        client.router.serving(news.serving, &mut client.out);
-                        client.follow();
-                    }
-                    _ = extension.tick(), if client.router.has_session() => {
-                        client.router.extend_session(&mut client.out);
-                        client.follow();
-                    }
-                    step = client.step(is_stopping, &mut reader, &mut writer) => if step.is_err() {
-                        break;
-                    },
-                }
+            biased;
+            // The sender lives as long as the proxy.
+            _ = news.changed() => {
+                let news = news.borrow_and_update().clone();
+                port.iter().for_each(|port| client.router.update_node(port.node(&groups, &news)));
+                client.router.check_killed();
+                client.router.serving(news.serving, &mut client.out);
+                client.follow();
+            }
+            _ = extension.tick(), if client.router.has_session() => {
+                client.router.extend_session(&mut client.out);
+                client.follow();
+            }
+            step = client.step(is_stopping, &mut reader, &mut writer) => if step.is_err() {
+                break;
+            },
+        }
     }
     // First of all, so that no element is taken for this client any more.
     client.lines.clear();
