@@ -230,6 +230,8 @@ fn address_doubt(text: &str) -> Option<String> {
 /// Says how a path is read if it looks as if a shell should have changed it, or if it has characters that cannot be seen.
 fn path_doubt(path: &str) -> Option<String> {
     let is_in_bucket = path.starts_with("s3://");
+    // The source of `import` is a file or a running server.
+    let is_running_server = path.starts_with("redis://") || path.starts_with("rediss://");
     let is_quote = |letter| QUOTES.iter().any(|(open, _)| *open == letter);
     let (problem, advice) = if path.ends_with('\r') {
         ("ends with a carriage return", "Save the file that sets it with the line ends of Unix (LF)")
@@ -243,7 +245,7 @@ fn path_doubt(path: &str) -> Option<String> {
         ("begins or ends with a space", "Remove the space")
     } else if path.contains(char::is_control) {
         ("contains a control character", "Remove it; in TOML, a backslash needs single quotes")
-    } else if path.contains("://") && !is_in_bucket && !path.contains('@') {
+    } else if path.contains("://") && !is_in_bucket && !is_running_server && !path.contains('@') {
         ("looks like a URL, but is a path on this machine", "Only a bucket can be a URL: s3://BUCKET")
     } else {
         return None;
@@ -288,7 +290,7 @@ mod tests {
 
     #[test]
     fn an_odd_path_is_named_with_its_absolute_form() {
-        for path in ["data", "/a b/c", "./~x", "-", "s3://bucket/a", "/price$"] {
+        for path in ["data", "/a b/c", "./~x", "-", "s3://bucket/a", "redis://old:6379", "/price$"] {
             assert_eq!(path_doubt(path), None);
         }
         for path in ["~/x", "$HOME/x", "/a/${B}", "/x ", " /x", "/x\r", "\"/x\"", "C:\temp", "S3://bucket"] {
