@@ -110,6 +110,12 @@ impl Application {
             if !self.workload.continues() && network.prng.chance(self.restlessness) {
                 self.disconnect(record, network)?;
             }
+            if let Some(Connection::Package(package)) = &mut self.connection
+                && !self.workload.continues()
+                && package.has_ended_after_subscribing(network)
+            {
+                self.disconnect(record, network)?;
+            }
             self.send(network);
             self.read(record, network)?;
         }

@@ -38,6 +38,15 @@ impl Package {
         self.uplink.relay.is_over()
     }
 
+    /// Whether the relay has ended the connection after the last subscription. The pool of a library looks at a connection before it hands
+    /// that out again, and replaces such a one.
+    pub(super) fn has_ended_after_subscribing(&mut self, network: &mut Network) -> bool {
+        if self.uplink.relay.is_waiting() {
+            self.uplink.read(network);
+        }
+        self.is_over()
+    }
+
     pub(super) fn close(&mut self, network: &mut Network) {
         self.end_silence(network);
         self.uplink.close(network);
