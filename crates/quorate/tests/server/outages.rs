@@ -189,7 +189,9 @@ fn a_client_that_caches_gets_its_errors_while_all_servers_are_gone() {
     assert_eq!(caching.receive(), Some(forget_all_keys()));
     assert_eq!(leaving.receive(), Some(forget_all_keys()));
     leaving.sender().shutdown(std::net::Shutdown::Write).unwrap();
-    assert_eq!(leaving.receive(), None, "the proxy notices that a client has left");
+    // Each connection that ends repeats the message, and the proxy can connect once more while the server dies.
+    let next = std::iter::from_fn(|| leaving.receive()).find(|frame| *frame != forget_all_keys());
+    assert_eq!(next, None, "the proxy notices that a client has left");
     for _ in 0..2 {
         caching.send(&["GET", "n"]);
         is_given_up(&mut caching);

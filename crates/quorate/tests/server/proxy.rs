@@ -112,8 +112,9 @@ fn run_unchanged(mut program: Command) {
     let mut cluster = cluster_for_applications();
     let proxy = start(&cluster.addresses(), &[]);
     run_application(program.arg(proxy.port.to_string()), || {
-        // The server that the proxy uses dies last: it refuses a command during which two servers crash within a second.
-        for server in (0..3).rev() {
+        // The proxy refuses a command if two of its servers crash within a second. It begins with the first server, but can move to any other
+        // during an election. So only one server dies before that one: the leader, if that is another one.
+        for server in [cluster.leader().max(1), 0] {
             cluster.take(server).kill();
             cluster.restart(server);
         }

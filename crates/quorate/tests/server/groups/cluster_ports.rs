@@ -43,7 +43,10 @@ impl Nodes {
                 let other = Self::seen_by(*port);
                 other.masters == nodes.masters && other.replicas.len() == other.masters.len()
             };
-            (!nodes.masters.is_empty() && ports.iter().all(is_known)).then_some(nodes)
+            (!nodes.masters.is_empty()
+                && nodes.replicas.len() == nodes.masters.len()
+                && ports.iter().all(is_known))
+            .then_some(nodes)
         })
     }
 
