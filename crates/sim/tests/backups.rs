@@ -27,7 +27,7 @@ fn backups_contain_the_state_at_their_index() {
 #[test]
 fn an_archive_is_the_committed_log() {
     let mut archived = 0;
-    for seed in 1..=18 {
+    for seed in 1..=32 {
         let mut prng = Prng::new(seed);
         let mut options = Options::swarm(&mut prng);
         options.workload.archives = true;

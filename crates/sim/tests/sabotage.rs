@@ -64,7 +64,7 @@ fn a_leader_that_stays_with_a_full_disk_is_found() {
 
 #[test]
 fn a_leader_that_is_silent_during_many_scripts_is_found() {
-    is_found("long-writes-together", 1, 5);
+    is_found("long-writes-together", 1, 40);
 }
 
 #[test]

@@ -256,9 +256,9 @@ impl Live<'_> {
         let Some(now) = now.filter(is_left) else { return String::new() };
         let scan = if self.scans && !self.is_quorate { " --scan" } else { "" };
         format!(
-            ". The cluster refuses writes to {} until the import ends. To give it up, run `quorate import {}{scan} --abort`",
+            ". The cluster refuses writes to {} until the import ends. To give it up, run `quorate import {source}{scan} --abort`",
             named(now.databases),
-            self.source
+            source = self.source
         )
     }
 

@@ -16,6 +16,7 @@ fn sample(placeholder: &str) -> &'static str {
         "archive" | "place" => "archive",
         "out" => "backup.snap",
         "source" => "redis://h1:6",
+        "scan" => " --scan",
         "servers" => " --servers h1:6",
         "key" => " --cluster-key cluster.key",
         other => panic!("a suggested command contains {{{other}}}: name it as the others do, or add it here"),

@@ -94,7 +94,7 @@ pub(super) enum State {
     Dead,
 }
 
-/// What has happened to the servers and proxies. Only the checks know this; the processes have to find it out.
+/// The failures of the servers and proxies so far. Only the checks know them; the processes have to find them out.
 #[derive(Default)]
 pub(super) struct Record {
     /// The state of each process, and since when it has been in that state.
