@@ -58,7 +58,7 @@ def run(folder: str, program: str, size: int) -> bool:
                 used = sum(server.status("RssAnon") for server in servers.values())
                 print(f"full with values of {value_bytes} bytes: both servers use {used / 1e6:,.0f} of {size / 1e6:,.0f} MB", flush=True)
                 lines = subprocess.run(status, capture_output=True, text=True, check=False).stdout.splitlines()
-                print(*[line for line in lines if "no memory left" in line][:1], sep="\n")
+                print(*[line for line in lines if "so the data cannot grow" in line][:1], sep="\n")
                 for group, count in counts.items():
                     send(servers[group], group, [encode(b"del", b"%d:%d" % (value_bytes, it)) for it in range(count) if it % KEPT_PART])
         except (OSError, StopIteration) as error:
