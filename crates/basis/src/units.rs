@@ -80,7 +80,7 @@ pub(crate) fn duration_doubt(text: &str) -> Option<String> {
     ))
 }
 
-/// The same as [`parse_duration`], or 0 with any unit.
+/// Parses a duration. Unlike [`parse_duration`], it accepts 0, with any unit.
 pub fn parse_delay(text: &str) -> Result<Duration, String> {
     let is_zero = text == "0" || humantime::parse_duration(text).is_ok_and(|duration| duration.is_zero());
     if is_zero { Ok(Duration::ZERO) } else { parse_duration(text) }

@@ -22,7 +22,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> String {
     run_at(12, keyspace, lines)
 }
 
-/// The same in a log of this level.
+/// Runs these commands as entries of a log at this level.
 fn run_at(level: u16, keyspace: &mut Keyspace, lines: &[&str]) -> String {
     let call = |line: &&str| {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

@@ -18,7 +18,7 @@ use crate::target::WRAPPED_AT;
 
 /// Bytes of the scripts that are kept for one connection. Beyond that, the oldest ones are forgotten.
 const SENT_BYTES_MAX: usize = 2 * SCRIPT_BYTES_MAX as usize;
-/// The same for the whole proxy.
+/// Bytes of scripts that the whole proxy remembers.
 const SHARED_BYTES_MAX: usize = SCRIPTS_BYTES_MAX as usize;
 
 /// What a command has to do with scripts.

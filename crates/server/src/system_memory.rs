@@ -22,7 +22,7 @@ const SHORT_PART: u64 = 8;
 /// The lines of `memory.stat` that the kernel cannot reclaim without swap, in version 2 of control groups.
 const UNRECLAIMABLE: [&str; 6] =
     ["anon", "shmem", "sock", "kernel_stack", "pagetables", "slab_unreclaimable"];
-/// The same lines in version 1, which does not charge TCP buffers to the limit.
+/// The lines that cannot be reclaimed in version 1, which does not charge TCP buffers to the limit.
 const UNRECLAIMABLE_V1: [&str; 2] = ["total_rss", "total_shmem"];
 
 /// The machine, or a control group with a memory limit.

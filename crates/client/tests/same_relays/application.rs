@@ -82,7 +82,7 @@ const ODDITIES: &[&str] = &[
     "INCR n#, QUIT",
 ];
 
-/// See the module.
+/// A client of the relay that sends random commands.
 pub(crate) struct Application {
     /// The kinds of commands that it uses. Each application has only some, so that rare combinations occur.
     kinds: Vec<&'static [&'static str]>,

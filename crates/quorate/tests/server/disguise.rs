@@ -10,7 +10,7 @@ use crate::support::SOON;
 /// Texts in replies, each with the text that takes its place. Inside of a bulk string, both must have the same length.
 pub(crate) type Replacements = &'static [(&'static str, &'static str)];
 
-/// See the module. It ends with the process.
+/// A Redis that answers like another server. It ends with the process.
 pub(crate) struct Disguise {
     pub(crate) url: String,
     hold: Arc<Hold>,

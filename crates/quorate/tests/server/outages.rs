@@ -19,7 +19,7 @@ use crate::redis_clients::{IOREDIS, REDIS_PY, package, python_packages, python_w
 use crate::support::{Client, Cluster, SOON, Server, bulk, ok, text, wait_for};
 
 const HIREDIS: &str = "hiredis==3.5.0";
-/// The same as in `outages.py` and `outages.cjs`.
+/// These times must equal those in `outages.py` and `outages.cjs`.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 const BLOCK_FOR_SECONDS: f64 = 9.0;
 

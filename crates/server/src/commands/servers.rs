@@ -25,7 +25,7 @@ struct View {
     /// Such as `group 2 of 3`, if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// The same for programs.
+    /// The group of this server, in a form that programs can read.
     #[serde(skip_serializing_if = "Option::is_none")]
     placement: Option<PlacementView>,
     sentence: String,

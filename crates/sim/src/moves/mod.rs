@@ -36,7 +36,7 @@ pub const BUGS: [(&str, &str); 12] = [
     ("unpaused-first", "writes that have waited since the switch run in the old server"),
 ];
 
-/// The same for [`run_shared`].
+/// The deliberate bugs that [`run_shared`] must find, and what they cause.
 pub const SHARED_BUGS: [(&str, &str); 5] = [
     ("taken-with-keys", "an import deletes the keys of another old server"),
     ("begun-twice", "a first step that comes after the switch brings back deleted keys"),
@@ -94,7 +94,7 @@ pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
     hunt_in(run, bug, from)
 }
 
-/// The same with two old servers.
+/// Tries seeds with two old servers until one fails with the bug and passes without it.
 pub fn hunt_shared(bug: &'static str, from: u64) -> Option<u64> {
     hunt_in(run_shared, bug, from)
 }

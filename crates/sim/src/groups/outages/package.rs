@@ -14,7 +14,7 @@ pub(super) struct Package {
     uplink: Uplink,
     /// The proxies, or the servers of the only group. The first one is in use.
     peers: Vec<Process>,
-    /// Since when that peer owes an answer without a sign of life.
+    /// Since when that peer has owed an answer and has sent nothing.
     silent_since: Micros,
     /// The health checks that are under way: first that of the silent peer, then those of the others.
     probes: Vec<Probe>,

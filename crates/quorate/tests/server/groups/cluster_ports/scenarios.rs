@@ -44,7 +44,7 @@ pub(super) const READS: &[&str] = &[
     "monitor",
 ];
 
-/// The same for commands after which the data must be written again.
+/// Scenarios that change the data, after which the data must be written again.
 pub(super) const WRITES: &[&str] = &[
     "swapdb 0 1; select 1",
     "flushdb; dbsize",
