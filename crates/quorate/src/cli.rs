@@ -21,8 +21,8 @@ mod users;
 #[cfg(test)]
 mod suggestions;
 
-use quorate_archive::{archive, backup_file, history, old_backup};
-use quorate_exchange::put_back;
+use quorate_backup::{archive, backup_file, history, old_backup};
+use quorate_migration::put_back;
 use quorate_tool::{
     Access, DEMO_SERVERS, EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Info, LOGIN, LOOK_EVERY, STATUS_WAIT_MAX,
     ServerConnection, TLS, Target, ask, ask_info, complain, groups, pause, print, server_connection, table,
@@ -38,10 +38,10 @@ pub(crate) use import::import;
 pub(crate) use keys::{KeyArgs, WriteArgs, append, del, get, put};
 pub(crate) use members::{MembersArgs, members};
 pub(crate) use proxy::{ProxyArgs, proxy};
-pub(crate) use quorate_archive::backup::{BackupArgs, backup};
-pub(crate) use quorate_archive::history::HistoryArgs;
-pub(crate) use quorate_exchange::export::{ExportArgs, export};
-pub(crate) use quorate_exchange::import::ImportArgs;
+pub(crate) use quorate_backup::backup::{BackupArgs, backup};
+pub(crate) use quorate_backup::history::HistoryArgs;
+pub(crate) use quorate_migration::export::{ExportArgs, export};
+pub(crate) use quorate_migration::import::ImportArgs;
 pub(crate) use quorate_tool::exit;
 pub(crate) use skip::{SkipArgs, skip};
 pub(crate) use snapshot::{SnapshotArgs, snapshot};

@@ -14,7 +14,7 @@ use quorate_basis::log_output;
 use quorate_basis::settings::{self, Notes};
 
 use cli::{demo, recover, restore};
-use quorate_archive::verify;
+use quorate_backup::verify;
 #[cfg(feature = "jemalloc")]
 use tikv_jemallocator::Jemalloc;
 
@@ -110,7 +110,7 @@ fn main() -> ExitCode {
         Command::Import(args) => cli::exit(cli::import(&args)),
         Command::Export(args) => cli::exit(cli::export(&args)),
         Command::Backup(args) => cli::exit(cli::backup(&args)),
-        Command::History(args) => cli::exit(quorate_archive::history::history(&args)),
+        Command::History(args) => cli::exit(quorate_backup::history::history(&args)),
         Command::Restore(args) => cli::exit(restore::restore(&args)),
         Command::Verify(args) => cli::exit(verify::verify(&args)),
         Command::Certs(args) => cli::exit(cli::certs(&args)),

@@ -203,7 +203,7 @@ pub struct Compaction {
     pub through: Index,
 }
 
-/// News from another server, for `quorate-connections`.
+/// News from another server, for `quorate-frontend`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     /// The connection to it works. It understands messages from clients' sides. The number counts the starts of this server.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_moving::Move;
+use quorate_cutover::Move;
 use quorate_raft::{NodeId, Role, Term};
 use quorate_storage::{Boot, Identity, Incarnation, WritePlace};
 

@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use connections::Connections;
 use places::Places;
 use quorate_basis::log_throttle::LogThrottle;
-use quorate_connections::{Clients, ConnectionId, Input, Output};
+use quorate_frontend::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 

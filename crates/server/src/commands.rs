@@ -35,7 +35,7 @@ pub(crate) mod watcher;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_connections::{Client as State, Exec, Order, Then};
+use quorate_frontend::{Client as State, Exec, Order, Then};
 use quorate_keyspace::Flags;
 pub(crate) use quorate_keyspace::commands::is_word;
 use quorate_replica::command::Operation;

@@ -1,5 +1,5 @@
 //! Accepts clients, runs their commands in turns, and sends the answers. What an answer does to a client is decided in
-//! `quorate-connections`; `effects` passes on what that core and the replica tell each other.
+//! `quorate-frontend`; `effects` passes on what that core and the replica tell each other.
 
 pub(crate) mod announcements;
 pub(crate) mod effects;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use effects::tell;
-use quorate_connections::Input;
+use quorate_frontend::Input;
 use quorate_sockets::ClientStream;
 use turns::ServedClient;
 

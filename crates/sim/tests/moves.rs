@@ -33,7 +33,7 @@ fn every_rule_for_users_and_shared_databases_is_needed() {
 #[test]
 fn the_code_knows_every_bug_by_name() {
     let code = concat!(
-        include_str!("../../moving/src/sabotage.rs"),
+        include_str!("../../cutover/src/sabotage.rs"),
         include_str!("../../replica/src/sabotage/state_machine.rs"),
         include_str!("../src/moves/old.rs"),
         include_str!("../src/moves/runs.rs"),

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorate_connections::Part;
+use quorate_frontend::Part;
 
 use crate::orders::ClientOrder;
 use crate::receiver::{Closed, Pace, Receiver};

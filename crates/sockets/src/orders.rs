@@ -1,6 +1,6 @@
 //! What the main loop and a socket thread tell each other.
 
-use quorate_connections::{Part, SentCommand};
+use quorate_frontend::{Part, SentCommand};
 use tokio::sync::oneshot;
 
 use crate::receiver::{Closed, Pace};

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_connections::SentCommand;
+use quorate_frontend::SentCommand;
 use quorate_resp::{CommandDecoder, CommandLimits, CommandWords, Incoming};
 use tokio::time::{Sleep, sleep};
 

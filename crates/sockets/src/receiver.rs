@@ -1,6 +1,6 @@
 //! Who hears what a client does.
 
-use quorate_connections::SentCommand;
+use quorate_frontend::SentCommand;
 
 /// The side of the server that knows what commands do. The task of a socket calls it, or the one that hears from its thread.
 pub trait Receiver {

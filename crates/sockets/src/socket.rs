@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
-use quorate_connections::{MESSAGES_UNREAD_BYTES_MAX, Page, Part};
+use quorate_frontend::{MESSAGES_UNREAD_BYTES_MAX, Page, Part};
 use tokio::time::timeout;
 
 use crate::reader::Reader;

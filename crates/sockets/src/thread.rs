@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak, mpsc};
 use std::task::{Context, Poll, ready};
 
 use foldhash::fast::FixedState;
-use quorate_connections::Part;
+use quorate_frontend::Part;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle, LocalOptions};
 use tokio::sync::oneshot;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::FixedState;
-use quorate_connections::SentCommand;
+use quorate_frontend::SentCommand;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 

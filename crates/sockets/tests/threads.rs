@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_connections::{Part, SentCommand};
+use quorate_frontend::{Part, SentCommand};
 use quorate_sockets::{ClientSocket, ClientStream, Pace, Reading, Receiver, Sockets};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};

@@ -1,7 +1,7 @@
 //! `quorate import`, which compares the commands of the applications with those that the server has.
 
-use quorate_exchange::import::examine::KnownCommands;
-use quorate_exchange::import::{self, ImportArgs};
+use quorate_migration::import::examine::KnownCommands;
+use quorate_migration::import::{self, ImportArgs};
 
 use super::Failed;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::Args;
 use jiff::Timestamp;
-use quorate_archive::groups;
+use quorate_backup::groups;
 use quorate_basis::address::parse_id;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::{file_of, folder_of};

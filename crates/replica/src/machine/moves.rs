@@ -1,4 +1,4 @@
-//! Moves of data between old servers and this cluster ([`quorate_moving`]). Their phases are part of the replicated state, so a command that is
+//! Moves of data between old servers and this cluster ([`quorate_cutover`]). Their phases are part of the replicated state, so a command that is
 //! repeated or late can only take a legal step.
 //!
 //! A run of a program writes in sessions that the state knows. The next run closes them, so nothing that is still on its way can run.
@@ -10,9 +10,9 @@ mod users;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_cutover::{Move, Phase, UserVersions};
 use quorate_keyspace::keyspace::Imported;
 use quorate_keyspace::{Call, Command, Reply as Data, Value, commands, mix};
-use quorate_moving::{Move, Phase, UserVersions};
 
 use super::{Batch, Machine};
 use crate::bytes_read::Malformed;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_cutover::{Move, Phase};
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{
     Changed, Command, CommandError, Context, ErrorText, Keyspace, Published, Reply, WatchedKey,
 };
-use quorate_moving::{Move, Phase};
 use quorate_raft::sabotage::{correctly, is_on};
 
 use super::{CLOCK_MS, ENTRIES, FOUNDING_LIMITS, MEMORY_BYTES_MAX, SCRIPTS, SERVER};

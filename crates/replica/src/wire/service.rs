@@ -13,7 +13,7 @@
 //! | 44 | disk room | 1 = full (1), free bytes (8), reserve in bytes (8), length of the folder's name (4), the name |
 //! | 45 | keys read | hashes (8 each), up to the end |
 //! | 46 | server report | JSON, up to the end |
-//! | 47 | clients | a message of `quorate-connections`, up to the end |
+//! | 47 | clients | a message of `quorate-frontend`, up to the end |
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_raft::{Index, Position};
@@ -123,7 +123,7 @@ pub enum ServiceMessage {
         /// At most `SERVER_REPORT_BYTES_MAX`.
         json: Bytes,
     },
-    /// What the clients' side of the sender tells that of the recipient, see `quorate-connections`.
+    /// What the clients' side of the sender tells that of the recipient, see `quorate-frontend`.
     Clients {
         /// At most `CLIENTS_BYTES_MAX`.
         message: Bytes,

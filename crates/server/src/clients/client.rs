@@ -1,10 +1,10 @@
-//! Who a client is. What it is doing is in `quorate-connections`.
+//! Who a client is. What it is doing is in `quorate-frontend`.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_connections::{Client as State, Clients, Kind, Tracker};
+use quorate_frontend::{Client as State, Clients, Kind, Tracker};
 use quorate_replica::replica::ConnectionId;
 
 use crate::config::PortKind;

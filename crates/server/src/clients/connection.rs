@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_connections::{Backlog, Clients};
+use quorate_frontend::{Backlog, Clients};
 use quorate_replica::command::ReplyError;
 use quorate_replica::replica::ConnectionId;
 use quorate_sockets::{ClientSocket, Reading};
@@ -14,7 +14,7 @@ use super::client::Client;
 use super::session_shares::SessionShares;
 use crate::users::passwords::HashJob;
 
-/// What the main loop knows about a connection, besides what is in `quorate-connections`.
+/// What the main loop knows about a connection, besides what is in `quorate-frontend`.
 pub(crate) struct Connection {
     /// Unique in this process.
     pub(crate) id: ConnectionId,

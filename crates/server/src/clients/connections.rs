@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use foldhash::fast::FixedState;
 use quorate_basis::log_throttle::LogThrottle;
-use quorate_connections::Clients;
+use quorate_frontend::Clients;
 use quorate_replica::replica::ConnectionId;
 
 use crate::clients::client::Client;

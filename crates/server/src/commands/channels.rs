@@ -1,6 +1,6 @@
-//! `SUBSCRIBE` and its relatives. The subscriptions are in `quorate-connections`.
+//! `SUBSCRIBE` and its relatives. The subscriptions are in `quorate-frontend`.
 
-use quorate_connections::{Counted, Kind, Order};
+use quorate_frontend::{Counted, Kind, Order};
 use quorate_keyspace::{Flags, Spec, matches};
 use quorate_resp::Protocol;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use quorate_connections::Input;
+use quorate_frontend::Input;
 use quorate_keyspace::{Events, matches};
 use quorate_replica::{Event, EvictionPolicy};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_connections::{Input, Order, Replies};
+use quorate_frontend::{Input, Order, Replies};
 use quorate_keyspace::Reply;
 use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use quorate_connections::{Message, Order};
+use quorate_frontend::{Message, Order};
 use quorate_keyspace::{Categories, Flags, Keys, Spec, matches};
 use quorate_resp::{Encoder, Protocol, parse_integer};
 

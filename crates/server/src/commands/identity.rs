@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_connections::{Kind, Mode};
+use quorate_frontend::{Kind, Mode};
 use quorate_keyspace::{Categories, Flags, Spec};
 use quorate_replica::machine::users::{Action, Lacks, User};
 use quorate_replica::replica::{ConnectionId, Replica};

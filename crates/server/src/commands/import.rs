@@ -1,8 +1,8 @@
 //! `IMPORT`: with it, `quorate import` keeps databases for itself while it copies a running server.
 
 use bytes::Bytes;
-use quorate_connections::Client as State;
-use quorate_moving::Phase;
+use quorate_cutover::Phase;
+use quorate_frontend::Client as State;
 use quorate_replica::command::{Operation, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::moves::{MoveStep, RunName, TEXT_BYTES_MAX, UserCopy};

@@ -208,12 +208,12 @@ fn stats(server: &Server, status: &Status, text: &mut String) {
     line(
         text,
         "pubsub_channels",
-        server.clients.states().channels().all(quorate_connections::Kind::Channel).len(),
+        server.clients.states().channels().all(quorate_frontend::Kind::Channel).len(),
     );
     line(
         text,
         "pubsub_patterns",
-        server.clients.states().channels().all(quorate_connections::Kind::Pattern).len(),
+        server.clients.states().channels().all(quorate_frontend::Kind::Pattern).len(),
     );
     line(text, "tracking_total_keys", server.clients.states().tracking().count().1);
     let [logins, commands, keys, channels] = server.users.denials.counts();

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_connections::Input;
+use quorate_frontend::Input;
 use quorate_keyspace::{self as keyspace, Flags, Spec};
 
 use super::{Call, CommandError, Outcome};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_basis::clock::now_ms;
-use quorate_connections::Message;
+use quorate_frontend::Message;
 use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;
 

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use quorate_basis::address::Address;
 use quorate_basis::groups::GROUP_PORT_STEP;
-use quorate_connections::Message;
+use quorate_frontend::Message;
 use quorate_keyspace::{Spec, matches};
 use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_connections::{Numbering, Once, Order, Then};
+use quorate_frontend::{Numbering, Once, Order, Then};
 use quorate_keyspace::{self as keyspace, Flags};
 use quorate_replica::cluster::versions::LEVEL_OF_RELEASE;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};

@@ -1,6 +1,6 @@
-//! `CLIENT TRACKING` and its relatives. What each client has read is in `quorate-connections`.
+//! `CLIENT TRACKING` and its relatives. What each client has read is in `quorate-frontend`.
 
-use quorate_connections::{Mode, Order};
+use quorate_frontend::{Mode, Order};
 use quorate_keyspace::commands;
 
 use super::{Call, CommandError, Outcome, identity, is_word};

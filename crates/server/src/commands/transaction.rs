@@ -1,10 +1,10 @@
-//! `MULTI`, `EXEC`, `DISCARD` and `UNWATCH`. The commands of a transaction are collected in `quorate-connections`; those that only this
+//! `MULTI`, `EXEC`, `DISCARD` and `UNWATCH`. The commands of a transaction are collected in `quorate-frontend`; those that only this
 //! server can answer run here when `EXEC` comes.
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_connections::{Client, Exec, Once, Order};
+use quorate_frontend::{Client, Exec, Once, Order};
 use quorate_resp::Encoder;
 use rustix::time::{ClockId, clock_gettime};
 

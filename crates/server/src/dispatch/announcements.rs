@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_connections::{ConnectionId, Input, Message};
+use quorate_frontend::{ConnectionId, Input, Message};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::effects::tell;

@@ -1,8 +1,8 @@
-//! Connects `quorate-connections`, the state of all clients, with their sockets and with the replica.
+//! Connects `quorate-frontend`, the state of all clients, with their sockets and with the replica.
 
 use std::time::Instant;
 
-use quorate_connections::{Closed, Done, Input, Look, News, Output};
+use quorate_frontend::{Closed, Done, Input, Look, News, Output};
 use quorate_keyspace::Published;
 use quorate_keyspace::scripts::trace::Trace;
 use quorate_replica::event::{ChangedKey, Heard};

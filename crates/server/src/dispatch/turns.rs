@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_connections::{self as clients, Client as State, Input, SentCommand, Then, bytes_of, up_to_date};
+use quorate_frontend::{self as clients, Client as State, Input, SentCommand, Then, bytes_of, up_to_date};
 use quorate_replica::Event as ReplicaEvent;
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::ConnectionId;

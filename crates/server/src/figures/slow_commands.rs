@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use quorate_connections::Asked;
+use quorate_frontend::Asked;
 
 use crate::figures::log_times::{LogTimes, Parts};
 

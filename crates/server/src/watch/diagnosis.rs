@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_basis::open_files;
 use quorate_basis::wording::{self, Bytes, utc};
-use quorate_moving::{Move, Phase};
+use quorate_cutover::{Move, Phase};
 use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::machine::entry::StateLimits;

@@ -7,7 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_moving::Move;
+use quorate_cutover::Move;
 use quorate_raft::Role;
 use quorate_replica::Status;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_client::{self as client, AttemptId, CallId, Clerk, Event};
-use quorate_connections::Once;
+use quorate_frontend::Once;
 use quorate_keyspace::Reply as Data;
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;

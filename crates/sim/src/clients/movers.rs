@@ -3,8 +3,8 @@
 //! The stream of the old server arrives late: a key gets a deadline that has passed, and the command that prolongs its life comes later. The key
 //! must still be there. Until the import ends, no one else may change its database.
 
+use quorate_cutover as moving;
 use quorate_keyspace::{Command, Reply as Data};
-use quorate_moving as moving;
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::moves::{MoveStep, RunName};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_connections::{Page, Part};
+use quorate_frontend::{Page, Part};
 use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
 use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Reply, Transaction, commands};
 use quorate_raft::sabotage::is_on;

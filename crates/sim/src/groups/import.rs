@@ -5,8 +5,8 @@
 
 mod actor;
 
+use quorate_cutover::{Command, Phase};
 use quorate_keyspace::Reply as Data;
-use quorate_moving::{Command, Phase};
 use quorate_replica::command::Reply;
 use quorate_replica::machine::moves::MoveStep;
 

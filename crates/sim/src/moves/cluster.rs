@@ -1,8 +1,8 @@
 //! The cluster: its real state machine, to which every write goes at once.
 
+use quorate_cutover::{Move, Phase};
 use quorate_keyspace::view::{Context, Limits};
 use quorate_keyspace::{Call, Command, Reply as Data, Transaction, commands};
-use quorate_moving::{Move, Phase};
 use quorate_raft::{Entry, Index, NodeId, Payload, Position, Term};
 use quorate_replica::Machine;
 use quorate_replica::cluster::versions::LEVEL_MAX;

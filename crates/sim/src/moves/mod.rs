@@ -1,7 +1,7 @@
 //! Moves between an old server and a cluster: commands of `quorate import` and `quorate export` that crash, sleep, come late and are repeated at every
 //! step, while applications write unique numbers on the side that accepts them.
 //!
-//! The order of steps is the real one ([`quorate_moving`]), and so is the state machine of the cluster. The old server, its replica and the copying of
+//! The order of steps is the real one ([`quorate_cutover`]), and so is the state machine of the cluster. The old server, its replica and the copying of
 //! data are simulated. After each event, at most one side may accept writes. At the end, each confirmed number is there once.
 //!
 //! A second scene ([`run_shared`]) has two old servers that compete for the same databases, and users.

@@ -1,6 +1,6 @@
 //! Runs of commands: what each step does to the two sides.
 
-use quorate_moving::{Act, Answer, Command, Move, Phase, Run};
+use quorate_cutover::{Act, Answer, Command, Move, Phase, Run};
 use quorate_raft::sabotage::is_on;
 use quorate_replica::command::{Reply, SessionKey};
 use quorate_replica::machine::moves::{MoveStep, RUN_IDLE_MS_MAX, RunName};

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
-use quorate_moving::{Act, Answer, Command, Ending, Phase};
+use quorate_cutover::{Act, Answer, Command, Ending, Phase};
 
 use super::applications::Applications;
 use super::cluster::Cluster;

@@ -8,8 +8,8 @@ mod actor;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use quorate_cutover::{Command, Move, Phase, UserVersions};
 use quorate_keyspace::{Command as DataCommand, Reply as Data};
-use quorate_moving::{Command, Move, Phase, UserVersions};
 use quorate_replica::command::Reply;
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::moves::MoveStep;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_connections::{
+use quorate_frontend::{
     Client, ClientCommand, Clients, Exec, Input, Look, Numbering, Once, Order, Output, Page, SentCommand,
     Then, bytes_of,
 };
@@ -119,7 +119,7 @@ fn command_of(words: &[Bytes]) -> (Order, Option<&'static Spec>) {
         b"client" => Order::Track,
         b"session" => session_command(words),
         b"once" => once_command(words),
-        b"subscribe" => Order::Subscribe(quorate_connections::Kind::Channel),
+        b"subscribe" => Order::Subscribe(quorate_frontend::Kind::Channel),
         _ => {
             let spec = commands::find(words).expect("a command on the data");
             return (Order::Data(spec), Some(spec));

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use quorate_connections::Input;
+use quorate_frontend::Input;
 use quorate_keyspace::Published;
 use quorate_raft::Index;
 use quorate_raft::sabotage::correctly;

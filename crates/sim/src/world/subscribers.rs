@@ -1,7 +1,7 @@
 //! Checks the messages that servers pass on to subscribers: each server passes on a part of the log without gaps, unless it says
 //! that it has skipped something.
 
-use quorate_connections::Kind;
+use quorate_frontend::Kind;
 use quorate_keyspace::{Message, Published};
 
 use super::World;

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_cutover::{Move, Phase, UserVersions};
 use quorate_keyspace::DATABASES;
 use quorate_keyspace::keyspace::Imported;
-use quorate_moving::{Move, Phase, UserVersions};
 
 use super::users::COPIED_USERS_MAX;
 use super::{Exit, Known, MOVES_WITHOUT_DATABASES_MAX, Moves, TEXT_BYTES_MAX, WRITERS_MAX, text};

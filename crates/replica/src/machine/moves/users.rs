@@ -2,7 +2,7 @@
 //! run that has slept could bring back old passwords and deleted users.
 
 use bytes::Bytes;
-use quorate_moving::{Move, Phase, UserVersions};
+use quorate_cutover::{Move, Phase, UserVersions};
 
 use super::Machine;
 use crate::command::{Reply, ReplyError};

@@ -1,6 +1,6 @@
 //! The rows of the commands that this server answers itself, and of those about the cluster.
 
-use quorate_connections::Kind;
+use quorate_frontend::Kind;
 use quorate_keyspace::{Categories, Flags, Spec};
 
 use super::Handler;

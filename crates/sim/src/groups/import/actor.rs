@@ -1,6 +1,6 @@
 //! One run of a command, request by request.
 
-use quorate_moving::{Act, Answer, Command, GroupStep, Move, Phase, Progress, Run};
+use quorate_cutover::{Act, Answer, Command, GroupStep, Move, Phase, Progress, Run};
 use quorate_raft::sabotage::is_on;
 use quorate_replica::command::{Reply, SessionKey};
 use quorate_replica::machine::moves::{MoveStep, RUN_IDLE_MS_MAX, RunName};

@@ -2,7 +2,7 @@
 //! that the applications, relays and routers of this scene use.
 
 use bytes::Bytes;
-use quorate_connections::{Client, Clients, ConnectionId, Exec, Kind, Numbering, Once, Order, Then};
+use quorate_frontend::{Client, Clients, ConnectionId, Exec, Kind, Numbering, Once, Order, Then};
 use quorate_keyspace::{Call, Command, commands};
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};

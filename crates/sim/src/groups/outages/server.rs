@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_connections::{ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
+use quorate_frontend::{ClientCommand, Clients, Input, Look, Output, Page, SentCommand, bytes_of};
 use quorate_keyspace::Placement;
 use quorate_raft::{Limits, NodeId, Restored};
 use quorate_replica::cluster::versions::{Greeted, LEVEL_MAX, LEVEL_MIN};

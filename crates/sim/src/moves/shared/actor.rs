@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use quorate_cutover::{Act, Answer, Command, Phase, Run, UserScope, UserStep};
 use quorate_keyspace::{Command as DataCommand, Reply as Data, Transaction};
-use quorate_moving::{Act, Answer, Command, Phase, Run, UserScope, UserStep};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::machine::moves::{MoveStep, RUN_IDLE_MS_MAX, RunName, UserCopy};

@@ -12,7 +12,7 @@
 //! and a run is its number (8), who runs it, and what identifies the old server.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_moving::Phase;
+use quorate_cutover::Phase;
 
 use super::{parse_session, parse_texts, put_session, put_text, put_texts};
 use crate::bytes_read::{Malformed, Reader};

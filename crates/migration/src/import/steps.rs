@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use quorate_moving::{Move, Phase, UserVersions};
+use quorate_cutover::{Move, Phase, UserVersions};
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 

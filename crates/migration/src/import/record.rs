@@ -1,8 +1,8 @@
 //! How far an import has come in the stream of the old server. The cluster keeps it in a key, which changes in the same transaction as the data: so every
 //! command of the old server runs once, and an import that was interrupted goes on.
 
+use quorate_cutover::Progress;
 use quorate_keyspace::slots::IMPORT_PART;
-use quorate_moving::Progress;
 use quorate_replica::machine::moves;
 use serde::{Deserialize, Serialize};
 

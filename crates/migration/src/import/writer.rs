@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use bytes::{Bytes, BytesMut};
+use quorate_cutover::Move;
 use quorate_keyspace::Home;
-use quorate_moving::Move;
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
 

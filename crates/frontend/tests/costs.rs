@@ -7,7 +7,7 @@ mod common;
 use std::time::Duration;
 
 use common::Server;
-use quorate_connections::{Closed, Input, Output};
+use quorate_frontend::{Closed, Input, Output};
 use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;
 use rustix::time::{ClockId, clock_gettime};

@@ -1,7 +1,7 @@
 //! Takes a step of a move in all groups. [`GroupStep`] has the order, and why it is safe.
 
 use anyhow::anyhow;
-use quorate_moving::{GroupStep, Move, OutOfStep, Phase};
+use quorate_cutover::{GroupStep, Move, OutOfStep, Phase};
 
 use super::steps::{Known, Trouble, change, join};
 use super::writer::Writer;

@@ -1,7 +1,7 @@
 //! `quorate import --status`: how far a move has come, and whether someone must do something.
 
 use quorate_basis::wording::utc;
-use quorate_moving::Phase;
+use quorate_cutover::Phase;
 use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
 
 use super::follow::databases_in;

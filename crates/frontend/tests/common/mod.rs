@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_connections::{
+use quorate_frontend::{
     ClientCommand, Clients, Closed, Exec, Input, Kind, Look, Numbering, Order, Output, Page, Replies,
     bytes_of,
 };

@@ -9,7 +9,7 @@ pub mod import;
 mod keys;
 pub mod put_back;
 
-use quorate_archive::{backup, backup_file, old_backup};
+use quorate_backup::{backup, backup_file, old_backup};
 use quorate_tool::{
     Failed, LOGIN, TLS, Target, ask_info, complain, exit, parse_server, pause, print, read_tls,
     server_connection, table, wait,

@@ -36,7 +36,7 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_basis::log_output;
 use quorate_basis::progress::Progress;
-use quorate_moving::Command;
+use quorate_cutover::Command;
 use quorate_rdb::{Item, Reader};
 
 use super::keys::{Name, error_in, select};

@@ -1,4 +1,4 @@
-//! `quorate import redis://…`: a running server and the cluster, and what users read about them. What happens in which order is in [`quorate_moving`].
+//! `quorate import redis://…`: a running server and the cluster, and what users read about them. What happens in which order is in [`quorate_cutover`].
 
 use std::io;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
 use quorate_basis::wording::utc;
-use quorate_moving::{Command, Ending, Move, Phase, Run};
+use quorate_cutover::{Command, Ending, Move, Phase, Run};
 
 use super::compare::Comparison;
 use super::follow::{bit, databases_in};

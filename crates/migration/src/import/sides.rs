@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::progress::Progress;
-use quorate_moving::{Act, Answer, Command, Move, Phase, Run, UserScope};
+use quorate_cutover::{Act, Answer, Command, Move, Phase, Run, UserScope};
 
 use super::compare::Comparison;
 use super::copying::Stream;

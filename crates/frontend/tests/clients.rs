@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{Server, changed};
-use quorate_connections::{Backlog, ClientCommand, Input, Kind, Look, Order, Output, SentCommand};
+use quorate_frontend::{Backlog, ClientCommand, Input, Kind, Look, Order, Output, SentCommand};
 use quorate_keyspace::{Context, Limits, commands};
 use quorate_raft::NodeId;
 use quorate_replica::command::{Operation, Seq};
