@@ -3,12 +3,12 @@
 
 mod filter;
 mod keeper;
-mod lifetimes;
 mod log_reader;
 mod name;
 mod part;
 pub mod replay;
 mod spool;
+mod ttls;
 
 use std::fmt;
 use std::path::Path;

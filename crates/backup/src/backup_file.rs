@@ -44,11 +44,11 @@ pub fn temporary(write: impl FnOnce(&Path) -> anyhow::Result<SnapshotFile>) -> a
 
 /// Writes a state to a new file in this folder, as a server writes its snapshots.
 pub fn write(machine: &Machine, folder: &Path) -> anyhow::Result<SnapshotFile> {
-    let image = machine.image();
+    let snapshot = machine.snapshot();
     let disk = Arc::new(FileDisk::open(folder)?);
-    let mut writer = SnapshotWriter::create(disk, image.cluster(), image.position())?;
-    let digest = image.digest();
-    for block in image.blocks() {
+    let mut writer = SnapshotWriter::create(disk, snapshot.cluster(), snapshot.position())?;
+    let digest = snapshot.digest();
+    for block in snapshot.blocks() {
         writer.block(&block)?;
     }
     Ok(writer.finish(digest)?)

@@ -36,7 +36,7 @@ pub(crate) struct Target {
 
 /// An order to a connection.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum ConnectionRequest {
     /// Sends a request.
     Send { attempt: AttemptId, request: Request },
     /// The answer to this send is late: closes the connection if it has received nothing since the send.
@@ -58,7 +58,7 @@ struct Pending {
 pub(crate) async fn run(
     target: Target,
     connect_timeout: Duration,
-    mut orders: UnboundedReceiver<Order>,
+    mut orders: UnboundedReceiver<ConnectionRequest>,
     events: UnboundedSender<Event>,
 ) {
     // Resolves the name for each connection, because the address may have changed.
@@ -67,7 +67,7 @@ pub(crate) async fn run(
             // Each request gets the error of the login as its answer.
             orders.close();
             while let Some(order) = orders.recv().await {
-                if let Order::Send { attempt, .. } = order {
+                if let ConnectionRequest::Send { attempt, .. } = order {
                     report(
                         &events,
                         Event::Answered { attempt, response: Response::Refused(refusal.clone()) },
@@ -97,7 +97,7 @@ pub(crate) async fn run(
     };
     orders.close();
     while let Some(order) = orders.recv().await {
-        if let Order::Send { attempt, .. } = order {
+        if let ConnectionRequest::Send { attempt, .. } = order {
             report(&events, Event::Unsent { attempt, reason });
         }
     }
@@ -200,7 +200,7 @@ impl<'a> Pipe<'a> {
         mut self,
         mut reader: impl AsyncRead + Unpin,
         mut writer: impl AsyncWrite + Unpin,
-        orders: &mut UnboundedReceiver<Order>,
+        orders: &mut UnboundedReceiver<ConnectionRequest>,
     ) {
         // Encrypted bytes may wait after they were written.
         let mut is_flushed = true;
@@ -247,9 +247,9 @@ impl<'a> Pipe<'a> {
         Ok(())
     }
 
-    fn execute(&mut self, order: Option<Order>) -> Result<(), Ended> {
+    fn execute(&mut self, order: Option<ConnectionRequest>) -> Result<(), Ended> {
         match order.ok_or(Ended)? {
-            Order::Send { attempt, request } => {
+            ConnectionRequest::Send { attempt, request } => {
                 let begins_at = self.written + self.output.len() as u64;
                 let expected = wire::encode(&request, &mut self.output);
                 self.pending.push_back(Pending {
@@ -260,7 +260,7 @@ impl<'a> Pipe<'a> {
                 });
                 Ok(())
             }
-            Order::Suspect { attempt } => {
+            ConnectionRequest::Suspect { attempt } => {
                 let suspect = self.pending.iter().find(|pending| pending.attempt == attempt);
                 match suspect {
                     Some(pending) if pending.received_before == self.received => Err(Ended),

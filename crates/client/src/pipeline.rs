@@ -67,11 +67,11 @@ pub enum Unanswered {
 /// A background task on the current runtime does the work. It ends with the last clone.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
-    orders: Sender<Order>,
+    orders: Sender<PipelineRequest>,
 }
 
 #[derive(Debug)]
-enum Order {
+enum PipelineRequest {
     Send { commands: Bytes, answer: Answer },
     RetryFor(Duration),
     InOneSession,
@@ -99,7 +99,7 @@ impl Pipeline {
     #[must_use]
     pub fn retry_for(self, time: Duration) -> Self {
         // If this fails, the next command does, too.
-        drop(self.orders.try_send(Order::RetryFor(time)));
+        drop(self.orders.try_send(PipelineRequest::RetryFor(time)));
         self
     }
 
@@ -108,7 +108,7 @@ impl Pipeline {
     #[must_use]
     pub fn in_one_session(self) -> Self {
         // If this fails, the next command does, too.
-        drop(self.orders.try_send(Order::InOneSession));
+        drop(self.orders.try_send(PipelineRequest::InOneSession));
         self
     }
 
@@ -118,7 +118,7 @@ impl Pipeline {
     /// If there are no answers.
     pub async fn request(&self, commands: impl Into<Bytes>) -> Result<Vec<Frame>, Unanswered> {
         let (answer, answers) = oneshot::channel();
-        let order = Order::Send { commands: commands.into(), answer };
+        let order = PipelineRequest::Send { commands: commands.into(), answer };
         self.orders.try_send(order).map_err(|error| match error {
             TrySendError::Full(_) => Unanswered::TooMany(self.orders.max_capacity()),
             TrySendError::Closed(_) => Unanswered::Closed,
@@ -163,7 +163,7 @@ type Question<'a> = Pin<Box<dyn Future<Output = Finding> + Send + 'a>>;
 /// The background task.
 struct Driver {
     config: Config,
-    orders: Receiver<Order>,
+    orders: Receiver<PipelineRequest>,
     conversation: Conversation,
     answers: BTreeMap<u64, Answer>,
     servers: Servers,
@@ -178,7 +178,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(config: Config, orders: Receiver<Order>) -> Self {
+    fn new(config: Config, orders: Receiver<PipelineRequest>) -> Self {
         Self {
             servers: Servers::from_any(&config.servers, seed()),
             config,
@@ -264,17 +264,17 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, order: Order) {
+    fn take(&mut self, order: PipelineRequest) {
         match order {
-            Order::RetryFor(time) => self.limit.set_limit_ms(milliseconds(time)),
-            Order::InOneSession => self.has_one_session = true,
-            Order::Send { answer, .. } if let Some(error) = &self.expiry => {
+            PipelineRequest::RetryFor(time) => self.limit.set_limit_ms(milliseconds(time)),
+            PipelineRequest::InOneSession => self.has_one_session = true,
+            PipelineRequest::Send { answer, .. } if let Some(error) = &self.expiry => {
                 drop(answer.send(Err(Unanswered::Refused(error.clone()))));
             }
-            Order::Send { answer, .. } if self.answers.len() >= self.config.calls_max => {
+            PipelineRequest::Send { answer, .. } if self.answers.len() >= self.config.calls_max => {
                 drop(answer.send(Err(Unanswered::TooMany(self.config.calls_max))));
             }
-            Order::Send { commands, answer } => match self.conversation.add(commands) {
+            PipelineRequest::Send { commands, answer } => match self.conversation.add(commands) {
                 Ok(batch) => drop(self.answers.insert(batch, answer)),
                 Err(unsendable) => drop(answer.send(Err(unsendable.into()))),
             },

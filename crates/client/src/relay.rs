@@ -11,9 +11,9 @@
 
 mod crashes;
 mod listening;
-mod order;
 mod received;
 mod reply;
+mod request;
 mod waiting;
 
 use std::collections::VecDeque;
@@ -23,8 +23,8 @@ use quorate_resp::encode_command;
 
 use crashes::Question;
 use listening::Listener;
-use order::{Order, Role, words};
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
+use request::{Request, Role, words};
 
 /// An idle session ends after this time. The next command then opens another one, and nothing is lost.
 pub const SESSION_TTL_MS: u64 = 600_000;
@@ -78,7 +78,7 @@ pub struct Leave(pub Bytes);
 
 /// What the next answer on this connection belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum ConnectionState {
     /// There is no connection.
     Closed,
     /// Commands that describe the connection; their number.
@@ -103,7 +103,7 @@ enum Link {
 /// A command of the client.
 #[derive(Debug, Clone)]
 struct Command {
-    order: Order,
+    request: Request,
     /// Its number in the session; 0 if it has none.
     number: u64,
     /// How often it was sent in this session.
@@ -125,9 +125,9 @@ struct Command {
 }
 
 impl Command {
-    fn new(order: Order) -> Self {
+    fn new(request: Request) -> Self {
         Self {
-            order,
+            request,
             number: 0,
             sends: 0,
             closed: 0,
@@ -142,7 +142,7 @@ impl Command {
 
     fn changes_settings(&self) -> bool {
         sabotage!(changes_settings());
-        self.order.changes_settings() || self.transaction.iter().any(Self::changes_settings)
+        self.request.changes_settings() || self.transaction.iter().any(Self::changes_settings)
     }
 }
 
@@ -169,7 +169,7 @@ enum Next {
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Relay {
-    link: Link,
+    state: ConnectionState,
     session: Option<Bytes>,
     /// The highest number that was sent in this session.
     latest: u64,
@@ -215,7 +215,7 @@ impl Relay {
     #[must_use]
     pub fn new(kept_answers_max: u64) -> Self {
         Self {
-            link: Link::Closed,
+            state: ConnectionState::Closed,
             session: None,
             latest: 0,
             kept_max: kept_answers_max,
@@ -267,16 +267,16 @@ impl Relay {
     /// Whether everything was sent that the client wants.
     #[must_use]
     pub fn has_sent_all(&self) -> bool {
-        match self.link {
-            Link::Talking => self.sent == self.commands.len(),
-            Link::Listening { .. } => true,
-            Link::Closed
-            | Link::Preparing(_)
-            | Link::Opening
-            | Link::Using
-            | Link::Looking
-            | Link::Settling(_)
-            | Link::Ending => false,
+        match self.state {
+            ConnectionState::Talking => self.sent == self.commands.len(),
+            ConnectionState::Listening { .. } => true,
+            ConnectionState::Closed
+            | ConnectionState::Preparing(_)
+            | ConnectionState::Opening
+            | ConnectionState::Using
+            | ConnectionState::Looking
+            | ConnectionState::Settling(_)
+            | ConnectionState::Ending => false,
         }
     }
 
@@ -290,8 +290,10 @@ impl Relay {
     /// The session, if another client can continue it: every command has its answer.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
         // A message for a subscriber would be taken for an answer.
-        let is_clean =
-            self.link == Link::Talking && self.commands.is_empty() && !self.has_watched && !self.has_login();
+        let is_clean = self.state == ConnectionState::Talking
+            && self.commands.is_empty()
+            && !self.has_watched
+            && !self.has_login();
         self.session.take().filter(|_| is_clean).map(|session| (session, self.latest))
     }
 
@@ -304,29 +306,29 @@ impl Relay {
     /// Whether it needs a connection and has none.
     #[must_use]
     pub fn needs_connection(&self) -> bool {
-        self.link == Link::Closed && !self.is_over && (!self.is_idle() || self.caches())
+        self.state == ConnectionState::Closed && !self.is_over && (!self.is_idle() || self.caches())
     }
 
     /// Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        match self.link {
-            Link::Closed => false,
-            Link::Talking => self.answered < self.sent,
-            Link::Listening { .. }
-            | Link::Ending
-            | Link::Preparing(_)
-            | Link::Opening
-            | Link::Using
-            | Link::Looking
-            | Link::Settling(_) => true,
+        match self.state {
+            ConnectionState::Closed => false,
+            ConnectionState::Talking => self.answered < self.sent,
+            ConnectionState::Listening { .. }
+            | ConnectionState::Ending
+            | ConnectionState::Preparing(_)
+            | ConnectionState::Opening
+            | ConnectionState::Using
+            | ConnectionState::Looking
+            | ConnectionState::Settling(_) => true,
         }
     }
 
     /// Whether it uses a connection. If not, the caller closes the one that it may have.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.link != Link::Closed
+        self.state != ConnectionState::Closed
     }
 
     /// Whether the client must be disconnected, after it has got its answers.
@@ -351,17 +353,18 @@ impl Relay {
     /// with [`UNSENT`], so sending the write again would change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more.
     fn may_be_overtaken(&self) -> bool {
         // A transaction is always sent again, because its other commands must not run without this one.
-        let is_write =
-            |order: &Order| !order.is_read() && !order.changes_settings() && order.role != Role::Multi;
-        self.link == Link::Talking
+        let is_write = |request: &Request| {
+            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
+        };
+        self.state == ConnectionState::Talking
             && !self.is_collecting
             && self.answered + 1 < self.sent
-            && is_write(&self.commands[self.answered].order)
+            && is_write(&self.commands[self.answered].request)
     }
 
     /// Whether the client gets messages.
     fn is_listening(&self) -> bool {
-        matches!(self.link, Link::Listening { has_begun: true, .. } | Link::Ending)
+        matches!(self.state, ConnectionState::Listening { has_begun: true, .. } | ConnectionState::Ending)
     }
 
     /// Whether the client caches keys, so that it must hear of every change.
@@ -373,32 +376,33 @@ impl Relay {
 
     /// The client has sent a command, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
-        self.add(Order::new(bytes), None, out);
+        self.add(Request::new(bytes), None, out);
     }
 
-    fn add<R: Reply>(&mut self, mut order: Order, refusal: Option<Bytes>, out: &mut Output<R>) {
-        let ends_transaction = order.ends_transaction() || order.role == Role::Reset;
+    fn add<R: Reply>(&mut self, mut request: Request, refusal: Option<Bytes>, out: &mut Output<R>) {
+        let ends_transaction = request.ends_transaction() || request.role == Role::Reset;
         if self.is_aborted {
             self.has_watched &= !ends_transaction;
-            order.abort();
+            request.abort();
         }
-        self.is_in_transaction = (self.is_in_transaction || order.role == Role::Multi) && !ends_transaction;
+        self.is_in_transaction = (self.is_in_transaction || request.role == Role::Multi) && !ends_transaction;
         self.is_aborted &= !ends_transaction;
-        if let Link::Listening { has_begun, .. } = self.link {
-            let is_next = self.subscriptions() == self.commands.len() && order.role == Role::Listen;
+        if let ConnectionState::Listening { has_begun, .. } = self.state {
+            let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
             if has_begun || is_next {
-                self.link = Link::Listening { has_begun, is_ending: self.listener.pass(&order, out) };
+                self.state =
+                    ConnectionState::Listening { has_begun, is_ending: self.listener.pass(&request, out) };
             }
             if has_begun {
                 return;
             }
         }
         let mut is_silent = std::mem::take(&mut self.silence.1) || self.silence.0;
-        if let Role::Silence { is_on, lasts } = order.role {
+        if let Role::Silence { is_on, lasts } = request.role {
             is_silent = is_on;
             self.silence = if lasts { (is_on, false) } else { (self.silence.0, is_on) };
         }
-        self.commands.push_back(Command { is_silent, refusal, ..Command::new(order) });
+        self.commands.push_back(Command { is_silent, refusal, ..Command::new(request) });
         self.send(out);
     }
 
@@ -406,7 +410,7 @@ impl Relay {
     pub fn refuse<R: Reply>(&mut self, refusal: Bytes, out: &mut Output<R>) {
         // The server must know, because the command may belong to a transaction. It refuses this one, too.
         let invalid = Bytes::from_static(b"*1\r\n$4\r\nECHO\r\n");
-        self.add(Order::new(invalid), Some(refusal), out);
+        self.add(Request::new(invalid), Some(refusal), out);
     }
 
     /// Gives up all commands without an answer, and the connection if there is one.
@@ -417,7 +421,7 @@ impl Relay {
         self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
         // For the client, nothing is watched after these, whatever has become of them.
         let is_end =
-            |command: &Command| command.order.ends_transaction() || command.order.role == Role::Unwatch;
+            |command: &Command| command.request.ends_transaction() || command.request.role == Role::Unwatch;
         self.has_watched &= !self.commands.iter().any(is_end);
         for command in self.commands.drain(..).filter(|command| !command.is_answered && !command.is_silent) {
             out.client.push(if command.sends > 0 { Answer::Unknown } else { Answer::Unsent });
@@ -435,42 +439,43 @@ impl Relay {
         let settings = self.settings.iter().map(|setting| &setting.bytes);
         first.iter().chain(settings).for_each(|bytes| out.server.extend_from_slice(bytes));
         let count = first.len() + self.settings.len();
-        self.link = if count > 0 { Link::Preparing(count) } else { Link::Talking };
+        self.state = if count > 0 { ConnectionState::Preparing(count) } else { ConnectionState::Talking };
         self.send(out);
     }
 
     /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a reason.
     pub fn lost<R>(&mut self, is_alive: bool, out: &mut Output<R>) {
-        if is_alive && self.link == Link::Talking && self.answered < self.sent {
+        if is_alive && self.state == ConnectionState::Talking && self.answered < self.sent {
             let command = &mut self.commands[self.answered];
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
         // The client may have missed messages, and subscribes again by itself.
         self.is_over |= self.is_listening();
-        if self.caches() && self.link != Link::Closed {
+        if self.caches() && self.state != ConnectionState::Closed {
             out.client.push(Answer::Forget);
         }
-        (self.link, self.sent, self.answered) = (Link::Closed, 0, 0);
+        (self.state, self.sent, self.answered) = (ConnectionState::Closed, 0, 0);
         (self.is_counted, self.is_collecting, self.sends_transaction) = (false, false, false);
         self.has_moved = true;
     }
 
     fn send<R: Reply>(&mut self, out: &mut Output<R>) {
-        while matches!(self.link, Link::Talking | Link::Closed) {
+        while matches!(self.state, ConnectionState::Talking | ConnectionState::Closed) {
             match self.next() {
                 Next::Answer => self.answer(out),
-                _ if self.link == Link::Closed => return,
+                _ if self.state == ConnectionState::Closed => return,
                 Next::Wait => return,
                 Next::Send => self.send_next(out),
                 Next::AskForSession => self.ask_for_session(out),
                 Next::Settle => self.settle(out),
                 Next::Look => {
                     let command = &self.commands[self.sent];
-                    let key = command.order.unknown_start().map_or(&b""[..], |(key, _)| key);
+                    let key = command.request.unknown_start().map_or(&b""[..], |(key, _)| key);
                     let words: [&[u8]; 6] = [b"XREAD", b"COUNT", b"1", b"STREAMS", key, b"+"];
                     encode_command(&mut out.server, &words);
-                    (self.latest, self.kept, self.link) = (self.latest + 1, self.kept + 1, Link::Looking);
+                    (self.latest, self.kept, self.state) =
+                        (self.latest + 1, self.kept + 1, ConnectionState::Looking);
                 }
                 Next::Listen => self.listen(out),
             }
@@ -481,26 +486,30 @@ impl Relay {
         let Some(command) = self.commands.get(self.sent) else { return Next::Wait };
         let is_quiet = self.answered == self.sent;
         let when_quiet = |next| if is_quiet { next } else { Next::Wait };
-        let follows_login = self.is_counted && self.sent > 0 && self.commands[self.sent - 1].order.is_login();
+        let follows_login =
+            self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
         let has_room = self.kept < self.kept_max || self.sends_transaction;
-        let order = &command.order;
+        let request = &command.request;
         if follows_login && !is_quiet {
             Next::Wait
-        } else if order.is_for_relay() {
+        } else if request.is_for_relay() {
             when_quiet(Next::Answer)
-        } else if matches!(order.role, Role::Stopped { .. }) {
+        } else if matches!(request.role, Role::Stopped { .. }) {
             when_quiet(if command.number > 0 { Next::Settle } else { Next::Answer })
-        } else if order.role == Role::Listen && !self.sends_transaction {
+        } else if request.role == Role::Listen && !self.sends_transaction {
             when_quiet(Next::Listen)
-        } else if matches!(order.role, Role::Setting { .. }) && !self.is_counted {
+        } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
             // Before the session, because it may contain the login.
             Next::Send
-        } else if self.session.is_none() && self.sent + 1 == self.commands.len() && order.is_read() {
+        } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
             // A client that only reads has no session.
             Next::Send
         } else if !self.is_counted || !has_room {
             when_quiet(Next::AskForSession)
-        } else if order.role == Role::ReadNew && !self.sends_transaction && order.unknown_start().is_some() {
+        } else if request.role == Role::ReadNew
+            && !self.sends_transaction
+            && request.unknown_start().is_some()
+        {
             when_quiet(Next::Look)
         } else {
             Next::Send
@@ -509,7 +518,7 @@ impl Relay {
 
     fn send_next<R>(&mut self, out: &mut Output<R>) {
         let command = &mut self.commands[self.sent];
-        out.server.extend_from_slice(&command.order.bytes);
+        out.server.extend_from_slice(&command.request.bytes);
         self.sent += 1;
         if !self.is_counted {
             return;
@@ -520,14 +529,14 @@ impl Relay {
         }
         command.sends += 1;
         self.kept += 1;
-        self.sends_transaction |= command.order.role == Role::Multi;
-        self.sends_transaction &= !command.order.ends_transaction();
+        self.sends_transaction |= command.request.role == Role::Multi;
+        self.sends_transaction &= !command.request.ends_transaction();
     }
 
     fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
         let Some(session) = &self.session else {
             encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
-            self.link = Link::Opening;
+            self.state = ConnectionState::Opening;
             return;
         };
         let numbered =
@@ -539,7 +548,7 @@ impl Relay {
             words.push(b"WATCHED");
         }
         encode_command(&mut out.server, &words);
-        self.link = Link::Using;
+        self.state = ConnectionState::Using;
     }
 
     fn forget_session(&mut self) {

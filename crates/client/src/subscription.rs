@@ -54,12 +54,12 @@ pub struct Subscription {
     pauses: Pauses,
     channels: Vec<Bytes>,
     patterns: Vec<Bytes>,
-    link: Option<Link>,
+    link: Option<SubscriberConnection>,
     /// It was subscribed on an earlier connection.
     had_link: bool,
 }
 
-struct Link {
+struct SubscriberConnection {
     socket: Box<dyn Socket>,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -69,7 +69,7 @@ struct Link {
     has_asked: bool,
 }
 
-impl std::fmt::Debug for Link {
+impl std::fmt::Debug for SubscriberConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Link").field("missing", &self.missing).finish_non_exhaustive()
     }
@@ -156,7 +156,7 @@ impl Subscription {
         }
     }
 
-    async fn subscribe(&self) -> io::Result<Result<Link, Bytes>> {
+    async fn subscribe(&self) -> io::Result<Result<SubscriberConnection, Bytes>> {
         let target = Target {
             server: self.servers.preferred(),
             tls: self.config.tls.clone(),
@@ -181,7 +181,7 @@ impl Subscription {
         }
         socket.write_all_buf(&mut output).await?;
         socket.flush().await?;
-        Ok(Ok(Link {
+        Ok(Ok(SubscriberConnection {
             socket,
             decoder: ReplyDecoder::new(ReplyLimits::default()),
             input: BytesMut::new(),
@@ -200,7 +200,7 @@ fn refusal(text: Bytes) -> io::Result<RedisResult<Notice>> {
     Ok(Err(refused(text)))
 }
 
-impl Link {
+impl SubscriberConnection {
     /// The next frame; `None` if there is none yet.
     async fn next(&mut self) -> io::Result<Option<Frame>> {
         if let Some(frame) = self.decoder.decode(&mut self.input).map_err(io::Error::other)? {

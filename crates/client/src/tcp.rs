@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::clerk::Clerk as Machine;
-use crate::connection::{self, Order, Target};
+use crate::connection::{self, ConnectionRequest, Target};
 use crate::event::{Action, Actions, CallId, Config, Event, Login};
 use crate::message::{Command, Failure, Operation, Query, Reply, Why};
 #[cfg(feature = "redis")]
@@ -153,7 +153,7 @@ struct Driver {
     inbox: UnboundedReceiver<Call>,
     reports: UnboundedSender<Event>,
     events: UnboundedReceiver<Event>,
-    connections: BTreeMap<Arc<str>, UnboundedSender<Order>>,
+    connections: BTreeMap<Arc<str>, UnboundedSender<ConnectionRequest>>,
     answers: BTreeMap<CallId, oneshot::Sender<Result<Reply, Failure>>>,
     last_call: u64,
     tls: Option<Tls>,
@@ -215,12 +215,12 @@ impl Driver {
         for action in actions.list {
             match action {
                 Action::Send { attempt, server, request } => {
-                    self.order(server, Order::Send { attempt, request });
+                    self.order(server, ConnectionRequest::Send { attempt, request });
                 }
                 Action::Suspect { attempt, server } => {
                     if let Some(connection) = self.connections.get(&server) {
                         // If this fails, the connection has ended already.
-                        drop(connection.send(Order::Suspect { attempt }));
+                        drop(connection.send(ConnectionRequest::Suspect { attempt }));
                     }
                 }
                 Action::Finish { call, outcome } => {
@@ -233,7 +233,7 @@ impl Driver {
     }
 
     /// Sends an order to the server's connection; opens a new connection if there is none.
-    fn order(&mut self, server: Arc<str>, order: Order) {
+    fn order(&mut self, server: Arc<str>, order: ConnectionRequest) {
         let order = match self.connections.get(&server) {
             None => order,
             Some(connection) => match connection.send(order) {

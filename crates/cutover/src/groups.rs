@@ -4,7 +4,7 @@
 //!
 //! A run must look at the other group first, and then at the first one. Otherwise it could undo the steps of a run that has come between.
 
-use crate::phase::{Move, Phase};
+use crate::phase::{Migration, Phase};
 
 /// What brings the move of a group nearer to that of the first group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +29,8 @@ impl GroupStep {
     /// # Errors
     /// See [`OutOfStep`].
     pub fn next(
-        first: Option<&Move>,
-        own: Option<&Move>,
+        first: Option<&Migration>,
+        own: Option<&Migration>,
         run: u64,
         aborts: bool,
     ) -> Result<Option<Self>, OutOfStep> {

@@ -1,6 +1,6 @@
 //! Moves data from an old server into the cluster, and back, so that no write is lost and none runs twice.
 //!
-//! The cluster keeps a [`Move`] for each old server, with its [`Phase`], as a part of the replicated state. **The side that gives up closes first, the
+//! The cluster keeps a [`Migration`] for each old server, with its [`Phase`], as a part of the replicated state. **The side that gives up closes first, the
 //! log decides, and the other side opens last.** So for a moment no one may accept writes, but never both.
 //!
 //! A [`Run`] is one execution of a command, such as `quorate import --switch`. It may crash, sleep or be repeated at any time, and several may run
@@ -35,7 +35,7 @@ mod sabotage;
 mod users;
 
 pub use groups::{GroupStep, OutOfStep, Progress};
-pub use phase::{Move, Phase};
+pub use phase::{Migration, Phase};
 pub use plan::{Act, Command};
 pub use run::{Answer, Ending, Run};
 pub use users::{UserScope, UserStep, UserVersions};

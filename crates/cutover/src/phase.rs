@@ -60,7 +60,7 @@ impl Phase {
 
 /// What the cluster knows of a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
+pub struct Migration {
     /// The number of its first run.
     pub number: u64,
     /// How far it has come.
@@ -79,13 +79,13 @@ pub struct Move {
     pub home: u8,
     /// Whether there was a complete copy at some time. Then the cluster can go on without the old server.
     pub was_complete: bool,
-    /// What identifies the old server: see [`Move::is_from`].
+    /// What identifies the old server: see [`Migration::is_from`].
     pub source: String,
     /// The settings with which the old server accepts writes again.
     pub note: String,
 }
 
-impl Move {
+impl Migration {
     /// Whether a step may lead from here to another phase, or to the end of the move (`None`), which deletes the copy.
     pub fn may_become(&self, next: Option<Phase>) -> bool {
         use Phase::{Copying, Following, GivenBack, Returning, Switching, TakenOver};
@@ -159,7 +159,7 @@ mod tests {
     fn a_move_survives_its_way_as_text() {
         let phase = Phase::TakenOver;
         let (by, source, note) = ("switch 7 host".to_owned(), "a b at:h:1".to_owned(), "{}".to_owned());
-        let one = Move {
+        let one = Migration {
             number: 3,
             phase,
             since_ms: 5,
@@ -175,8 +175,8 @@ mod tests {
         let fields = one.fields();
         let field =
             |name: &str| fields.iter().find(|(known, _)| *known == name).map(|(_, text)| text.clone());
-        assert_eq!(Move::of_fields(field), Some(one.clone()));
-        assert_eq!(Move::of_fields(|name| field(name).filter(|_| name != "run")), None);
+        assert_eq!(Migration::of_fields(field), Some(one.clone()));
+        assert_eq!(Migration::of_fields(|name| field(name).filter(|_| name != "run")), None);
         assert!(one.is_from("x b") && !one.is_from("x at:h"));
     }
 

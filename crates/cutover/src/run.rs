@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::phase::{Move, Phase};
+use crate::phase::{Migration, Phase};
 use crate::plan::{Act, Command, after_joining, copying, giving_back, opening, switching};
 
 /// The result of an act.
@@ -11,9 +11,9 @@ pub enum Answer {
     /// It is done.
     Done,
     /// The move of this old server, and whether its last run lives.
-    Found(Option<Move>, bool),
+    Found(Option<Migration>, bool),
     /// The same after a step. The step has changed nothing if another run has come between.
-    Changed(Option<Move>),
+    Changed(Option<Migration>),
     /// Whether the old server still has everything since the copy.
     HasChanges(bool),
 }
@@ -54,7 +54,7 @@ pub struct Run {
     command: Command,
     number: u64,
     /// The move as the cluster had it in its last answer.
-    now: Option<Move>,
+    now: Option<Migration>,
     plan: VecDeque<Act>,
     act: Act,
     /// The old server perhaps refuses writes because of this run.
@@ -91,7 +91,7 @@ impl Run {
     }
 
     /// The move as the cluster had it in its last answer.
-    pub fn state(&self) -> Option<&Move> {
+    pub fn state(&self) -> Option<&Migration> {
         self.now.as_ref()
     }
 
@@ -188,7 +188,7 @@ impl Run {
     }
 
     /// Why this command is not possible in this phase.
-    fn refusal(&self, now: &Move) -> Option<Ending> {
+    fn refusal(&self, now: &Migration) -> Option<Ending> {
         match (self.command, now.phase) {
             (Command::Import | Command::Switch { .. }, Phase::TakenOver) => {
                 Some(Ending::TakenOver { is_new: false })
@@ -278,7 +278,7 @@ impl Run {
     }
 
     /// The step that was on its way has run, or never will.
-    fn rejoined(&mut self, found: Option<Move>) {
+    fn rejoined(&mut self, found: Option<Migration>) {
         let before = std::mem::replace(&mut self.now, found).map(|now| now.phase);
         let phase = self.phase();
         let is_change = |act: &Act| matches!(act, Act::Change(_));

@@ -3,7 +3,7 @@
 use quorate_raft::sabotage::{correctly, is_on};
 
 use crate::groups::{GroupStep, OutOfStep, Progress};
-use crate::phase::{Move, Phase};
+use crate::phase::{Migration, Phase};
 use crate::plan::{Act, copying, giving_back, switching};
 use crate::run::Run;
 use crate::users::{UserScope, UserStep, UserVersions};
@@ -62,8 +62,8 @@ pub(crate) fn progress_of_both(first: Progress) -> Option<Progress> {
 }
 
 pub(crate) fn next_group_step(
-    first: Option<&Move>,
-    own: Option<&Move>,
+    first: Option<&Migration>,
+    own: Option<&Migration>,
     run: u64,
 ) -> Option<Result<Option<GroupStep>, OutOfStep>> {
     let (first, own) = (first?, own?);

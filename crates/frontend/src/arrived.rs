@@ -54,7 +54,7 @@ pub(crate) struct Arrived {
     bytes: usize,
     /// This many of them share no buffer.
     kept: usize,
-    /// The client is in [`Turns::ready`].
+    /// The client is in [`FairShare::ready`].
     has_turn: bool,
     /// What must happen before the next command can run, see [`Clients::hold`].
     holds: usize,
@@ -66,7 +66,7 @@ pub(crate) struct Arrived {
 
 /// The clients whose commands wait.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct FairShare {
     ready: VecDeque<ConnectionId>,
 }
 

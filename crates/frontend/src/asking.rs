@@ -10,7 +10,7 @@ use quorate_resp::Encoder;
 
 use crate::asked::Asked;
 use crate::client::Client;
-use crate::messages::{ClientCommand, Exec, Executed, Order, Output, Then};
+use crate::messages::{ClientCommand, ClientRequest, Exec, Executed, Output, Then};
 use crate::outbox::Expected;
 use crate::transaction::{self, Queued};
 
@@ -110,7 +110,7 @@ impl Client {
         let executed = (!is_plain).then(|| Box::new(Executed { answers, database: multi.database, counts }));
         // Also the commands that have waited for this one.
         let bytes = call.bytes + bytes;
-        let call = ClientCommand { bytes: bytes + answers_bytes, order: Order::Later, ..*call };
+        let call = ClientCommand { bytes: bytes + answers_bytes, order: ClientRequest::Later, ..*call };
         out.requests.push(self.expect(&call, operation, Then::Exec(executed)));
         out.request_bytes += bytes;
         Ok(None)

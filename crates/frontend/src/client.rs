@@ -86,7 +86,7 @@ impl Client {
         (self.multi.as_ref().map(|multi| multi.commands.len()), self.watched.len())
     }
 
-    /// The commands since `MULTI` that only the server can run. It must do so before `EXEC`, see [`Order::Exec`](crate::Order).
+    /// The commands since `MULTI` that only the server can run. It must do so before `EXEC`, see [`ClientRequest::Exec`](crate::ClientRequest).
     pub fn own_commands(&self) -> Vec<Vec<Bytes>> {
         let queued = self.multi.iter().flat_map(|multi| &multi.commands);
         let own =

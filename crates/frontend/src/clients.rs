@@ -11,11 +11,11 @@ use quorate_replica::command::{Operation, Reply};
 use quorate_replica::replica::{Answer, ConnectionId};
 use quorate_resp::{Encoder, parse_integer};
 
-use crate::arrived::Turns;
+use crate::arrived::FairShare;
 use crate::channels::{Channels, SEARCH_STEPS_MAX};
 use crate::client::{Client, OK, Replies};
 use crate::message::Message;
-use crate::messages::{ClientCommand, Closed, Done, Exec, Input, News, Order, Output, Then};
+use crate::messages::{ClientCommand, ClientRequest, Closed, Done, Exec, Input, News, Output, Then};
 use crate::notices::Notices;
 use crate::offered::{Around, Offered};
 use crate::outbox::{Content, Expected, QUEUED};
@@ -36,7 +36,7 @@ pub(crate) type ById = HashMap<ConnectionId, Client, FixedState>;
 pub struct Clients {
     pub(crate) by_id: ById,
     /// Clients whose next command has arrived.
-    pub(crate) turns: Turns,
+    pub(crate) turns: FairShare,
     waiting: Waiting,
     channels: Channels,
     tracking: Tracking,
@@ -57,7 +57,7 @@ impl Default for Clients {
     fn default() -> Self {
         Self {
             by_id: ById::default(),
-            turns: Turns::default(),
+            turns: FairShare::default(),
             waiting: Waiting::default(),
             channels: Channels::default(),
             tracking: Tracking::default(),
@@ -270,7 +270,7 @@ impl Clients {
 
     fn command(&mut self, call: ClientCommand<'_>, out: &mut Output) {
         let (from, name) = (call.from, call.name);
-        let result = if let Order::Data(spec) = call.order {
+        let result = if let ClientRequest::Data(spec) = call.order {
             self.data(&call, spec, out)
         } else {
             self.run(call, out)
@@ -349,52 +349,56 @@ impl Clients {
     fn run(&mut self, call: ClientCommand<'_>, out: &mut Output) -> Result<Option<Bytes>, String> {
         let Some(client) = self.by_id.get_mut(&call.from) else { return Ok(None) };
         let ClientCommand { order, arguments, .. } = call;
-        let call = ClientCommand { order: Order::Later, ..call };
+        let call = ClientCommand { order: ClientRequest::Later, ..call };
         match order {
-            Order::Data(spec) => self.data(&call, spec, out),
-            Order::Later => {
+            ClientRequest::Data(spec) => self.data(&call, spec, out),
+            ClientRequest::Later => {
                 queue(client, Queued::Own(arguments.iter().map(|it| Bytes::copy_from_slice(it)).collect()))
             }
-            Order::Ask(ask) => {
+            ClientRequest::Ask(ask) => {
                 self.ask(&call, *ask, out);
                 Ok(None)
             }
-            Order::Multi if client.multi.is_some() => Err("ERR MULTI calls can not be nested".to_owned()),
-            Order::Multi => {
+            ClientRequest::Multi if client.multi.is_some() => {
+                Err("ERR MULTI calls can not be nested".to_owned())
+            }
+            ClientRequest::Multi => {
                 client.multi = Some(Multi::new(client.database));
                 Ok(Some(Bytes::from_static(OK)))
             }
-            Order::Exec(exec) => self.exec(&call, *exec, out),
-            Order::Discard if client.multi.is_none() => Err("ERR DISCARD without MULTI".to_owned()),
-            Order::Discard => {
+            ClientRequest::Exec(exec) => self.exec(&call, *exec, out),
+            ClientRequest::Discard if client.multi.is_none() => Err("ERR DISCARD without MULTI".to_owned()),
+            ClientRequest::Discard => {
                 client.end_transaction();
                 Ok(Some(Bytes::from_static(OK)))
             }
             // `EXEC` ends it anyway.
-            Order::Unwatch if client.multi.is_some() => {
+            ClientRequest::Unwatch if client.multi.is_some() => {
                 queue(client, Queued::Answered(Bytes::from_static(OK)))
             }
-            Order::Unwatch => {
+            ClientRequest::Unwatch => {
                 client.watched.take();
                 Ok(Some(Bytes::from_static(OK)))
             }
-            Order::Select => select(client, &arguments[1]),
-            Order::Replies(replies) => {
+            ClientRequest::Select => select(client, &arguments[1]),
+            ClientRequest::Replies(replies) => {
                 if replies != Replies::SkipNext || client.replies != Replies::Off {
                     client.replies = replies;
                 }
                 // Only `CLIENT REPLY ON` is answered.
                 Ok(Some(Bytes::from_static(OK)))
             }
-            Order::Continue(numbering, watched) => Ok(Some(client.continue_session(*numbering, watched))),
-            Order::Subscribe(kind) => {
+            ClientRequest::Continue(numbering, watched) => {
+                Ok(Some(client.continue_session(*numbering, watched)))
+            }
+            ClientRequest::Subscribe(kind) => {
                 let names = &arguments[1..];
                 self.channels.check(call.from, kind, names).map_err(|why| format!("ERR {why}"))?;
                 let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
                 client.ask(&call, up_to_date(), Then::Subscribe(kind, names), out);
                 Ok(None)
             }
-            Order::Unsubscribe(kind) => {
+            ClientRequest::Unsubscribe(kind) => {
                 let answer = self.channels.end(call.from, client.protocol, kind, &arguments[1..]);
                 self.channels.tell_others(None, out);
                 self.want(out);
@@ -404,17 +408,17 @@ impl Clients {
                 out.answered.push(call.from);
                 Ok(None)
             }
-            Order::Track => {
+            ClientRequest::Track => {
                 self.tracking.set(call.from, &arguments[2..], &self.by_id, self.wanted.changes)?;
                 self.want(out);
                 Ok(Some(Bytes::from_static(OK)))
             }
-            Order::Answer(answer) => {
+            ClientRequest::Answer(answer) => {
                 client.answer_shared(answer);
                 out.answered.push(call.from);
                 Ok(None)
             }
-            Order::Cache(is_on) => {
+            ClientRequest::Cache(is_on) => {
                 self.tracking.set_caching(call.from, is_on)?;
                 Ok(Some(Bytes::from_static(OK)))
             }

@@ -4,7 +4,7 @@
 //! [`Clients::step`] takes an [`Input`] and adds to an [`Output`]. Nothing here has a socket, a clock or a shared cell, so the
 //! simulator runs the same code as the server.
 //!
-//! A command of a client becomes an [`Order`]. If the replica has to answer it, it gets a place among the client's answers, and
+//! A command of a client becomes an [`ClientRequest`]. If the replica has to answer it, it gets a place among the client's answers, and
 //! [`Then`] in that place says what happens with the answer. A new kind of command is a variant of these two.
 
 #![forbid(unsafe_code)]
@@ -42,7 +42,7 @@ pub use channels::{Channels, Counted, Kind, Subscriptions};
 pub use client::{Client, Replies};
 pub use clients::{Clients, bytes_of, up_to_date};
 pub use message::Message;
-pub use messages::{ClientCommand, Closed, Done, Exec, Input, News, Order, Output, Then};
+pub use messages::{ClientCommand, ClientRequest, Closed, Done, Exec, Input, News, Output, Then};
 pub use numbering::Numbering;
 pub use outbox::Outbox;
 pub use page::{MESSAGES_UNREAD_BYTES_MAX, Page, Part};

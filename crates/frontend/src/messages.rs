@@ -67,7 +67,7 @@ pub struct ClientCommand<'a> {
     /// The client.
     pub from: ConnectionId,
     /// What to do.
-    pub order: Order,
+    pub order: ClientRequest,
     /// Its name in statistics.
     pub name: &'static str,
     /// As they were sent, including all names.
@@ -82,7 +82,7 @@ pub struct ClientCommand<'a> {
 
 /// What a command does on this side of the cluster.
 #[derive(Debug)]
-pub enum Order {
+pub enum ClientRequest {
     /// It runs on the data.
     Data(&'static Spec),
     /// Anything else that only the replica can answer.
@@ -116,7 +116,7 @@ pub enum Order {
     Answer(Message),
 }
 
-/// See [`Order::Exec`].
+/// See [`ClientRequest::Exec`].
 #[derive(Debug)]
 pub struct Exec {
     /// The name of the transaction in `ONCE … EXEC`. With an error, the transaction ends with it.

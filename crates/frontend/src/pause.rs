@@ -8,7 +8,7 @@ use quorate_replica::command::Operation;
 use quorate_replica::machine::entry::LoggedWrite;
 use quorate_replica::replica::{ConnectionId, Request};
 
-use crate::messages::{Input, Order, Output};
+use crate::messages::{ClientRequest, Input, Output};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Pause {
         // While a command runs, its client and all others send nothing else.
         let is_end = matches!(input, Input::Command(_) | Input::Answered(..) | Input::Refused(..));
         let begins = is_end && std::mem::take(&mut self.begins);
-        begins && matches!(input, Input::Command(call) if matches!(call.order, Order::Exec(_)))
+        begins && matches!(input, Input::Command(call) if matches!(call.order, ClientRequest::Exec(_)))
     }
 
     /// Takes those requests from this place on that must wait.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{Server, changed};
-use quorate_frontend::{Backlog, ClientCommand, Input, Kind, Look, Order, Output, SentCommand};
+use quorate_frontend::{Backlog, ClientCommand, ClientRequest, Input, Kind, Look, Output, SentCommand};
 use quorate_keyspace::{Context, Limits, commands};
 use quorate_raft::NodeId;
 use quorate_replica::command::{Operation, Seq};
@@ -39,7 +39,7 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
 fn a_client_that_begins_to_wait_without_data_gets_one_answer() {
     let mut server = Server::new(1);
     let words = ["blpop", "a", "0"].map(|word| Bytes::from_static(word.as_bytes()));
-    let order = Order::Data(commands::by_name(b"blpop").unwrap());
+    let order = ClientRequest::Data(commands::by_name(b"blpop").unwrap());
     let call = ClientCommand {
         from: ConnectionId(1),
         order,

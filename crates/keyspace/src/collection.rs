@@ -1,23 +1,23 @@
 //! The values of hashes, sets, sorted sets, lists and streams. Clones share their memory.
 
+mod bulk_changes;
 mod compact;
 mod deadlines;
 mod fields;
 mod found;
 mod groups;
 mod lists;
-mod many;
 mod packed;
 mod producers;
 mod streams;
 
 use std::ops::Range;
 
-use crate::database::Hasher;
-use crate::fuse::pay_ns;
-use crate::prices::{
+use crate::costs::{
     CHANGED_ITEM_NS, CHANGED_SCORE_NS, FOUND_NS, Paid, SMALL_SET_NS, SORTED_KEY_NS, pay_for, pay_for_next,
 };
+use crate::data_budget::pay_ns;
+use crate::database::Hasher;
 use crate::tree::{Pair, Pairs, Tree, pair_bytes, put_length};
 use crate::value::mix;
 pub(crate) use deadlines::DEADLINE_MS_MAX;

@@ -5,6 +5,7 @@
 mod bitfield;
 mod bits;
 mod claims;
+mod collection_commands;
 mod combined_sets;
 mod consumer_groups;
 mod counters;
@@ -12,7 +13,7 @@ mod databases;
 mod dumps;
 mod expiry;
 mod field_expiry;
-mod field_lifetimes;
+mod field_ttls;
 mod functions;
 mod geo;
 mod hashes;
@@ -22,7 +23,6 @@ mod lcs;
 mod lists;
 pub mod messages;
 mod object;
-mod parts;
 mod scripting;
 mod sets;
 mod sorted_sets;
@@ -60,7 +60,7 @@ const FAMILIES: &[&[Spec]] = &[
     object::COMMANDS,
     hashes::COMMANDS,
     field_expiry::COMMANDS,
-    field_lifetimes::COMMANDS,
+    field_ttls::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
     combined_sets::COMMANDS,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use siphasher::sip::SipHasher13;
 
-use crate::SHARDS;
+use crate::KEY_TABLES;
 use crate::collection::Collection;
 use crate::deadlines::{Deadlines, Due};
+use crate::key_table::KeyTable;
 use crate::record::Record;
-use crate::shard::Shard;
 use crate::sizes::Sizes;
 use crate::slot::Slot;
 use crate::value::{Meta, mix};
@@ -36,15 +36,15 @@ pub(crate) struct Hashed<'a> {
 }
 
 /// From the middle of the hash, because the shards use the bits at both ends.
-pub(crate) fn shard_of(hash: u64) -> usize {
-    (hash >> 32) as usize % SHARDS
+pub(crate) fn key_table_of(hash: u64) -> usize {
+    (hash >> 32) as usize % KEY_TABLES
 }
 
 /// See the module documentation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
     /// Empty until the first write, so that unused databases need no memory.
-    pub(crate) shards: Vec<Arc<Shard>>,
+    pub(crate) key_tables: Vec<Arc<KeyTable>>,
     pub(crate) keys: u64,
     /// The sum of the sizes of all keys.
     pub(crate) sizes: Sizes,
@@ -62,31 +62,31 @@ impl Database {
     /// A copy for reading, which shares all shards.
     pub(crate) fn frozen(&self) -> Self {
         let Self { keys, sizes, digest, emptied, .. } = *self;
-        let shards = self.shards.clone();
-        Self { shards, keys, sizes, digest, emptied, ..Self::default() }
+        let key_tables = self.key_tables.clone();
+        Self { key_tables, keys, sizes, digest, emptied, ..Self::default() }
     }
 
     /// A key that may have expired.
     #[inline]
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
-        self.shards.get(shard_of(hash))?.find(hash, |record| record.key == key)
+        self.key_tables.get(key_table_of(hash))?.find(hash, |record| record.key == key)
     }
 
-    pub(crate) fn shard(&self, number: usize) -> Option<&Shard> {
-        self.shards.get(number).map(|shard| &**shard)
+    pub(crate) fn key_table(&self, number: usize) -> Option<&KeyTable> {
+        self.key_tables.get(number).map(|key_table| &**key_table)
     }
 
-    pub(crate) fn shard_mut(&mut self, number: usize) -> &mut Shard {
-        if self.shards.is_empty() {
+    pub(crate) fn key_table_mut(&mut self, number: usize) -> &mut KeyTable {
+        if self.key_tables.is_empty() {
             // All share one empty shard until they are written.
-            self.shards = vec![Arc::default(); SHARDS];
+            self.key_tables = vec![Arc::default(); KEY_TABLES];
         }
-        Arc::make_mut(&mut self.shards[number])
+        Arc::make_mut(&mut self.key_tables[number])
     }
 
-    /// Sets [`Shard::removed`] from a snapshot.
+    /// Sets [`KeyTable::removed`] from a snapshot.
     pub(crate) fn set_removed(&mut self, number: usize, removed: u64) {
-        self.shard_mut(number).removed = removed;
+        self.key_table_mut(number).removed = removed;
         self.digest = self.digest.wrapping_add(removed_digest(number, removed));
     }
 
@@ -99,16 +99,17 @@ impl Database {
         Hashed { bytes: key, hash }: Hashed<'_>,
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
-        let (old, new, has_expired) = self.shard_mut(shard_of(hash)).change((hasher, hash), key, |slot| {
-            let old = slot.stored();
-            let has_expired = old.is_some_and(|old| is_expired(old.meta, now_ms));
-            let old = old.map(|old| Account::of(hash, old));
-            if has_expired {
-                slot.hide();
-            }
-            edit(slot, version);
-            Some((old, Account::of(hash, slot.stored()?), has_expired))
-        })?;
+        let (old, new, has_expired) =
+            self.key_table_mut(key_table_of(hash)).change((hasher, hash), key, |slot| {
+                let old = slot.stored();
+                let has_expired = old.is_some_and(|old| is_expired(old.meta, now_ms));
+                let old = old.map(|old| Account::of(hash, old));
+                if has_expired {
+                    slot.hide();
+                }
+                edit(slot, version);
+                Some((old, Account::of(hash, slot.stored()?), has_expired))
+            })?;
         self.count(hash, old, Some(new));
         Some(has_expired)
     }
@@ -119,14 +120,14 @@ impl Database {
         // Removing a missing key must not copy a shard that a snapshot shares.
         let old = self.find(hash, key)?;
         let (account, meta, bytes) = (Account::of(hash, old), old.meta, old.len());
-        let number = shard_of(hash);
-        let shard = self.shard_mut(number);
-        shard.change((hasher, hash), key, |slot| {
+        let number = key_table_of(hash);
+        let key_table = self.key_table_mut(number);
+        key_table.change((hasher, hash), key, |slot| {
             slot.remove();
         });
-        let before = shard.removed;
-        shard.removed = before.max(meta.version);
-        let after = shard.removed;
+        let before = key_table.removed;
+        key_table.removed = before.max(meta.version);
+        let after = key_table.removed;
         self.digest = self.digest.wrapping_sub(removed_digest(number, before));
         self.digest = self.digest.wrapping_add(removed_digest(number, after));
         self.count(hash, Some(account), None);
@@ -145,7 +146,7 @@ impl Database {
     pub(crate) fn find_deadline(&self, hasher: Hasher, (deadline_ms, hash): Due) -> Option<Record<'_>> {
         // A page compares only a few bits of the hash, and many keys can have the same deadline.
         let is_it = |it: Record<'_>| it.meta.deadline_ms == deadline_ms && hasher.hash(it.key) == hash;
-        self.shard(shard_of(hash))?.find(hash, is_it)
+        self.key_table(key_table_of(hash))?.find(hash, is_it)
     }
 
     /// Updates counts, digest and deadlines after a change.
@@ -167,7 +168,7 @@ impl Database {
     ) -> Option<(Vec<u8>, usize)> {
         let (due_ms, hash) = self.field_deadlines.first().filter(|(due, _)| *due <= now_ms)?;
         let is_it = |value: Record<'_>| field_deadline(value) == due_ms && hasher.hash(value.key()) == hash;
-        let found = self.shard(shard_of(hash)).and_then(|shard| shard.find(hash, is_it));
+        let found = self.key_table(key_table_of(hash)).and_then(|key_table| key_table.find(hash, is_it));
         let value = found.expect("every deadline belongs to a hash");
         let count = value.unpacked().map_or(0, |fields| fields.due(now_ms)).min(count_max);
         let (key, meta) = (value.key().to_vec(), Meta { version, ..value.meta });
@@ -230,7 +231,7 @@ pub(crate) fn is_expired(Meta { deadline_ms, .. }: Meta, now_ms: u64) -> bool {
     deadline_ms != 0 && deadline_ms <= now_ms
 }
 
-/// The part of [`Shard::removed`] in the digest of a database.
-pub(crate) fn removed_digest(shard: usize, removed: u64) -> u64 {
-    if removed == 0 { 0 } else { mix(removed ^ mix(shard as u64)) }
+/// The part of [`KeyTable::removed`] in the digest of a database.
+pub(crate) fn removed_digest(key_table: usize, removed: u64) -> u64 {
+    if removed == 0 { 0 } else { mix(removed ^ mix(key_table as u64)) }
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::SHARDS;
+use crate::KEY_TABLES;
+use crate::costs::{CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, paid, pay_for, pay_to_read};
+use crate::data_budget::{paid_ns, pay_bytes, pay_ns, seal};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
-use crate::fuse::{paid_ns, pay_bytes, pay_ns, seal};
 use crate::history::Mark;
 use crate::keyspace::Keyspace;
 use crate::news::{Events, Message, Route};
-use crate::prices::{CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, paid, pay_for, pay_to_read};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::scripts::Scripts;
@@ -61,7 +61,7 @@ pub struct Edit<'a> {
 pub(crate) const CHANGE_WORK: u64 = 25;
 
 /// Memory of an emptied database besides its keys, and of a change that can be undone.
-const EMPTIED_BYTES: usize = SHARDS * size_of::<usize>();
+const EMPTIED_BYTES: usize = KEY_TABLES * size_of::<usize>();
 const UNDO_BYTES: usize = 64;
 /// The list of the chunks of a long string is smaller than the string by this factor.
 const CHUNK_LIST_PART: usize = 1_024;

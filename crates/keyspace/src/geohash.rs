@@ -3,9 +3,9 @@
 //! Latitude and longitude are divided into 2^26 steps each, and their bits alternate. All servers must compute the same distances, so the
 //! functions come from `libm`, not from the system.
 
-use crate::angles::{arcsine, cosine, sine};
-use crate::fuse::pay_ns;
-use crate::prices::{DISTANCE_NS, EXACT_DISTANCE_NS};
+use crate::costs::{DISTANCE_NS, EXACT_DISTANCE_NS};
+use crate::data_budget::pay_ns;
+use crate::trigonometry::{arcsine, cosine, sine};
 
 /// Latitudes that a map in Mercator's projection can show.
 const LATITUDE_MAX: f64 = 85.051_128_78;

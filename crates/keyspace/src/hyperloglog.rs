@@ -9,8 +9,8 @@
 //! | `01` | its length minus 1 (14 bits), of zeros |
 //! | `1` | the value minus 1 (5 bits), the length minus 1 (2 bits) |
 
-use crate::fuse::pay_ns;
-use crate::prices::REGISTERS_NS;
+use crate::costs::REGISTERS_NS;
+use crate::data_budget::pay_ns;
 
 const MAGIC: &[u8; 4] = b"HYLL";
 const HEAD_BYTES: usize = 16;

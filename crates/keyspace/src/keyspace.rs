@@ -10,13 +10,13 @@ use bytes::Bytes;
 
 use crate::command::{Call, Command, Transaction, WatchedKey};
 use crate::commands;
-use crate::database::{Database, Hashed, Hasher, is_expired, shard_of};
+use crate::costs::{CHANGED_FAR_KEY_NS, pay_arguments, require};
+use crate::database::{Database, Hashed, Hasher, is_expired, key_table_of};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::history::History;
 use crate::news::{Changed, Events, News, Published, Wanted};
-use crate::prices::{CHANGED_FAR_KEY_NS, pay_arguments, require};
 use crate::record::Record;
 use crate::reply::Reply;
 use quorate_lua::Edition;
@@ -27,7 +27,7 @@ use crate::slots::Placement;
 use crate::spec::{Args, Function, Spec};
 use crate::value::{Meta, Value, mix};
 use crate::view::{Context, FULL_DISK, View};
-use crate::{DATABASES, SHARDS};
+use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
 pub use prefetch::PREFETCHED_MAX;
 
@@ -256,13 +256,13 @@ impl Keyspace {
 
     /// All keys and values of a database without a defined order, for tests and checks.
     pub fn iter(&self, database: u8) -> impl Iterator<Item = (&[u8], Record<'_>)> {
-        let values = self.database(database).shards.iter().flat_map(|shard| shard.iter());
+        let values = self.database(database).key_tables.iter().flat_map(|key_table| key_table.iter());
         values.map(|value| (value.key(), value))
     }
 
     /// Answers a command that writes nothing.
     pub fn read(&self, command: &Command, context: &Context) -> Reply {
-        let _lit = context.fuse().light();
+        let _lit = context.data_budget().light();
         let answer = |call: &Call| self.read_one(call, context).into();
         match command {
             Command::Single(call) => answer(call),
@@ -345,7 +345,7 @@ impl Keyspace {
             }
             // It is missing now. If it was missing then, it must not have existed in between.
             expired => {
-                let removed = database.shard(shard_of(hash)).map_or(0, |shard| shard.removed);
+                let removed = database.key_table(key_table_of(hash)).map_or(0, |key_table| key_table.removed);
                 let last = expired.map_or(0, |value| value.meta().version);
                 *version == 0 && removed.max(last).max(database.emptied) <= *observed
             }
@@ -389,7 +389,7 @@ impl Keyspace {
         {
             return Reply::Error(error);
         }
-        let _lit = context.fuse().light();
+        let _lit = context.data_budget().light();
         match command {
             Command::Single(call) => {
                 self.version += 1;
@@ -547,7 +547,7 @@ impl Keyspace {
     }
 }
 
-const _: () = assert!(SHARDS.is_power_of_two() && DATABASES <= 16);
+const _: () = assert!(KEY_TABLES.is_power_of_two() && DATABASES <= 16);
 
 /// Runs one command of the log.
 fn run(edit: &mut Edit<'_>, call: &Call) -> Result<Reply, CommandError> {

@@ -10,11 +10,12 @@
 
 #![forbid(unsafe_code)]
 
-mod angles;
 mod categories;
 pub mod collection;
 pub mod command;
 pub mod commands;
+mod costs;
+mod data_budget;
 mod database;
 mod deadlines;
 pub mod dump;
@@ -23,28 +24,27 @@ pub mod error;
 pub mod feed;
 mod flags;
 mod followers;
-mod fuse;
 mod geohash;
 mod glob;
 pub mod history;
 mod hyperloglog;
+mod key_table;
 pub mod keyspace;
 pub mod load;
 pub mod news;
 mod page;
 mod patterns;
 mod prefixes;
-mod prices;
 mod record;
 pub mod reply;
 mod sample;
 pub mod scripts;
-mod shard;
 mod sizes;
 mod slot;
 pub mod slots;
 pub mod spec;
 mod tree;
+mod trigonometry;
 pub mod value;
 pub mod view;
 mod wanted_entries;
@@ -75,4 +75,4 @@ pub const DATABASES: usize = 16;
 /// Each database is split into this many hash tables. A power of two. A snapshot copies one pointer for each of
 /// them, and the next write to a shard copies that shard. So more shards make snapshots slower, and the writes
 /// after them faster.
-pub const SHARDS: usize = 16_384;
+pub const KEY_TABLES: usize = 16_384;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use crate::DATABASES;
 use crate::collection::Kind;
-use crate::database::{Account, Database, Hasher, field_deadline, shard_of};
+use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
 use crate::history::Chunk;
+use crate::key_table::KeyTable;
 use crate::keyspace::Keyspace;
 use crate::page::{PageBuilder, Place, tag_of};
 use crate::record::{Held, Record};
 use crate::scripts::Scripts;
-use crate::shard::Shard;
 use crate::value::{Meta, SMALL_BYTES_MAX, Value};
 
 /// Builds shards of the keys that it gets, in any order.
@@ -52,7 +52,7 @@ pub struct DatabaseHead {
 }
 
 /// The databases of a snapshot, shared with the state machine.
-pub struct KeyspaceImage {
+pub struct KeyspaceSnapshot {
     /// The seed of the hashes.
     pub seed: u64,
     /// The number of write commands so far.
@@ -68,40 +68,45 @@ pub struct KeyspaceImage {
     /// The last changes.
     pub changes: Vec<Arc<Chunk>>,
     /// All shards with their databases.
-    pub shards: Vec<ShardImage>,
+    pub key_tables: Vec<KeyTableSnapshot>,
 }
 
 /// A shard in a snapshot. As long as it exists, a write to the shard has to copy it first.
-pub struct ShardImage {
+pub struct KeyTableSnapshot {
     /// The number of the database.
     pub database: u8,
     /// The seed of the hashes.
     pub seed: u64,
-    shard: Arc<Shard>,
+    key_table: Arc<KeyTable>,
 }
 
-impl ShardImage {
+impl KeyTableSnapshot {
     /// All keys but the first ones, in an arbitrary order that never changes.
     pub fn records(&self, skipped: usize) -> impl Iterator<Item = Record<'_>> {
-        self.shard.iter_from(skipped)
+        self.key_table.iter_from(skipped)
     }
 }
 
 impl Keyspace {
     /// The current data for a snapshot. Copies only pointers.
-    pub fn image(&self) -> KeyspaceImage {
-        let (mut heads, mut shards) = (Vec::new(), Vec::new());
+    pub fn snapshot(&self) -> KeyspaceSnapshot {
+        let (mut heads, mut key_tables) = (Vec::new(), Vec::new());
         for (number, database) in (0..).zip(self.databases()) {
-            let removed = (0..).zip(&database.shards).filter(|(_, shard)| shard.removed > 0);
-            let removed: Vec<_> = removed.map(|(at, shard)| (at, shard.removed)).collect();
+            let removed = (0..).zip(&database.key_tables).filter(|(_, key_table)| key_table.removed > 0);
+            let removed: Vec<_> = removed.map(|(at, key_table)| (at, key_table.removed)).collect();
             if database.emptied > 0 || !removed.is_empty() {
                 heads.push(DatabaseHead { number, emptied: database.emptied, removed });
             }
             let seed = self.seed();
-            let image = |shard: &Arc<Shard>| ShardImage { database: number, seed, shard: Arc::clone(shard) };
-            shards.extend(database.shards.iter().filter(|shard| !shard.is_empty()).map(image));
+            let snapshot = |key_table: &Arc<KeyTable>| KeyTableSnapshot {
+                database: number,
+                seed,
+                key_table: Arc::clone(key_table),
+            };
+            key_tables
+                .extend(database.key_tables.iter().filter(|key_table| !key_table.is_empty()).map(snapshot));
         }
-        KeyspaceImage {
+        KeyspaceSnapshot {
             seed: self.seed(),
             version: self.version(),
             keys: self.keys(),
@@ -109,7 +114,7 @@ impl Keyspace {
             heads,
             scripts: Arc::clone(self.scripts()),
             changes: self.history().chunks(),
-            shards,
+            key_tables,
         }
     }
 }
@@ -139,23 +144,25 @@ impl KeyLoader {
         };
         let record = Record { key, meta, kind, held };
         let hash = self.hasher.get_or_insert_with(|| Hasher::new(seed)).hash(key);
-        if self.current != (database, shard_of(hash)) {
-            self.end_shard();
-            self.current = (database, shard_of(hash));
+        if self.current != (database, key_table_of(hash)) {
+            self.end_key_table();
+            self.current = (database, key_table_of(hash));
         }
         self.places.push((hash, self.keys.add(tag_of(hash), record)));
         self.databases[usize::from(database)].count(hash, record);
         true
     }
 
-    fn end_shard(&mut self) {
+    fn end_key_table(&mut self) {
         let Some(hasher) = self.hasher.filter(|_| !self.places.is_empty()) else { return };
         let (database, number) = self.current;
         let own = &mut self.databases[usize::from(database)];
-        match Shard::of(self.keys.records(), &mut self.places, &mut self.page) {
+        match KeyTable::of(self.keys.records(), &mut self.places, &mut self.page) {
             None => self.has_key_twice = true,
             Some(_) if self.keeps_nothing => (own.deadlines, own.field_deadlines) = (0, 0),
-            Some(shard) => self.has_key_twice |= !merge(own.database.shard_mut(number), shard, hasher),
+            Some(key_table) => {
+                self.has_key_twice |= !merge(own.database.key_table_mut(number), key_table, hasher)
+            }
         }
         self.keys.clear();
         self.places.clear();
@@ -169,7 +176,7 @@ impl KeyLoader {
     ) -> Option<Keyspace> {
         let mut all: [LoadedDatabase; DATABASES] = Default::default();
         for mut loader in loaders {
-            loader.end_shard();
+            loader.end_key_table();
             let mut parts = all.iter_mut().zip(loader.databases);
             (!loader.has_key_twice && parts.all(|(all, part)| all.add(part, Hasher::new(seed))))
                 .then_some(())?;
@@ -178,8 +185,8 @@ impl KeyLoader {
         for DatabaseHead { number, emptied, removed } in heads {
             let database = &mut databases[usize::from(number)];
             database.emptied = emptied;
-            for (shard, version) in removed {
-                database.set_removed(shard.into(), version);
+            for (key_table, version) in removed {
+                database.set_removed(key_table.into(), version);
             }
         }
         Some(Keyspace::of_parts(seed, version, now_ms, databases))
@@ -187,12 +194,12 @@ impl KeyLoader {
 }
 
 /// Adds the keys of another part of the same shard. Returns `false` if both have the same key.
-fn merge(shard: &mut Shard, mut other: Shard, hasher: Hasher) -> bool {
-    if other.len() > shard.len() {
-        std::mem::swap(shard, &mut other);
+fn merge(key_table: &mut KeyTable, mut other: KeyTable, hasher: Hasher) -> bool {
+    if other.len() > key_table.len() {
+        std::mem::swap(key_table, &mut other);
     }
     other.iter().all(|Record { key, meta, kind, held }| {
-        shard.change((hasher, hasher.hash(key)), key, |slot| {
+        key_table.change((hasher, hasher.hash(key)), key, |slot| {
             let is_new = slot.get().is_none();
             slot.put(kind, held, meta);
             is_new
@@ -217,9 +224,10 @@ impl LoadedDatabase {
         self.database.digest = self.database.digest.wrapping_add(database.digest);
         self.deadlines += deadlines;
         self.field_deadlines += field_deadlines;
-        let mut shards = database.shards.into_iter().enumerate().filter(|(_, shard)| !shard.is_empty());
-        shards.all(|(number, shard)| {
-            merge(self.database.shard_mut(number), Arc::unwrap_or_clone(shard), hasher)
+        let mut key_tables =
+            database.key_tables.into_iter().enumerate().filter(|(_, key_table)| !key_table.is_empty());
+        key_tables.all(|(number, key_table)| {
+            merge(self.database.key_table_mut(number), Arc::unwrap_or_clone(key_table), hasher)
         })
     }
 
@@ -231,7 +239,7 @@ impl LoadedDatabase {
 
     /// The deadlines of the `count` keys that have one.
     fn sorted(&self, count: usize, hasher: Hasher, deadline_ms: impl Fn(Record<'_>) -> u64) -> Deadlines {
-        let records = self.database.shards.iter().flat_map(|shard| shard.iter());
+        let records = self.database.key_tables.iter().flat_map(|key_table| key_table.iter());
         let due = records.map(|record| (deadline_ms(record), record.key)).filter(|(due_ms, _)| *due_ms != 0);
         let mut all = Vec::with_capacity(count);
         due.take(count).for_each(|(due_ms, key)| all.push((due_ms, hasher.hash(key))));

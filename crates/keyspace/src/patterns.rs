@@ -114,7 +114,7 @@ impl Patterns {
 
     /// The price of a comparison with a text of this length, in nanoseconds. `characters` are [those of all patterns](Self::characters).
     /// The log depends on it, so it never changes.
-    pub fn price_ns(characters: usize, length: usize) -> u64 {
+    pub fn cost_ns(characters: usize, length: usize) -> u64 {
         const WORDS_PER_NS: usize = 2;
         ((length + 1) * (2 + characters.div_ceil(64) / WORDS_PER_NS)) as u64
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::collection::{Collection, Found, Kind, Packed};
-use crate::prices::{pay_for, pay_to_read};
+use crate::costs::{pay_for, pay_to_read};
 use crate::value::large::{CHUNK_BYTES, Large, chunk_digest};
 use crate::value::{Body, Meta, More, Value, mix};
 

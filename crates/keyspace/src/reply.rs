@@ -2,9 +2,9 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
+use crate::costs::{ITEM_NS, pay_for};
+use crate::data_budget::pay_bytes;
 use crate::error::CommandError;
-use crate::fuse::pay_bytes;
-use crate::prices::{ITEM_NS, pay_for};
 use crate::value::{Value, mix};
 
 /// The reply to a command.

@@ -1,7 +1,7 @@
 //! Chooses keys that could be removed when memory is full. Only the leader does this, so the choice need not be
 //! the same on all servers.
 
-use crate::SHARDS;
+use crate::KEY_TABLES;
 use crate::database::Database;
 use crate::keyspace::Keyspace;
 use crate::record::Record;
@@ -62,6 +62,7 @@ impl Keyspace {
 
 fn random_value(database: &Database, random: u64) -> Option<Record<'_>> {
     let first = mix(random) as usize;
-    let mut shards = (0..SHARDS).filter_map(|edit| database.shard(first.wrapping_add(edit) % SHARDS));
-    shards.find(|shard| !shard.is_empty())?.sample(mix(!random))
+    let mut key_tables =
+        (0..KEY_TABLES).filter_map(|edit| database.key_table(first.wrapping_add(edit) % KEY_TABLES));
+    key_tables.find(|key_table| !key_table.is_empty())?.sample(mix(!random))
 }

@@ -18,8 +18,8 @@ use quorate_lua::{Edition, Function, Program};
 use quorate_resp::split_words;
 use sha1::{Digest, Sha1};
 
+use crate::data_budget::{is_blown, pay_ns};
 use crate::error::CommandError;
-use crate::fuse::{is_blown, pay_ns};
 use crate::tree::Tree;
 use crate::value::mix;
 use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK};

@@ -1,8 +1,8 @@
 //! One key while it is changed.
 
 use crate::collection::{Collection, Kind};
+use crate::costs::pay_for;
 use crate::page::{Page, Place};
-use crate::prices::pay_for;
 use crate::record::{Held, Record};
 use crate::value::large::Large;
 use crate::value::{Body, Meta, More, SMALL_BYTES_MAX, Value};

@@ -8,11 +8,11 @@ use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use crate::costs::paid;
+use crate::data_budget::pay_ns;
 use crate::error::{CommandError, ErrorText};
 use crate::feed::Feed;
 use crate::flags::Flags;
-use crate::fuse::pay_ns;
-use crate::prices::paid;
 use crate::spec::{Args, Spec};
 
 /// The slots of Redis Cluster.

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use crate::collection::{Found, Kind};
+use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, paid, pay_for};
+use crate::data_budget::{DataBudget, is_blown, pay_bytes, pay_ns};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
-use crate::fuse::{Fuse, is_blown, pay_bytes, pay_ns};
 use crate::keyspace::Keyspace;
-use crate::prices::{KEY_NS, SHARD_NS, SORTED_KEY_NS, paid, pay_for};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::slots::Touched;
@@ -58,7 +58,7 @@ pub trait Permissions: std::fmt::Debug + Send + Sync {
     fn missing(&self, spec: &Spec, arguments: &Args<'_>) -> Option<&'static str>;
 
     /// The price of asking for it, in nanoseconds: a formula over the replicated state and these arguments.
-    fn price_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64;
+    fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64;
 }
 
 /// Everything besides the data that the replies of a command may depend on.
@@ -76,7 +76,7 @@ pub struct Context {
     work_max: u64,
     /// Compared with [`ESTIMATED_BYTES_MAX`].
     estimated_bytes: Cell<usize>,
-    fuse: Fuse,
+    data_budget: DataBudget,
     pub(crate) touched: Touched,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
@@ -86,7 +86,7 @@ pub struct Context {
 /// snapshots contain the last changes, and sorted sets have the results of Redis. Before, only level 1 was in use.
 pub const LEVEL_OF_RELEASE: u16 = 9;
 
-/// From this level on, a second count of work and memory (`fuse.rs`) ends commands, scripts have the results of Redis in more cases, and a key
+/// From this level on, a second count of work and memory (`data_budget.rs`) ends commands, scripts have the results of Redis in more cases, and a key
 /// exists until the end of its last millisecond. Other commands have the results of Redis 7.4.2 in more cases, too.
 pub const LEVEL_OF_FUSES: u16 = 10;
 
@@ -104,7 +104,7 @@ impl Context {
             work: Cell::new(0),
             work_max: ANY_WORK,
             estimated_bytes: Cell::new(0),
-            fuse: Fuse::of_read(),
+            data_budget: DataBudget::of_read(),
             touched: Touched::default(),
             permissions: None,
         }
@@ -113,12 +113,12 @@ impl Context {
     /// For a command in a log of this level.
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
-        let (work_max, fuse) = match level {
-            LEVEL_OF_REAL_WORK.. => (ANY_WORK, Fuse::of_write()),
-            LEVEL_OF_FUSES.. => (WORK_MAX, Fuse::of_old_write()),
-            _ => (WORK_MAX, Fuse::endless()),
+        let (work_max, data_budget) = match level {
+            LEVEL_OF_REAL_WORK.. => (ANY_WORK, DataBudget::of_write()),
+            LEVEL_OF_FUSES.. => (WORK_MAX, DataBudget::of_old_write()),
+            _ => (WORK_MAX, DataBudget::endless()),
         };
-        Self { level, work_max, fuse, ..self }
+        Self { level, work_max, data_budget, ..self }
     }
 
     /// Whether an import sends the command, see [`Imported`](crate::keyspace::Imported).
@@ -133,8 +133,8 @@ impl Context {
     }
 
     /// What the command costs below its own count.
-    pub(crate) fn fuse(&self) -> &Fuse {
-        &self.fuse
+    pub(crate) fn data_budget(&self) -> &DataBudget {
+        &self.data_budget
     }
 
     /// Whether a log of this level can contain a command. If not, scripts do not know it either: an older program would run them
@@ -176,7 +176,7 @@ impl Context {
     /// The same with a lower limit for the work.
     #[must_use]
     pub fn within(self, work_max: u64) -> Self {
-        Self { work_max, fuse: self.fuse.within(work_max), ..self }
+        Self { work_max, data_budget: self.data_budget.within(work_max), ..self }
     }
 
     /// For a command that runs a script of a user without all permissions.
@@ -197,7 +197,7 @@ impl Context {
     ) -> Result<Option<&'static str>, CommandError> {
         let Some(permissions) = &self.permissions else { return Ok(None) };
         if self.has_level(LEVEL_OF_REAL_WORK) {
-            self.pay_ns(permissions.price_ns(spec, arguments))?;
+            self.pay_ns(permissions.cost_ns(spec, arguments))?;
         }
         Ok(permissions.missing(spec, arguments))
     }
@@ -219,7 +219,7 @@ impl Context {
 
     /// What the last command or transaction has cost by the count of everything below it: work in the same units, and bytes of memory.
     pub fn paid(&self) -> (u64, u64) {
-        self.fuse.paid()
+        self.data_budget.paid()
     }
 
     /// How much the last command or transaction has worked, in the same units.
@@ -227,12 +227,12 @@ impl Context {
         let paid = self.paid().0;
         let estimated = if self.has_level(LEVEL_OF_REAL_WORK) { 0 } else { self.work() };
         // A refused command has asked for more, and not done it.
-        paid.max(estimated).min(self.fuse.work_max())
+        paid.max(estimated).min(self.data_budget.work_max())
     }
 
     /// Whether a command was refused because of its work.
     pub fn is_exhausted(&self) -> bool {
-        self.work.get() > self.work_max || self.fuse.is_blown()
+        self.work.get() > self.work_max || self.data_budget.is_blown()
     }
 
     /// The reply of a command, unless it has ended early because its work was too much. Every result of a command passes through
@@ -414,12 +414,12 @@ impl<'a> View<'a> {
     }
 
     /// The keys of a shard in a fixed order, because that of the hash table differs from server to server.
-    pub(crate) fn shard(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
+    pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
         let state = self.state()?;
-        let Some(shard) = self.data()?.shard(number) else { return Ok(Vec::new()) };
-        paid(pay_ns(SHARD_NS + shard.len() as u64 * SORTED_KEY_NS))?;
+        let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };
+        paid(pay_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
         let is_alive = |value: &Record<'_>| !is_expired(value.meta, state.now_ms());
-        let mut values: Vec<Record<'a>> = shard.iter().filter(is_alive).collect();
+        let mut values: Vec<Record<'a>> = key_table.iter().filter(is_alive).collect();
         values.sort_unstable_by_key(|value| value.key());
         Ok(values)
     }

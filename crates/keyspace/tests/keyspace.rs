@@ -436,16 +436,16 @@ proptest! {
             keyspace.advance(now, 1);
             run(&mut keyspace, line);
         }
-        let image = keyspace.image();
+        let snapshot = keyspace.snapshot();
         let mut loaders: Vec<KeyLoader> = (0..threads).map(|_| KeyLoader::default()).collect();
-        let values = image.shards.iter().flat_map(|shard| shard.records(0).map(|value| (shard.database, value)));
+        let values = snapshot.key_tables.iter().flat_map(|key_table| key_table.records(0).map(|value| (key_table.database, value)));
         for (number, (database, value)) in values.enumerate() {
             let mut bytes = Vec::new();
             value.write_to(5, |piece| bytes.extend_from_slice(piece));
             prop_assert!(loaders[number % threads].add(5, (database, value.key(), value.meta()), value.kind(), &bytes));
         }
-        let state = (image.seed, image.version, keyspace.now_ms());
-        let mut loaded = KeyLoader::join(loaders, state, image.heads).unwrap();
+        let state = (snapshot.seed, snapshot.version, keyspace.now_ms());
+        let mut loaded = KeyLoader::join(loaders, state, snapshot.heads).unwrap();
         prop_assert_eq!(loaded.digest(), keyspace.digest());
         prop_assert_eq!((loaded.keys(), loaded.data_bytes()), (keyspace.keys(), keyspace.data_bytes()));
         prop_assert_eq!([9, 10, 11].map(|level| loaded.used_bytes(level)), [9, 10, 11].map(|level| keyspace.used_bytes(level)));

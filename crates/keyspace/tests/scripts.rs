@@ -299,7 +299,7 @@ impl Permissions for OnlyGet {
         (spec.name != "get").then_some("can't run this command or subcommand")
     }
 
-    fn price_ns(&self, _: &Spec, arguments: &Args<'_>) -> u64 {
+    fn cost_ns(&self, _: &Spec, arguments: &Args<'_>) -> u64 {
         arguments.iter().map(|argument| argument.len() as u64 * 1_000).sum()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use divan::Bencher;
 use quorate_lua::{Budget, Edition, Host, Left, Machine, Outcome, Reply, Stopped, compile};
 
-const BUDGET: Budget = Budget { steps: 1 << 40, bytes: 1 << 30, fuel: 1 << 40 };
+const BUDGET: Budget = Budget { steps: 1 << 40, bytes: 1 << 30, data_budget: 1 << 40 };
 
 /// Releasing a lock: the script of most libraries.
 const UNLOCK: &str =

@@ -12,8 +12,8 @@
 )]
 
 mod compiler;
+mod data_budget;
 mod edition;
-mod fuel;
 mod lexer;
 mod library;
 mod machine;

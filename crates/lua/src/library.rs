@@ -21,7 +21,7 @@ pub(crate) use math::{FIRST_RANDOM, random_from};
 /// A library function. Its results are in place of the function; it returns their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
 /// Many functions look at all their arguments.
-const ARGUMENTS_PER_FUEL: usize = 8;
+const ARGUMENTS_PER_COST_UNIT: usize = 8;
 /// Nothing pays for the libraries themselves.
 const FREE: &str = "no script runs";
 type Row = (&'static str, &'static str, Function);
@@ -273,7 +273,7 @@ impl Machine {
     /// Runs a library function.
     pub(crate) fn call_library(&mut self, host: &mut dyn Host, arguments: Arguments) -> Result<usize> {
         self.charge(4, 0)?;
-        self.burn((arguments.count / ARGUMENTS_PER_FUEL) as u64)?;
+        self.burn((arguments.count / ARGUMENTS_PER_COST_UNIT) as u64)?;
         let number = match self.stack_value(arguments.at) {
             Value::Native(number) => number,
             Value::Bound(bound) => self.bound[bound as usize].function,

@@ -41,8 +41,8 @@ pub enum Stopped {
     Steps,
     /// It has used all [`Budget::bytes`].
     Bytes,
-    /// It has used all [`Budget::fuel`], and the rest of its steps for the same.
-    Fuel,
+    /// It has used all [`Budget::data_budget`], and the rest of its steps for the same.
+    DataBudget,
     /// The host does not run a command, and knows why.
     Host,
 }
@@ -56,7 +56,7 @@ pub struct Budget {
     pub bytes: u64,
     /// Free work that the steps do not cover. Most scripts have hardly any. Further units, of about ten nanoseconds, cost a step
     /// each. `u64::MAX` for old logs, in which such work has no limit.
-    pub fuel: u64,
+    pub data_budget: u64,
 }
 
 /// What a script has not used yet.
@@ -64,8 +64,8 @@ pub struct Budget {
 pub struct Left {
     /// Of [`Budget::steps`].
     pub steps: u64,
-    /// Of [`Budget::fuel`].
-    pub fuel: u64,
+    /// Of [`Budget::data_budget`].
+    pub data_budget: u64,
 }
 
 /// How a script has ended.
@@ -106,9 +106,9 @@ impl Fail {
 
 const BYTES_MAX: u64 = 1 << 30;
 /// For memory from the system, besides the steps.
-const TEXT_FUEL: u64 = 3;
+const TEXT_COST: u64 = 3;
 /// Values of the stack that one unit of fuel copies.
-const VALUES_PER_FUEL: usize = 16;
+const VALUES_PER_COST_UNIT: usize = 16;
 
 /// A script that was loaded, or a text that it has loaded itself.
 struct Chunk {
@@ -259,7 +259,7 @@ impl Machine {
             pending: (0, 0),
             chunks: Vec::new(),
             constants: Vec::new(),
-            budget: Budget { steps: u64::MAX, bytes: BYTES_MAX, fuel: u64::MAX },
+            budget: Budget { steps: u64::MAX, bytes: BYTES_MAX, data_budget: u64::MAX },
             edition: Edition::default(),
             error_line: None,
             libraries: Libraries::default(),
@@ -294,15 +294,15 @@ impl Machine {
     fn set_budget(&mut self, budget: Budget, program: &Program) {
         self.budget = Budget { bytes: budget.bytes.min(BYTES_MAX), ..budget };
         if std::mem::replace(&mut self.edition, program.edition) != program.edition {
-            self.strings.fuel.set(Left { steps: u64::MAX, fuel: u64::MAX });
+            self.strings.data_budget.set(Left { steps: u64::MAX, data_budget: u64::MAX });
             self.set_version();
         }
-        self.strings.fuel.set(Left { steps: budget.steps, fuel: budget.fuel });
+        self.strings.data_budget.set(Left { steps: budget.steps, data_budget: budget.data_budget });
     }
 
     /// What the last script has left.
     pub fn left(&self) -> Left {
-        self.strings.fuel.left()
+        self.strings.data_budget.left()
     }
 
     fn start(
@@ -404,7 +404,7 @@ impl Machine {
 
     #[inline]
     fn pay_for_values(&mut self, count: usize) -> Result<()> {
-        Ok(self.strings.fuel.burn((count / VALUES_PER_FUEL) as u64)?)
+        Ok(self.strings.data_budget.burn((count / VALUES_PER_COST_UNIT) as u64)?)
     }
 
     pub(crate) fn is_direct(&self) -> bool {
@@ -431,23 +431,23 @@ impl Machine {
     }
 
     pub(crate) fn set_left(&mut self, left: Left) {
-        self.strings.fuel.set(left);
+        self.strings.data_budget.set(left);
     }
 
     /// Pays for work that the steps do not cover.
     #[inline]
-    pub(crate) fn burn(&self, fuel: u64) -> Result<()> {
-        Ok(self.strings.fuel.burn(fuel)?)
+    pub(crate) fn burn(&self, data_budget: u64) -> Result<()> {
+        Ok(self.strings.data_budget.burn(data_budget)?)
     }
 
     /// Counts memory that old logs have for nothing.
     pub(crate) fn charge_exact(&mut self, bytes: usize) -> Result<()> {
-        if self.budget.fuel == u64::MAX { Ok(()) } else { self.charge(0, bytes as u64) }
+        if self.budget.data_budget == u64::MAX { Ok(()) } else { self.charge(0, bytes as u64) }
     }
 
     /// Checks that there is memory for something that is freed at once. Old logs have no such limit.
     pub(crate) fn lend(&mut self, bytes: usize) -> Result<()> {
-        if self.budget.fuel != u64::MAX && bytes as u64 > self.budget.bytes {
+        if self.budget.data_budget != u64::MAX && bytes as u64 > self.budget.bytes {
             return Err(self.exhausted(false));
         }
         Ok(())
@@ -458,7 +458,7 @@ impl Machine {
     /// Counts work before it is done.
     #[inline]
     pub(crate) fn charge(&mut self, steps: u64, bytes: u64) -> Result<()> {
-        if bytes > self.budget.bytes || !self.strings.fuel.take_steps(steps) {
+        if bytes > self.budget.bytes || !self.strings.data_budget.take_steps(steps) {
             return Err(self.exhausted(bytes <= self.budget.bytes));
         }
         self.budget.bytes -= bytes;
@@ -467,7 +467,7 @@ impl Machine {
 
     #[cold]
     fn exhausted(&mut self, by_steps: bool) -> Fail {
-        self.strings.fuel.set(Left { steps: 0, ..self.left() });
+        self.strings.data_budget.set(Left { steps: 0, ..self.left() });
         Fail::Stopped(if by_steps { Stopped::Steps } else { Stopped::Bytes })
     }
 
@@ -479,7 +479,7 @@ impl Machine {
 
     pub(crate) fn text(&mut self, text: &[u8]) -> Result<Value> {
         self.charge(text.len() as u64 / 64, text.len() as u64 + 16)?;
-        self.burn(TEXT_FUEL)?;
+        self.burn(TEXT_COST)?;
         Ok(Value::Text(self.strings.add(text)?))
     }
 

@@ -14,7 +14,7 @@ pub(crate) fn parse_digits(text: &[u8]) -> Option<f64> {
 }
 
 /// The fuel for reading a number besides that for its bytes: with more than 19 digits, it can need exact arithmetic.
-pub(crate) fn parse_fuel(length: usize) -> u64 {
+pub(crate) fn parse_cost(length: usize) -> u64 {
     if length > 20 { 200 } else { 6 }
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::fuel::{Fuel, Paid};
+use crate::data_budget::{DataBudget, Paid};
 use crate::value::Text;
 
 /// Bytes that are copied or compared for one unit of fuel, …
@@ -25,7 +25,7 @@ pub(crate) struct Strings {
     bytes: Vec<u8>,
     slots: Vec<Slot>,
     /// Tables pay with it, too.
-    pub(crate) fuel: Fuel,
+    pub(crate) data_budget: DataBudget,
 }
 
 /// A place to which [`Strings::truncate`] goes back.
@@ -37,7 +37,7 @@ pub(crate) struct Mark {
 
 impl Strings {
     pub(crate) fn add(&mut self, text: &[u8]) -> Paid<Text> {
-        self.fuel.burn((text.len() / COPIED_BYTES) as u64)?;
+        self.data_budget.burn((text.len() / COPIED_BYTES) as u64)?;
         let start = self.bytes.len();
         grow(&mut self.bytes, text.len());
         self.bytes.extend_from_slice(text);
@@ -63,7 +63,7 @@ impl Strings {
         let copied = if is_last { &[][..] } else { &parts[..1] };
         for part in copied.iter().chain(rest) {
             let part = self.slots[part.0 as usize];
-            self.fuel.burn((part.length as usize / COPIED_BYTES) as u64)?;
+            self.data_budget.burn((part.length as usize / COPIED_BYTES) as u64)?;
             grow(&mut self.bytes, part.length as usize);
             self.bytes.extend_from_within(part.start as usize..(part.start + part.length) as usize);
         }
@@ -80,13 +80,13 @@ impl Strings {
 
     /// The bytes, for functions that look at each of them once.
     pub(crate) fn get(&self, text: Text) -> Paid<&[u8]> {
-        self.fuel.burn((self.length(text) / READ_BYTES) as u64)?;
+        self.data_budget.burn((self.length(text) / READ_BYTES) as u64)?;
         Ok(self.unpaid(text))
     }
 
     /// The same for a part.
     pub(crate) fn get_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
-        self.fuel.burn((part.len() / READ_BYTES) as u64)?;
+        self.data_budget.burn((part.len() / READ_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
     }
 
@@ -97,7 +97,7 @@ impl Strings {
 
     /// The same for a part.
     pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
-        self.fuel.burn((part.len() / COPIED_BYTES) as u64)?;
+        self.data_budget.burn((part.len() / COPIED_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
     }
 
@@ -155,7 +155,7 @@ impl Strings {
 
     pub(crate) fn order(&self, left: Text, right: Text) -> Paid<Ordering> {
         let length = self.length(left).min(self.length(right));
-        self.fuel.burn((length / COPIED_BYTES) as u64)?;
+        self.data_budget.burn((length / COPIED_BYTES) as u64)?;
         Ok(self.unpaid(left).cmp(self.unpaid(right)))
     }
 

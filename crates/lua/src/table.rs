@@ -1,7 +1,7 @@
 //! Tables. Their order and length are those of Lua 5.1, so that `pairs`, `#` and `cjson.encode` answer as in Redis.
 
+use crate::data_budget::Paid;
 use crate::edition::Edition;
-use crate::fuel::Paid;
 use crate::strings::Strings;
 use crate::value::Value;
 
@@ -11,12 +11,12 @@ const NONE: u32 = u32::MAX;
 /// Nodes with the same place that a search looks at without fuel, …
 const FREE_NODES: u32 = 4;
 /// … and the fuel for each further one, which often is not in the processor's cache.
-const NODE_FUEL: u64 = 3;
+const NODE_COST: u64 = 3;
 /// Empty places that are skipped for one unit of fuel.
 const SKIPPED: usize = 2;
 /// Elements of a table that may not be in the processor's cache, and the fuel for reaching one of them.
 const CACHED: usize = 1 << 16;
-const FAR_FUEL: u64 = 8;
+const FAR_COST: u64 = 8;
 
 #[derive(Clone, Copy, Debug)]
 struct Node {
@@ -124,7 +124,7 @@ impl Table {
             return Ok(None);
         }
         if self.nodes.len() > CACHED {
-            strings.fuel.burn(FAR_FUEL)?;
+            strings.data_budget.burn(FAR_COST)?;
         }
         let (mut at, mut seen) = (self.place(key, strings), 0);
         loop {
@@ -138,7 +138,7 @@ impl Table {
             at = node.next as usize;
             seen += 1;
             if seen > FREE_NODES {
-                strings.fuel.burn(NODE_FUEL)?;
+                strings.data_budget.burn(NODE_COST)?;
             }
         }
     }
@@ -150,7 +150,7 @@ impl Table {
             let index = array_index(key) as usize;
             if index > 0 && index <= self.array.len() {
                 if self.array.len() > 4 * CACHED {
-                    strings.fuel.burn(FAR_FUEL)?;
+                    strings.data_budget.burn(FAR_COST)?;
                 }
                 return Ok(self.array[index - 1]);
             }
@@ -204,7 +204,7 @@ impl Table {
                     before = self.nodes[before].next as usize;
                     seen += 1;
                     if seen > FREE_NODES {
-                        strings.fuel.burn(NODE_FUEL)?;
+                        strings.data_budget.burn(NODE_COST)?;
                     }
                 }
                 self.nodes[before].next = free as u32;
@@ -228,7 +228,7 @@ impl Table {
 
     /// Chooses new sizes: more than half of the array is in use.
     fn rehash(&mut self, key: Value, value: Value, strings: &Strings) -> Paid<Cost> {
-        strings.fuel.burn(((self.array.len() + self.nodes.len()) / SKIPPED) as u64)?;
+        strings.data_budget.burn(((self.array.len() + self.nodes.len()) / SKIPPED) as u64)?;
         let mut counts = [0_u32; 28];
         let mut total = 1;
         let places = self.array.iter().zip(1..).filter(|(value, _)| !value.is_nil()).map(|(_, index)| index);
@@ -269,7 +269,7 @@ impl Table {
     }
 
     fn resize(&mut self, size: usize, others: usize, strings: &Strings) -> Paid<()> {
-        strings.fuel.burn(((size + others) / SKIPPED) as u64)?;
+        strings.data_budget.burn(((size + others) / SKIPPED) as u64)?;
         let lost = if size < self.array.len() { self.array.split_off(size) } else { Vec::new() };
         // Many tables have a single element, for which a vector would take room for four.
         self.array.reserve_exact(size.saturating_sub(self.array.len()));
@@ -314,7 +314,7 @@ impl Table {
             if high == 0 || edition.is_exact() && high > i32::MAX as usize {
                 return Ok(None);
             }
-            strings.fuel.burn(NODE_FUEL)?;
+            strings.data_budget.burn(NODE_COST)?;
         }
         if high < low { Ok(None) } else { self.border(low, high, strings).map(Some) }
     }
@@ -328,7 +328,7 @@ impl Table {
                 low = middle;
             }
             if middle > self.array.len() {
-                strings.fuel.burn(NODE_FUEL)?;
+                strings.data_budget.burn(NODE_COST)?;
             }
         }
         Ok(low)
@@ -358,7 +358,7 @@ impl Table {
                 return Ok(Some((key, value, at + 1)));
             }
             if (at - from) % SKIPPED == SKIPPED - 1 {
-                strings.fuel.burn(1)?;
+                strings.data_budget.burn(1)?;
             }
         }
         Ok(None)

@@ -12,7 +12,7 @@ use quorate_lua::{Budget, Edition, Machine, Reply, compile};
 use common::evaluate;
 use generator::Generator;
 
-const BUDGET: Budget = Budget { steps: 3_000_000, bytes: 64 << 20, fuel: 1_500_000 };
+const BUDGET: Budget = Budget { steps: 3_000_000, bytes: 64 << 20, data_budget: 1_500_000 };
 
 /// Each of them ends by itself or by its budget.
 const HOSTILE: [&str; 34] = [
@@ -115,7 +115,7 @@ fn random_scripts_are_repeated_exactly() {
 fn damaged_scripts_cause_no_panic() {
     let seconds = std::env::var("QUORATE_LUA_SECONDS").map_or(3, |text| text.parse().unwrap());
     let (mut machine, begun, mut seed) = (Machine::new(), Instant::now(), 1);
-    let budget = Budget { steps: 200_000, bytes: 8 << 20, fuel: 100_000 };
+    let budget = Budget { steps: 200_000, bytes: 8 << 20, data_budget: 100_000 };
     let words: [&[u8]; 16] = [
         b"end",
         b" local ",

@@ -144,7 +144,7 @@ struct Pair {
 impl Pair {
     /// Both replies as text, if they differ.
     fn difference(&mut self, script: &str) -> Option<(String, String)> {
-        let budget = Budget { steps: 300_000_000, bytes: 512 << 20, fuel: 150_000_000 };
+        let budget = Budget { steps: 300_000_000, bytes: 512 << 20, data_budget: 150_000_000 };
         let expected = self.redis.evaluate(script);
         self.errors += u64::from(matches!(expected, Reply::Error(_)));
         let found = evaluate(self.edition, &mut self.machine, script, 0, budget);

@@ -10,7 +10,7 @@ use quorate_lua::{Budget, Edition, Machine, Outcome, Reply, Stopped, compile};
 use common::Commands;
 
 /// That of one script.
-const BUDGET: Budget = Budget { steps: 16_000_000, bytes: 64 << 20, fuel: 3_200_000 };
+const BUDGET: Budget = Budget { steps: 16_000_000, bytes: 64 << 20, data_budget: 3_200_000 };
 
 fn run(machine: &mut Machine, script: &str) -> Outcome {
     let program = compile(script.as_bytes(), "user_script", Edition::Exact).unwrap().into();
@@ -45,15 +45,15 @@ fn long_texts_and_large_tables_cost_fuel() {
     ] {
         let mut repeat = |times: u32| run(&mut machine, &format!("{first} for i = 1, {times} do {body} end"));
         assert!(matches!(repeat(1), Outcome::Reply(_)), "{body}");
-        assert!(matches!(repeat(most), Outcome::Stopped(Stopped::Fuel | Stopped::Steps)), "{body}");
+        assert!(matches!(repeat(most), Outcome::Stopped(Stopped::DataBudget | Stopped::Steps)), "{body}");
     }
 }
 
 #[test]
-fn colliding_keys_cost_fuel() {
+fn colliding_keys_are_charged() {
     let key = "struct.unpack('<d', struct.pack('<I4I4', i, 2^30 - i))";
     let outcome = run(&mut Machine::new(), &format!("local t = {{}} for i = 1, 1e5 do t[{key}] = i end"));
-    assert_eq!(outcome, Outcome::Stopped(Stopped::Fuel));
+    assert_eq!(outcome, Outcome::Stopped(Stopped::DataBudget));
 }
 
 /// These need no time at all for a long text.
@@ -85,7 +85,7 @@ fn fuel_does_not_end_ordinary_scripts() {
     ] {
         let outcome = run(&mut machine, &format!("local t, n = {{}}, 0 for i = 1, 1e9 do {body} end"));
         assert_eq!(outcome, Outcome::Stopped(Stopped::Steps), "{body}");
-        assert!(machine.left().fuel > 0, "{body}");
+        assert!(machine.left().data_budget > 0, "{body}");
     }
 }
 
@@ -95,7 +95,7 @@ fn old_logs_have_no_fuel() {
     let (mut machine, script) =
         (Machine::new(), "local s = ('1'):rep(1e4) for i = 1, 1e3 do tonumber(s) end return 1");
     let program = compile(script.as_bytes(), "user_script", Edition::First).unwrap().into();
-    let budget = Budget { steps: 20_000, fuel: u64::MAX, ..BUDGET };
+    let budget = Budget { steps: 20_000, data_budget: u64::MAX, ..BUDGET };
     let outcome = machine.run(&program, &mut Commands::default(), (&[], &[]), 1, budget);
     assert_eq!((outcome, machine.left().steps), (Outcome::Reply(Reply::Integer(1)), 20_000 - STEPS));
 }

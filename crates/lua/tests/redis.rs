@@ -47,7 +47,7 @@ fn python(reply: &Reply) -> String {
 fn scripts_answer_as_in_redis() {
     let recorded = include_str!("redis-7.0.15.txt");
     let mut machine = Machine::new();
-    let budget = Budget { steps: 10_000_000, bytes: 64 << 20, fuel: 8_000_000 };
+    let budget = Budget { steps: 10_000_000, bytes: 64 << 20, data_budget: 8_000_000 };
     let mut script = "";
     let (mut count, mut wrong) = (0, Vec::new());
     for line in recorded.lines() {

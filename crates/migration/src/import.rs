@@ -3,22 +3,22 @@
 mod compare;
 mod copying;
 mod events;
-pub mod examine;
+mod executor;
+mod file_summary;
 mod follow;
-mod found;
 mod groups;
-mod inflow;
-mod live;
+mod live_migration;
 mod load;
-mod old_server;
+mod migrate_back;
+pub mod preflight;
+mod recopy;
 mod record;
-mod refresh;
-mod returning;
+mod replication_spool;
 mod route;
 mod scan;
 mod sentinels;
-mod sides;
 mod source;
+mod source_control;
 mod status;
 mod steps;
 mod stream;
@@ -41,10 +41,10 @@ use quorate_rdb::{Item, Reader};
 
 use super::keys::{Name, error_in, select};
 use super::{Failed, Target, ask_info, complain, print};
-use examine::KnownCommands;
-use found::Found;
-use live::{Live, ask_any};
-pub(super) use returning::Exporter;
+use file_summary::Found;
+use live_migration::{Live, ask_any};
+pub(super) use migrate_back::Exporter;
+use preflight::KnownCommands;
 pub(super) use source::{Connecting, Source};
 use source::{Questions, SCHEME};
 use writer::Writer;
@@ -183,7 +183,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
     };
     let (source_is_lost, discards_writes) = (args.source_lost, args.discard_writes);
     match () {
-        () if args.check => examine::examine(&live, known),
+        () if args.check => preflight::examine(&live, known),
         () if args.status => live.status(),
         () if args.switch => live.run(Command::Switch { source_is_lost }),
         () if args.abort => live.run(Command::Abort { source_is_lost, discards_writes }),

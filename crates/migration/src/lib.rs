@@ -7,7 +7,7 @@ pub mod export;
 mod feed;
 pub mod import;
 mod keys;
-pub mod put_back;
+pub mod restore_keys;
 
 use quorate_backup::{backup, backup_file, old_backup};
 use quorate_tool::{

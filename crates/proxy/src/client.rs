@@ -66,7 +66,7 @@ struct Commands {
 }
 
 /// A connection to a server.
-struct Link {
+struct ServerConnection {
     replies: Replies,
     commands: Commands,
     server: usize,
@@ -101,7 +101,7 @@ struct Client {
     pending_bytes: usize,
     answers: BytesMut,
     share: Arc<Share>,
-    link: Option<Link>,
+    link: Option<ServerConnection>,
     /// The client sends nothing any more.
     is_leaving: bool,
     attempt: Option<Attempt>,
@@ -400,7 +400,7 @@ impl Client {
 
     fn begin(&mut self, socket: Box<dyn Socket>, server: usize, first: &[Bytes]) {
         let (reader, writer) = split(socket);
-        self.link = Some(Link {
+        self.link = Some(ServerConnection {
             replies: Replies { reader, input: Input::default(), replies: RawReplies::default() },
             commands: Commands { writer, is_flushed: true },
             server,
@@ -421,7 +421,7 @@ impl Client {
     }
 
     fn on_replies(&mut self) -> Result<(), NotRedis> {
-        while let Some(Link { replies, .. }) = &mut self.link
+        while let Some(ServerConnection { replies, .. }) = &mut self.link
             && let Some(reply) = replies.replies.decode(&mut replies.input.bytes)?
         {
             // Its old password was removed. The next connection uses the new one.

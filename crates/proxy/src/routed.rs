@@ -12,7 +12,7 @@ use bytes::{Buf as _, BytesMut};
 use quorate_client::relay::{RawReplies, RawReply};
 use quorate_client::upstream::Socket;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
-use quorate_routing::{EXTEND_EVERY_MS, Output, Router, ToLines};
+use quorate_routing::{EXTEND_EVERY_MS, Output, Router, ToGroups};
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout};
 
@@ -26,7 +26,7 @@ const LINE_BYTES: usize = 64 << 10;
 /// How long a client that has closed its side of the connection is kept without an answer. A group that serves answers sooner.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 
-struct Line {
+struct GroupConnection {
     stream: DuplexStream,
     commands: BytesMut,
     input: Input,
@@ -40,7 +40,7 @@ struct Client {
     /// Encrypted bytes may wait after they were written.
     is_flushed: bool,
     /// For each group. A line is opened for its first command.
-    lines: Vec<Option<Line>>,
+    lines: Vec<Option<GroupConnection>>,
     commands: CommandDecoder,
     input: Input,
     share: Arc<Share>,
@@ -196,7 +196,7 @@ impl Client {
 
     fn on_read(&mut self, at: usize, mut has_ended: bool) {
         let group = at as u8 + 1;
-        while let Some(Line { replies, input, .. }) = &mut self.lines[at] {
+        while let Some(GroupConnection { replies, input, .. }) = &mut self.lines[at] {
             let reply = replies.decode(&mut input.bytes);
             has_ended |= reply.is_err();
             let Ok(Some(RawReply(reply))) = reply else { break };
@@ -217,8 +217,8 @@ impl Client {
         }
         for order in self.out.lines.drain(..) {
             let (group, command) = match order {
-                ToLines::Send(group, command) => (group, command),
-                ToLines::Close(group) => {
+                ToGroups::Send(group, command) => (group, command),
+                ToGroups::Close(group) => {
                     self.lines[usize::from(group - 1)] = None;
                     continue;
                 }
@@ -227,7 +227,7 @@ impl Client {
             let line = self.lines[at].get_or_insert_with(|| {
                 let (stream, theirs) = duplex(LINE_BYTES);
                 tokio::spawn(client::serve(self.groups.all[at].clone(), Box::new(theirs)));
-                Line {
+                GroupConnection {
                     stream,
                     commands: BytesMut::new(),
                     input: Input::default(),
@@ -253,12 +253,12 @@ async fn write(writer: &mut WriteHalf<Box<dyn Socket>>, answers: &mut BytesMut) 
 
 /// Writes the commands of all lines. `Ready` with the place of a line that has sent something, or has ended.
 fn poll_lines(
-    lines: &mut [Option<Line>],
+    lines: &mut [Option<GroupConnection>],
     are_last: bool,
     context: &mut Context<'_>,
 ) -> Poll<(usize, io::Result<usize>)> {
     for (at, line) in lines.iter_mut().enumerate() {
-        let Some(Line { stream, commands, input, .. }) = line else { continue };
+        let Some(GroupConnection { stream, commands, input, .. }) = line else { continue };
         // If the other side has gone, reading shows that.
         while !commands.is_empty()
             && let Poll::Ready(Ok(bytes)) = Pin::new(&mut *stream).poll_write(context, commands)

@@ -22,7 +22,7 @@ mod users;
 mod suggestions;
 
 use quorate_backup::{archive, backup_file, history, old_backup};
-use quorate_migration::put_back;
+use quorate_migration::restore_keys;
 use quorate_tool::{
     Access, DEMO_SERVERS, EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Info, LOGIN, LOOK_EVERY, STATUS_WAIT_MAX,
     ServerConnection, TLS, Target, ask, ask_info, complain, groups, pause, print, server_connection, table,

@@ -143,17 +143,17 @@ fn append(bencher: Bencher<'_, '_>, bytes: usize) {
 }
 
 #[divan::bench(args = KEYS, sample_count = 5, sample_size = 1)]
-fn snapshot(bencher: Bencher<'_, '_>, keys: u64) {
+fn write_snapshot(bencher: Bencher<'_, '_>, keys: u64) {
     let state = State::with_keys(keys);
-    let bytes: usize = state.machine.image().blocks().map(|block| block.len()).sum();
-    bencher.counter(BytesCount::new(bytes)).bench_local(|| state.machine.image().blocks().count());
+    let bytes: usize = state.machine.snapshot().blocks().map(|block| block.len()).sum();
+    bencher.counter(BytesCount::new(bytes)).bench_local(|| state.machine.snapshot().blocks().count());
 }
 
 /// The part of taking a snapshot that blocks the main loop.
 #[divan::bench(args = KEYS, sample_count = 20, sample_size = 10)]
-fn image(bencher: Bencher<'_, '_>, keys: u64) {
+fn snapshot(bencher: Bencher<'_, '_>, keys: u64) {
     let state = State::with_keys(keys);
-    bencher.bench_local(|| state.machine.image());
+    bencher.bench_local(|| state.machine.snapshot());
 }
 
 #[divan::bench(args = KEYS)]

@@ -7,7 +7,7 @@ use quorate_keyspace::Placement;
 use quorate_keyspace::history::HISTORY_BYTES_MAX;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{ENTRY_OVERHEAD_BYTES, NodeId};
-use quorate_storage::{HeldWrites, Incarnation, Past};
+use quorate_storage::{Incarnation, Past, QuarantinedWrites};
 
 use crate::cluster::checks::CHECK_INTERVAL_MS;
 use crate::cluster::versions::LEVEL_MAX;
@@ -85,7 +85,7 @@ pub struct Config {
     /// The ends of the earlier processes on this data folder.
     pub past: Past,
     /// The writes that this server must not run, as stored in its data folder.
-    pub held: HeldWrites,
+    pub held: QuarantinedWrites,
 }
 
 /// Default for [`Config::apply_bytes_max`]. Small commands of this size take about 0.5 ms, and 50 ms if each of them copies a part of a
@@ -176,7 +176,7 @@ impl Config {
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
             marks: Arc::new(NoMarks),
             past: Past::default(),
-            held: HeldWrites::default(),
+            held: QuarantinedWrites::default(),
         }
     }
 

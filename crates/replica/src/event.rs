@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_keyspace::scripts::trace::Trace;
 use quorate_keyspace::{Published, Wanted};
 use quorate_raft::{Entry, HardState, Index, NodeId, Position, WriteId};
-use quorate_storage::{Boot, ClusterId, HeldWrites, Identity, Incarnation, KnownBoots, WritePlace};
+use quorate_storage::{Boot, ClusterId, Identity, Incarnation, KnownBoots, QuarantinedWrites, WritePlace};
 
 use crate::cluster::member_info::MemberInfo;
 use crate::cluster::versions::Greeted;
@@ -140,7 +140,7 @@ pub struct Actions {
     /// Store these boots of other servers and sync them, then step [`Event::BootsStored`].
     pub store_boots: Option<KnownBoots>,
     /// Store these writes, which this server must not run, and sync them, then step [`Event::HeldStored`].
-    pub store_held: Option<HeldWrites>,
+    pub store_held: Option<QuarantinedWrites>,
     /// The content of the data folder is obsolete: reset the folder to this identity
     /// ([`quorate_storage::reinit`]), and start a new process on it in place of this one.
     pub begin_anew: Option<Identity>,

@@ -26,35 +26,35 @@ use crate::machine::entry;
 use crate::transfer::backup::Backups;
 use crate::transfer::{Piece, SnapshotJob, Transfers};
 use crate::wire::{PeerMessage, ServiceMessage};
+use apply_slice::ApplySlice;
 use eviction::Eviction;
 use founding::FoundingProposal;
-use held_writes::Held;
 use log_retention::LogRetention;
 use memory_limit::MemoryLimit;
 use proposals::Proposals;
+use quarantine::Quarantine;
 use reads::IndexRequests;
 use replay::Replay;
 use replicated_clock::ReplicatedClock;
-use turns::Turn;
 
 pub(crate) mod admission;
+mod apply_slice;
 mod archivers;
 mod backups;
 mod checks;
 mod eviction;
 mod founding;
-mod held_writes;
 mod log_marks;
 mod log_pieces;
 mod log_retention;
 mod memory_limit;
 pub(crate) mod proposals;
+mod quarantine;
 mod reads;
 mod replay;
 mod replicated_clock;
 mod requests;
 mod snapshots;
-mod turns;
 
 /// See the module.
 pub(crate) struct Group {
@@ -79,9 +79,9 @@ pub(crate) struct Group {
     eviction: Eviction,
     // How the log becomes the state, and how long it is kept.
     clock: ReplicatedClock,
-    turn: Turn,
+    apply_slice: ApplySlice,
     replay: Replay,
-    held: Held,
+    held: Quarantine,
     pub(crate) checks: Checks,
     retention: LogRetention,
     pub(crate) transfers: Transfers,
@@ -115,7 +115,7 @@ impl Group {
             node: Node::new(raft, restored),
             clock: ReplicatedClock::new(machine.now_ms(), now),
             replay: Replay::new(machine.applied()),
-            held: Held::new(config, machine.applied(), base),
+            held: Quarantine::new(config, machine.applied(), base),
             transfers: Transfers::new(config, machine.now_ms()),
             backups: Backups::default(),
             archiver: None,
@@ -131,7 +131,7 @@ impl Group {
             proposals: Proposals::new(config.raft.uncommitted_bytes_max),
             founding: FoundingProposal::new(config, founding_level),
             level_max: config.level_max,
-            turn: Turn::new(config.apply_bytes_max),
+            apply_slice: ApplySlice::new(config.apply_bytes_max),
             seen_leader: (Term::ZERO, None),
             uptime_ms: 0,
         }
@@ -174,7 +174,7 @@ impl Group {
     pub(crate) fn pass(&mut self, now: Now, out: &mut Outbox) {
         sabotage!(note_clock(now.wall_ms));
         self.clock.pass(now);
-        self.turn.pass();
+        self.apply_slice.pass();
         self.hold(out);
         sabotage!(pass());
         self.tell_time();
@@ -278,7 +278,7 @@ impl Group {
 
     fn perform(&mut self, effects: Effects, out: &mut Outbox) {
         let Effects { send_now, persist, install, apply, reads, fetch, proposed: _, more_to_apply } = effects;
-        self.turn.has_more = more_to_apply;
+        self.apply_slice.has_more = more_to_apply;
         for mut envelope in send_now {
             self.note_offer(&envelope);
             self.held.amend(&mut envelope.message);
@@ -407,7 +407,7 @@ impl Group {
         if !discarded.is_empty() {
             out.actions.snapshot_jobs.push(SnapshotJob::Free(discarded));
         }
-        out.actions.has_more_work |= self.turn.has_more;
+        out.actions.has_more_work |= self.apply_slice.has_more;
         self.retention.applied_before = self.node.applied();
     }
 

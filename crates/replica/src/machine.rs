@@ -9,7 +9,7 @@ pub mod disk_shortage;
 pub mod entry;
 pub(crate) mod import;
 pub mod memory;
-pub mod moves;
+pub mod migrations;
 mod news;
 mod once;
 mod past_work;
@@ -29,7 +29,7 @@ use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
 
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MOVES};
+use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_MIGRATIONS};
 use crate::command::{Reply, ReplyError, Seq, SessionId, SessionKey};
 use crate::machine::archive::ArchiveMark;
 pub(crate) use crate::machine::batch::Batch;
@@ -37,10 +37,10 @@ use crate::machine::entry::{
     Bundle, DISCARDED, EntryPayload, FoundingEntry, Item, LoggedWrite, OnceName, StateLimits, UserWrite,
 };
 use crate::machine::import::Import;
-use crate::machine::moves::Moves;
+use crate::machine::migrations::Migrations;
 use crate::machine::past_work::PastWork;
 use crate::machine::session::{GatewayAdmission, Sessions};
-use crate::machine::snapshot::Image;
+use crate::machine::snapshot::MachineSnapshot;
 use crate::machine::users::{Caller, Users};
 
 /// Expired sessions that one entry removes at most, so that no entry takes long.
@@ -109,7 +109,7 @@ pub struct Machine {
     work: u64,
     pub(crate) past_work: PastWork,
     pub(crate) import: Option<Import>,
-    pub(crate) moves: Moves,
+    pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
 }
 
@@ -178,7 +178,7 @@ impl Machine {
     }
 
     pub(crate) fn knows_moves(&self) -> bool {
-        self.level >= LEVEL_OF_MOVES
+        self.level >= LEVEL_OF_MIGRATIONS
     }
 
     /// `None` before the founding entry.
@@ -229,10 +229,10 @@ impl Machine {
 
     /// The current state for a snapshot. Copies only pointers to the shards; a shard is copied when it
     /// changes.
-    pub fn image(&self) -> Image {
-        sabotage!(image(self));
+    pub fn snapshot(&self) -> MachineSnapshot {
+        sabotage!(snapshot(self));
         let (clients, gateways) = self.sessions.parts();
-        Image {
+        MachineSnapshot {
             cluster: self.cluster,
             position: self.applied,
             digest: self.digest(),
@@ -247,7 +247,7 @@ impl Machine {
             archive: self.archive,
             gateways,
             clients,
-            keyspace: self.keyspace.image(),
+            keyspace: self.keyspace.snapshot(),
         }
     }
 
@@ -265,7 +265,7 @@ impl Machine {
         keyspace: Keyspace,
     ) -> Self {
         let (level, past_work) = (LEVEL_FIRST, PastWork::default());
-        let (work, import, moves) = (0, None, Moves::default());
+        let (work, import, moves) = (0, None, Migrations::default());
         Self {
             cluster,
             keyspace,
@@ -533,7 +533,7 @@ impl Machine {
                 self.join_import(*session, *number, *databases)
             }
             LoggedWrite::EndImport { number } => self.end_import(*number),
-            LoggedWrite::Move(step) => self.take_step(batch, caller, step, limits),
+            LoggedWrite::Migration(step) => self.take_step(batch, caller, step, limits),
             LoggedWrite::ChangeUsers(change) => self.change_users(change),
             LoggedWrite::NoteArchive { stored_ms } => self.note_archive(*stored_ms),
             LoggedWrite::ForgetArchive => self.forget_archive(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_cutover::Move;
+use quorate_cutover::Migration;
 use quorate_raft::{NodeId, Role, Term};
 use quorate_storage::{Boot, Identity, Incarnation, WritePlace};
 
@@ -79,7 +79,7 @@ pub struct Status {
     /// The databases into which an import copies data.
     pub imported: Vec<u8>,
     /// Moves of data from other servers, and back.
-    pub moves: Vec<Move>,
+    pub moves: Vec<Migration>,
     /// Another cluster has taken the place of this one.
     pub is_replaced: bool,
     /// Open client sessions.

@@ -20,7 +20,7 @@ use quorate_raft::{Fetch, Index, NodeId, Position};
 use crate::config::{Config, SNAPSHOT_CHUNK_BYTES_MAX};
 use crate::event::{Outbox, TICK_MS};
 use crate::machine::Machine;
-use crate::machine::snapshot::Image;
+use crate::machine::snapshot::MachineSnapshot;
 use crate::wire::{PEER_FRAME_BYTES_MAX, ServiceMessage};
 pub use jobs::{SnapshotJob, SnapshotNews};
 use pace::Pace;
@@ -211,14 +211,14 @@ impl Transfers {
     }
 
     /// Starts to write a snapshot.
-    pub(crate) fn take(&mut self, image: Image, out: &mut Outbox) {
+    pub(crate) fn take(&mut self, snapshot: MachineSnapshot, out: &mut Outbox) {
         // The first snapshot comes earlier. After that, the distance to the other servers remains, unless all
         // were asked for a snapshot at the same time.
         self.stagger.1 = if self.is_asked_for { self.stagger.0 } else { 0 };
         self.is_asked_for = false;
-        let (position, time_ms) = (image.position(), image.now_ms);
+        let (position, time_ms) = (snapshot.position(), snapshot.now_ms);
         self.taking = Some(Taking { position, time_ms, covered: self.log });
-        out.actions.snapshot_jobs.push(SnapshotJob::Take(Box::new(image)));
+        out.actions.snapshot_jobs.push(SnapshotJob::Take(Box::new(snapshot)));
     }
 
     /// The snapshot is durable. Returns whether this server has written it.

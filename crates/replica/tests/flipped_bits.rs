@@ -66,9 +66,9 @@ fn entry_at(index: Index) -> Entry {
 }
 
 fn write_snapshot(disk: &SimDisk, machine: &Machine) {
-    let image = machine.image();
-    let (position, digest) = (image.position(), image.digest());
-    let state: Vec<u8> = image.blocks().flatten().collect();
+    let snapshot = machine.snapshot();
+    let (position, digest) = (snapshot.position(), snapshot.digest());
+    let state: Vec<u8> = snapshot.blocks().flatten().collect();
     let mut writer = SnapshotWriter::create(Arc::new(disk.clone()), cluster(), position).unwrap();
     state.chunks(BLOCK_BYTES).for_each(|block| writer.block(block).unwrap());
     writer.finish(digest).unwrap();

@@ -444,7 +444,7 @@ fn a_state_in_a_snapshot() {
         let entry = Entry { position: Position::new(Term(2), Index(index)), payload: Payload::Data(payload) };
         machine.apply(&entry, &mut NoObserver).unwrap();
     }
-    let blocks: Vec<Bytes> = machine.image().blocks().collect();
+    let blocks: Vec<Bytes> = machine.snapshot().blocks().collect();
     expect![[r#"
         0000  01 77 66 55 44 33 22 11 00 ef cd ab 89 67 45 23  .wfUD3"......gE#
         0010  01 02 03 e5 ee bd c7 68 15 3a 54 85 d0 95 ff bc  .......h.:T.....

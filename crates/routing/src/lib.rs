@@ -61,7 +61,7 @@ pub use cluster_map::{ClusterMap, ClusterNode};
 pub use group_set::GroupSet;
 pub use node::Node;
 pub use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
-pub use router::{Output, Router, ToLines};
+pub use router::{Output, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 pub use subscriber_counts::SubscriberCounts;

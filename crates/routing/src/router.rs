@@ -7,10 +7,10 @@
 
 mod as_node;
 mod given_up;
+mod group_connections;
 mod in_rounds;
 mod in_session;
 mod in_transaction;
-mod lines;
 mod outages;
 mod watching;
 mod with_id;
@@ -42,7 +42,7 @@ const WORD_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub struct Output {
     /// To the groups, in this order.
-    pub lines: Vec<ToLines>,
+    pub lines: Vec<ToGroups>,
     /// To the client.
     pub client: BytesMut,
     /// For the operator: the names of commands that were refused because their keys are in several slots.
@@ -53,7 +53,7 @@ pub struct Output {
 
 /// What happens with the lines.
 #[derive(Debug, PartialEq, Eq)]
-pub enum ToLines {
+pub enum ToGroups {
     /// A command for this group. The caller opens the line if there is none.
     Send(u8, Bytes),
     /// The line to this group ends, and nothing that it still sends may reach the router.

@@ -8,17 +8,17 @@ mod cluster;
 mod compared;
 mod configuration;
 mod connection;
+mod diagnostics;
 pub(crate) mod differences;
 mod documentation;
 mod error;
 pub(crate) mod identity;
 mod import;
 pub(crate) mod info;
-mod insight;
 mod key_specifications;
+pub(crate) mod maintenance_notices;
 pub(crate) mod members;
 pub(crate) mod monitor;
-pub(crate) mod moving;
 mod scripting;
 pub(crate) mod sentinel;
 mod server;
@@ -35,7 +35,7 @@ pub(crate) mod watcher;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_frontend::{Client as State, Exec, Order, Then};
+use quorate_frontend::{Client as State, ClientRequest, Exec, Then};
 use quorate_keyspace::Flags;
 pub(crate) use quorate_keyspace::commands::is_word;
 use quorate_replica::command::Operation;
@@ -68,7 +68,7 @@ pub(crate) enum Outcome {
     /// The answer is in [`Call::out`].
     Answered,
     /// It concerns the state of the client, or the replica must answer it.
-    Ask(Order),
+    Ask(ClientRequest),
     /// The answer is in [`Call::out`], and the connection ends after it.
     Goodbye,
     /// This is a browser, not a client. The connection must end before anything else runs.
@@ -78,7 +78,7 @@ pub(crate) enum Outcome {
 impl Outcome {
     /// The replica must answer.
     pub(crate) fn ask(operation: Operation) -> Self {
-        Self::Ask(Order::Ask(Box::new((operation, Then::Send))))
+        Self::Ask(ClientRequest::Ask(Box::new((operation, Then::Send))))
     }
 }
 
@@ -173,13 +173,13 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let outcome = match run {
         None => {
             call.client.last = spec.name;
-            Outcome::Ask(Order::Data(spec))
+            Outcome::Ask(ClientRequest::Data(spec))
         }
         Some(_) if !spec.has(Flags::IN_MULTI_AT_ONCE) && call.is_collecting() => {
             if spec.has(Flags::NOT_IN_MULTI) {
                 return Err(transaction::not_allowed());
             }
-            Outcome::Ask(Order::Later)
+            Outcome::Ask(ClientRequest::Later)
         }
         Some(run) => {
             call.client.last = spec.name;
@@ -195,11 +195,13 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 /// There is no replica yet.
 fn while_loading(call: &Call<'_>, outcome: Outcome, error: CommandError) -> Result<Outcome, CommandError> {
     match outcome {
-        Outcome::Ask(Order::Exec(exec)) if call.is_collecting() => {
-            Ok(Outcome::Ask(Order::Exec(Box::new(Exec { once: Err(error.to_string()), ..*exec }))))
+        Outcome::Ask(ClientRequest::Exec(exec)) if call.is_collecting() => {
+            Ok(Outcome::Ask(ClientRequest::Exec(Box::new(Exec { once: Err(error.to_string()), ..*exec }))))
         }
-        Outcome::Ask(Order::Data(_)) if call.is_collecting() => Ok(outcome),
-        Outcome::Ask(Order::Data(_) | Order::Ask(_) | Order::Subscribe(_)) => Err(error),
+        Outcome::Ask(ClientRequest::Data(_)) if call.is_collecting() => Ok(outcome),
+        Outcome::Ask(ClientRequest::Data(_) | ClientRequest::Ask(_) | ClientRequest::Subscribe(_)) => {
+            Err(error)
+        }
         Outcome::Ask(_) | Outcome::Answered | Outcome::Goodbye | Outcome::HangUp => Ok(outcome),
     }
 }

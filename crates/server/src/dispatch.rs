@@ -3,18 +3,18 @@
 
 pub(crate) mod announcements;
 pub(crate) mod effects;
+pub(crate) mod fair_share;
 pub(crate) mod listener;
 pub(crate) mod owner_socket;
-pub(crate) mod turns;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
 use effects::tell;
+use fair_share::ServedClient;
 use quorate_frontend::Input;
 use quorate_sockets::ClientStream;
-use turns::ServedClient;
 
 use crate::clients::client::Client;
 use crate::clients::connection::Connection;
@@ -32,14 +32,14 @@ async fn serve(
 ) {
     let id = server.clients.connections.next_id();
     let mut client = Client::new(id, identity, addresses, port, Instant::now());
-    let reading = turns::reading(&server, &mut client);
+    let reading = fair_share::reading(&server, &mut client);
     let socket = server.clients.sockets.open(stream, reading);
     let connection = Rc::new(Connection::new(client, socket.clone(), reading));
     server.clients.connections.add(Rc::clone(&connection));
     tell(&server, Input::Connected(id));
     let client = ServedClient { server: Rc::clone(&server), connection: Rc::clone(&connection) };
     let why = socket.serve(client).await;
-    turns::closed(&server, &connection, why);
+    fair_share::closed(&server, &connection, why);
     drop(connection);
     socket.linger().await;
 }

@@ -7,7 +7,7 @@
 //! | `serve` | start and end of the process | |
 //! | `main_loop` | the loop that steps the replica, and its threads | `replica_loop.rs` |
 //! | `http` | health, metrics and console | `commands.rs` |
-//! | `dispatch` | accepting clients, running their commands in turns, sending answers | `turns.rs` |
+//! | `dispatch` | accepting clients, running their commands in turns, sending answers | `fair_share.rs` |
 //! | `commands` | permissions, and commands about the server | `table/rows.rs` |
 //! | `watch` | metrics, problems and logs for operators | `diagnosis.rs` |
 //! | `server` | puts the parts below together | |

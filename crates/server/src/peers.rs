@@ -10,11 +10,11 @@ mod check;
 mod dialler;
 mod frames;
 mod greeting;
-mod line;
 mod link;
 mod link_thread;
 pub(crate) mod reports;
 mod routes;
+mod send_queue;
 mod versions;
 
 use std::cell::RefCell;
@@ -40,11 +40,11 @@ use crate::replica::inbox::Inbox;
 use crate::tls::Tls;
 use callers::Callers;
 use greeting::Greeting;
-use line::Line;
 use link::Link;
 use link_thread::LinkThread;
 use reports::Reports;
 use routes::{PeerRoute, Routes};
+use send_queue::SendQueue;
 use versions::Versions;
 
 /// The connections to all other servers.
@@ -62,8 +62,8 @@ pub(crate) struct Peers {
     pub(crate) has_lost: Notify,
     /// Signals that a first attempt to connect to a server has ended.
     tried: Notify,
-    /// The connections to the other members, for `Pulse`, the thread that speaks for a busy server.
-    lines: Arc<Mutex<BTreeMap<NodeId, Line>>>,
+    /// The connections to the other members, for `KeepaliveSlot`, the thread that speaks for a busy server.
+    lines: Arc<Mutex<BTreeMap<NodeId, SendQueue>>>,
     state: RefCell<PeersState>,
 }
 
@@ -156,7 +156,7 @@ impl Peers {
 
     /// Sends as many queued messages as possible, or lets the thread for links do that.
     pub(crate) fn flush(&self) {
-        let send = if self.thread.is_started() { Line::wake } else { Line::flush };
+        let send = if self.thread.is_started() { SendQueue::wake } else { SendQueue::flush };
         let state = self.state.borrow();
         let lines = state.links.values().chain(&state.joins).map(|link| &link.line);
         lines.filter(|line| line.has_queued()).for_each(send);

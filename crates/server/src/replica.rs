@@ -2,10 +2,10 @@
 //! borrowed across an `await`.
 
 pub(crate) mod inbox;
+mod keepalive;
 mod leaving;
 mod load_workers;
 pub(crate) mod loading;
-mod pulse;
 pub(crate) mod running_write;
 
 use std::cell::{OnceCell, Ref, RefCell};
@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use quorate_raft::{NodeId, SignsOfLife};
+use quorate_raft::{Keepalive, NodeId};
 use quorate_replica::replica::{Actions, Now};
 use quorate_replica::{Event, Replica, Status};
 
+use keepalive::KeepaliveSlot;
 use leaving::Leaving;
 use loading::LoadProgress;
-use pulse::Pulse;
 use running_write::RunningWrite;
 
 use crate::figures::log_times::LogTimes;
@@ -29,9 +29,9 @@ pub(crate) struct OwnReplica {
     /// `None` while the data folder is being read.
     replica: RefCell<Option<Replica>>,
     running_write: OnceCell<Arc<RunningWrite>>,
-    pub(crate) pulse: Arc<Pulse>,
-    /// See [`Pulse::follow`].
-    signs: RefCell<SignsOfLife>,
+    pub(crate) keepalive: Arc<KeepaliveSlot>,
+    /// See [`KeepaliveSlot::follow`].
+    signs: RefCell<Keepalive>,
     pub(crate) load_progress: Arc<LoadProgress>,
     /// Bytes written so far of the current snapshot.
     pub(crate) snapshot_written: Arc<AtomicU64>,
@@ -45,7 +45,7 @@ impl OwnReplica {
             id,
             replica: RefCell::new(None),
             running_write: OnceCell::new(),
-            pulse: Arc::default(),
+            keepalive: Arc::default(),
             signs: RefCell::default(),
             load_progress: Arc::new(LoadProgress::begin()),
             snapshot_written: Arc::default(),
@@ -106,7 +106,7 @@ impl OwnReplica {
         if let (Some(running_write), Some(machine)) = (self.running_write.get(), replica.machine()) {
             running_write.settle(machine.applied(), replica.is_current());
         }
-        self.pulse.follow(&mut self.signs.borrow_mut(), replica);
+        self.keepalive.follow(&mut self.signs.borrow_mut(), replica);
         if let Some(node) = replica.raft() {
             log_times.note(node, begun, Instant::now());
         }

@@ -20,7 +20,7 @@ use quorate_replica::replica::{Config, Replica};
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
 use quorate_replica::write_marks::WriteMarks;
 use quorate_sockets::listener;
-use quorate_storage::{Disk, Folder, FolderError, HeldWrites, Identity};
+use quorate_storage::{Disk, Folder, FolderError, Identity, QuarantinedWrites};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::task::JoinSet;
@@ -33,7 +33,7 @@ use crate::dispatch::{self, announcements, owner_socket};
 use crate::main_loop::disk_thread::DiskThread;
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::replica_loop::{Ended, ReplicaLoop, now};
-use crate::main_loop::shutdown::{self, Orders};
+use crate::main_loop::shutdown::{self, StopRequests};
 use crate::main_loop::snapshot_thread::SnapshotThread;
 use crate::replica::loading::{self, Loaded};
 use crate::replica::running_write::{self, RunningWrite};
@@ -157,7 +157,7 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
 /// is.
 async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     // First of all, so that a signal after `ready` always finds its handler.
-    let mut orders = Orders::new(config.exit_on_stdin_close)?;
+    let mut orders = StopRequests::new(config.exit_on_stdin_close)?;
     // Reserved now, so that a port in use is reported before anything is read. It listens later: until then,
     // the other servers count this one as down.
     let peers = listener::reserve(config.peer_listen())
@@ -265,12 +265,16 @@ fn watched(
     config: Config,
     disk: &dyn Disk,
     identity: &Identity,
-    held: HeldWrites,
+    held: QuarantinedWrites,
 ) -> anyhow::Result<(Config, Arc<RunningWrite>)> {
     let (running_write, past) = RunningWrite::begin(disk, identity).context("the data folder")?;
     running_write.watch().context("the watchdog")?;
     let say = server.peers.speaker();
-    server.replica.pulse.start(Arc::clone(&running_write), say).context("the thread for signs of life")?;
+    server
+        .replica
+        .keepalive
+        .start(Arc::clone(&running_write), say)
+        .context("the thread for signs of life")?;
     let marks = Arc::clone(&running_write) as Arc<dyn WriteMarks>;
     Ok((Config { marks, past, held, ..config }, running_write))
 }

@@ -7,7 +7,7 @@
 //! - [`invariants`]: what must hold after every step
 //! - [`checks`]: the end of a run: the cluster recovers, and the clients' history is checked
 //! - [`linearizability`]: the checker for the history of one key
-//! - [`moves`]: moves between an old server and a cluster
+//! - [`migrations`]: moves between an old server and a cluster
 //! - [`groups`]: applications in front of several groups
 //! - [`report`]: traces and pages for people
 //! - [`lab`]: the tests of the MIT course
@@ -26,7 +26,7 @@ pub mod groups;
 pub mod invariants;
 pub mod lab;
 pub mod linearizability;
-pub mod moves;
+pub mod migrations;
 pub mod report;
 pub mod run;
 pub mod sabotage;

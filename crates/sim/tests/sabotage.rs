@@ -291,7 +291,7 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../replica/src/sabotage.rs"),
         include_str!("../../replica/src/sabotage/state_machine.rs"),
         include_str!("../../storage/src/sabotage.rs"),
-        include_str!("../../connections/src/sabotage.rs"),
+        include_str!("../../frontend/src/sabotage.rs"),
         include_str!("../src/clients/regulars.rs"),
         include_str!("../src/clients/line.rs"),
         include_str!("../src/clients/relayed.rs"),

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_sim::checks::ailments::Ailment;
+use quorate_sim::checks::degraded_servers::Degradation;
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use quorate_sim::run::{run, run_with};
@@ -224,7 +224,7 @@ fn a_server_with_a_damaged_disk_ends_a_rolling_restart() {
         options.faults_last = 4 * SECOND;
         options.faults = FaultOptions {
             rot: Some(500 * MS),
-            ailment: Some(Ailment::LongReplay),
+            ailment: Some(Degradation::LongReplay),
             ..FaultOptions::default()
         };
     });

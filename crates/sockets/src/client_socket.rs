@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use quorate_frontend::Part;
 
-use crate::orders::ClientOrder;
 use crate::receiver::{Closed, Pace, Receiver};
+use crate::requests::ClientOrder;
 use crate::socket::{Reading, Socket};
 use crate::stream::is_gone;
 use crate::thread::FarSocket;

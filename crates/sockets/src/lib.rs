@@ -22,14 +22,14 @@ mod client_socket;
 mod handshakes;
 pub mod listener;
 mod mailbox;
-mod orders;
+mod poll_budget;
 mod reader;
 mod receiver;
+mod requests;
 mod socket;
 mod sockets;
 mod stream;
 mod thread;
-mod turns;
 mod worker;
 
 use std::sync;

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use crate::buffers::Buffers;
 use crate::client_socket::{ClientSocket, Whereabouts};
-use crate::orders::Order;
+use crate::poll_budget::PollBudget;
+use crate::requests::SocketRequest;
 use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
 use crate::thread::SocketThread;
-use crate::turns::Turns;
 
 /// The next socket thread gets clients when all before it have this many. A thread with few clients sends small batches.
 const THREAD_CLIENTS: usize = 64;
@@ -26,7 +26,7 @@ const BEHIND_WAIT_MAX: Duration = Duration::from_millis(20);
 /// See the module.
 pub struct Sockets {
     pub(crate) buffers: Buffers,
-    pub(crate) turns: Turns,
+    pub(crate) turns: PollBudget,
     /// When the server started.
     pub(crate) started: Instant,
     /// See [`Sockets::leave`].
@@ -70,7 +70,7 @@ impl Sockets {
     pub(crate) fn counting_in(started: Instant, counts: Arc<Counts>) -> Rc<Self> {
         Rc::new(Self {
             buffers: Buffers::default(),
-            turns: Turns::default(),
+            turns: PollBudget::default(),
             started,
             is_leaving: Cell::default(),
             growth_bytes: Cell::default(),
@@ -141,7 +141,7 @@ impl Sockets {
     /// each.
     pub fn leave(&self) {
         self.is_leaving.set(true);
-        self.threads().iter().for_each(|thread| thread.orders.push(Order::Leave));
+        self.threads().iter().for_each(|thread| thread.orders.push(SocketRequest::Leave));
     }
 
     /// Bytes of memory that sockets have gained since the last call.

@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 use crate::mailbox::{Batches, Mailbox};
-use crate::orders::{ClientNumber, ClientOrder, ClientReport, Newcomer, Order, Report};
 use crate::receiver::{Closed, Receiver};
+use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report, SocketRequest};
 use crate::socket::Reading;
 use crate::sockets::{Counts, Sockets};
 use crate::stream::{ClientStream, is_gone};
@@ -31,10 +31,10 @@ const UNTAKEN_BYTES: usize = 8 << 20;
 pub(crate) struct SocketThread {
     pub(crate) runtime: Handle,
     pub(crate) counts: Arc<Counts>,
-    pub(crate) orders: Mailbox<Order>,
+    pub(crate) orders: Mailbox<SocketRequest>,
     clients: RefCell<HashMap<ClientNumber, Rc<Served>, FixedState>>,
     last_number: Cell<ClientNumber>,
-    /// Bytes of answers and messages since the last [`Order::Confirm`], and the last of those orders.
+    /// Bytes of answers and messages since the last [`SocketRequest::Confirm`], and the last of those orders.
     given_bytes: Cell<usize>,
     unconfirmed: RefCell<VecDeque<oneshot::Receiver<()>>>,
 }
@@ -94,7 +94,7 @@ impl SocketThread {
         self.last_number.update(|last| last + 1);
         let (number, weak, (is_open, was_closed)) =
             (self.last_number.get(), stream.weak(), oneshot::channel());
-        self.orders.push(Order::Serve(Box::new(Newcomer { number, stream, reading, is_open })));
+        self.orders.push(SocketRequest::Serve(Box::new(Newcomer { number, stream, reading, is_open })));
         let (thread, is_open) = (Rc::clone(self), Cell::new(Some(was_closed)));
         FarSocket { thread, number, stream: weak, memory_bytes: Cell::default(), is_open }
     }
@@ -119,7 +119,7 @@ impl SocketThread {
             let mut reports = batch.drain(..).peekable();
             while let Some(report) = reports.next() {
                 let Report::Of(number, first) = report else {
-                    self.orders.push(Order::GoOn);
+                    self.orders.push(SocketRequest::GoOn);
                     continue;
                 };
                 // Like the task of a socket on the main loop.
@@ -165,7 +165,7 @@ impl Served {
 
 impl FarSocket {
     pub(crate) fn order(&self, order: ClientOrder) {
-        self.thread.orders.push(Order::For(self.number, order));
+        self.thread.orders.push(SocketRequest::For(self.number, order));
     }
 
     pub(crate) fn give(&self, part: Part) {
@@ -175,7 +175,7 @@ impl FarSocket {
         if given_bytes.get() >= UNTAKEN_BYTES {
             given_bytes.set(0);
             let (taken, was_taken) = oneshot::channel();
-            orders.push(Order::Confirm(taken));
+            orders.push(SocketRequest::Confirm(taken));
             unconfirmed.borrow_mut().push_back(was_taken);
         }
     }

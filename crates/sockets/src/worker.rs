@@ -14,8 +14,8 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use crate::mailbox::{Batches, Mailbox};
-use crate::orders::{ClientNumber, ClientOrder, ClientReport, Newcomer, Order, Report};
 use crate::receiver::{Pace, Receiver};
+use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report, SocketRequest};
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
 
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     started: Instant,
     counts: Arc<Counts>,
     reports: Mailbox<Report>,
-    orders: Batches<Order>,
+    orders: Batches<SocketRequest>,
 ) {
     let sockets = Sockets::counting_in(started, counts);
     let worker =
@@ -67,24 +67,24 @@ pub(crate) async fn run(
 }
 
 impl Worker {
-    fn follow(self: &Rc<Self>, batch: &mut Vec<Order>) {
+    fn follow(self: &Rc<Self>, batch: &mut Vec<SocketRequest>) {
         let mut orders = batch.drain(..).peekable();
         while let Some(order) = orders.next() {
             match order {
-                Order::Serve(newcomer) => self.serve(*newcomer),
-                Order::For(number, first) => {
+                SocketRequest::Serve(newcomer) => self.serve(*newcomer),
+                SocketRequest::For(number, first) => {
                     let Some(client) = self.clients.borrow().get(&number).cloned() else { continue };
                     client.follow(first);
                     // One write for all of its answers.
-                    let is_same = |next: &Order| matches!(next, Order::For(other, _) if *other == number);
-                    while let Some(Order::For(_, next)) = orders.next_if(is_same) {
+                    let is_same = |next: &SocketRequest| matches!(next, SocketRequest::For(other, _) if *other == number);
+                    while let Some(SocketRequest::For(_, next)) = orders.next_if(is_same) {
                         client.follow(next);
                     }
                     client.flush();
                 }
-                Order::GoOn => self.sockets.turns.go_on(),
-                Order::Confirm(taken) => drop(taken),
-                Order::Leave => {
+                SocketRequest::GoOn => self.sockets.turns.go_on(),
+                SocketRequest::Confirm(taken) => drop(taken),
+                SocketRequest::Leave => {
                     self.sockets.leave();
                     self.clients.borrow().values().for_each(|client| client.socket.wake());
                 }

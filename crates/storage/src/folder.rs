@@ -6,10 +6,10 @@ use quorate_raft::{NodeId, Position, Restored};
 
 use crate::disk::{Disk, DiskError, FolderLock};
 use crate::force_recover;
-use crate::held_writes::HeldWrites;
 use crate::identity::{self, IDENTITY_FILE, Identity, Incarnation};
 use crate::known_boots::KnownBoots;
 use crate::origin::Origin;
+use crate::quarantine::QuarantinedWrites;
 use crate::record::LogOffset;
 use crate::recovery::LogError;
 use crate::reinit;
@@ -41,7 +41,7 @@ pub struct Folder {
     /// The latest known boots of the other servers.
     pub boots: KnownBoots,
     /// The writes that this server must not run.
-    pub held: HeldWrites,
+    pub held: QuarantinedWrites,
     /// The log.
     pub wal: Wal,
     /// The content of the log.
@@ -196,7 +196,7 @@ impl Folder {
             }
         };
         let boots = KnownBoots::load(&*disk)?;
-        let held = HeldWrites::load(&*disk)?;
+        let held = QuarantinedWrites::load(&*disk)?;
         // The log is created after the identity and before the server joins a cluster. So only a server
         // without a cluster, which cannot have voted, may have no log.
         let if_missing = if identity.founding.is_empty() { IfMissing::Create } else { IfMissing::Refuse };

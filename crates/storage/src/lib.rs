@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`disk`] | access to a disk; for tests, there is a simulated one in memory (`SimDisk`) |
 //! | [`identity`], [`known_boots`] | the owner of the folder, and the latest known boots of the other servers |
-//! | [`held_writes`], [`process_record`] | which writes have ended servers, and must not run |
+//! | [`quarantine`], [`process_record`] | which writes have ended servers, and must not run |
 //! | [`entry_bytes`] | the layout of log entries |
 //! | `record`, `recovery`, [`Wal`] | format, recovery and writing of the log |
 //! | [`snapshot`] | snapshots, which replace the beginning of the log |
@@ -42,12 +42,12 @@ pub mod entry_bytes;
 mod fields;
 mod folder;
 pub mod force_recover;
-pub mod held_writes;
 pub mod identity;
 pub mod known_boots;
 mod origin;
 mod prefixed_disk;
 pub mod process_record;
+pub mod quarantine;
 mod record;
 mod recovery;
 pub mod reinit;
@@ -68,11 +68,11 @@ mod wal;
 
 pub use disk::{Disk, DiskError, DiskFile, DiskOperation, FolderLock};
 pub use folder::{Folder, FolderConfig, FolderError};
-pub use held_writes::{HeldWrites, WritePlace};
 pub use identity::{ClusterId, Founder, Identity, Incarnation};
 pub use known_boots::{Boot, KnownBoots};
 pub use origin::Origin;
 pub use process_record::{Past, ProcessRecord};
+pub use quarantine::{QuarantinedWrites, WritePlace};
 pub use record::{ENTRY_BYTES_MAX, LogOffset, RECORD_PAYLOAD_BYTES_MAX};
 pub use recovery::{Cut, Damage, LogError, Outcome};
 #[cfg(any(test, feature = "testing"))]

@@ -19,7 +19,7 @@
 use quorate_raft::Index;
 
 use crate::fields::{Fields, put_u64, u32_at};
-use crate::held_writes::{WritePlace, parse_place, put_place};
+use crate::quarantine::{WritePlace, parse_place, put_place};
 
 /// The file with the record.
 pub const PROCESS_FILE: &str = "process";

@@ -5,8 +5,8 @@ use quorate_raft::sabotage::is_on;
 use quorate_raft::{Position, Restored};
 
 use crate::disk::{Disk, DiskError};
-use crate::held_writes::WritePlace;
 use crate::identity::{self, Identity};
+use crate::quarantine::WritePlace;
 use crate::snapshot::{self, LoadState, SnapshotError, SnapshotFile, StateError};
 use crate::wal::{Wal, WriteError};
 

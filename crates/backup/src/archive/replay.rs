@@ -15,7 +15,7 @@ use super::filter::Filter;
 use super::log_reader::{LogReader, Piece};
 use super::name::{LogName, SnapshotName};
 use super::part::Part;
-use super::{Archive, Contents, lifetimes, time_of};
+use super::{Archive, Contents, time_of, ttls};
 use crate::{Target, backup_file, complain};
 
 /// A moment in the life of a cluster.
@@ -306,7 +306,7 @@ impl<'a> Replay<'a> {
             bail!("there was no cluster yet at that time: choose a later moment");
         }
         let by_ms = now_ms.saturating_sub(self.machine.now_ms());
-        lifetimes::extend(self.machine, by_ms)
+        ttls::extend(self.machine, by_ms)
     }
 }
 

@@ -3,9 +3,9 @@
 
 use quorate_resp::encode_command;
 
-use super::order::{Role, words};
 use super::reply::Reply;
-use super::{Command, Link, Output, Relay};
+use super::request::{Role, words};
+use super::{Command, ConnectionState, Output, Relay};
 
 /// So many servers may crash during a command. One crash has another reason almost always.
 const CRASHES_MAX: u32 = 2;
@@ -42,20 +42,20 @@ impl Relay {
     /// The connection has ended because its server has crashed. `is_soon` says that it had just begun, so that the commands that were
     /// repeated on it can be the reason.
     pub fn crashed<R: Reply>(&mut self, is_soon: bool, out: &mut Output<R>) {
-        let in_progress = match self.link {
-            Link::Talking => self.answered..self.sent,
-            Link::Listening { has_begun: false, .. } => 0..self.subscriptions(),
-            Link::Listening { .. }
-            | Link::Closed
-            | Link::Preparing(_)
-            | Link::Opening
-            | Link::Using
-            | Link::Looking
-            | Link::Settling(_)
-            | Link::Ending => 0..0,
+        let in_progress = match self.state {
+            ConnectionState::Talking => self.answered..self.sent,
+            ConnectionState::Listening { has_begun: false, .. } => 0..self.subscriptions(),
+            ConnectionState::Listening { .. }
+            | ConnectionState::Closed
+            | ConnectionState::Preparing(_)
+            | ConnectionState::Opening
+            | ConnectionState::Using
+            | ConnectionState::Looking
+            | ConnectionState::Settling(_)
+            | ConnectionState::Ending => 0..0,
         };
         for command in self.commands.range_mut(in_progress).filter(|command| !command.is_setting()) {
-            let counts = is_soon || !command.order.waits();
+            let counts = is_soon || !command.request.waits();
             command.crashes = if counts { command.crashes + 1 } else { 1 };
         }
         self.lost(false, out);
@@ -70,7 +70,7 @@ impl Relay {
     fn stop(&mut self, last: usize) {
         let mut place = 0;
         while place <= last {
-            if self.commands[place].order.role != Role::Multi {
+            if self.commands[place].request.role != Role::Multi {
                 // Without its setting, the rest would run in another database, or as another user.
                 if !self.commands[place].is_stopped() && !self.commands[place].is_setting() {
                     self.commands[place].stop();
@@ -104,8 +104,8 @@ impl Relay {
         let exec = &mut self.commands[end];
         if exec.has_run {
             // Its reply is lost, but its settings hold.
-            exec.order.role = Role::Refused(IN_DOUBT);
-            transaction.iter().for_each(|command| self.remember(&command.order, true));
+            exec.request.role = Role::Refused(IN_DOUBT);
+            transaction.iter().for_each(|command| self.remember(&command.request, true));
         } else {
             exec.transaction = transaction;
         }
@@ -116,7 +116,7 @@ impl Relay {
     /// no command on keys, adds the missing replies to the stored ones, and changes the settings of the connection.
     fn repeat_transaction(&mut self) {
         let exec = &mut self.commands[self.sent];
-        (exec.order.role, exec.has_run, exec.crashes) = (Role::Exec, true, CRASHES_MAX - 1);
+        (exec.request.role, exec.has_run, exec.crashes) = (Role::Exec, true, CRASHES_MAX - 1);
         for command in std::mem::take(&mut exec.transaction).into_iter().rev() {
             let command = Command { is_answered: true, crashes: CRASHES_MAX - 1, ..command };
             self.commands.insert(self.sent, command);
@@ -126,7 +126,7 @@ impl Relay {
 
     /// Asks whether the next command has run.
     pub(super) fn settle<R>(&mut self, out: &mut Output<R>) {
-        let is_transaction = self.commands[self.sent].order.role == Role::Stopped { is_transaction: true };
+        let is_transaction = self.commands[self.sent].request.role == Role::Stopped { is_transaction: true };
         self.ask(if is_transaction { Question::Answer(Okay::HasNotRun) } else { Question::IsFree }, out);
     }
 
@@ -138,17 +138,17 @@ impl Relay {
         match question {
             // The client has a permission for its own key.
             Question::IsFree => {
-                text.extend([&b"EXISTS"[..], words(&command.order.bytes).nth(1).unwrap_or(b"quorate")]);
+                text.extend([&b"EXISTS"[..], words(&command.request.bytes).nth(1).unwrap_or(b"quorate")]);
             }
             Question::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
         // If the server counts the commands on this connection, it counts the question, too.
-        (self.link, self.is_counted) = (Link::Settling(question), false);
+        (self.state, self.is_counted) = (ConnectionState::Settling(question), false);
     }
 
     pub(super) fn settled<R: Reply>(&mut self, reply: R, question: Question, out: &mut Output<R>) {
-        self.link = Link::Talking;
+        self.state = ConnectionState::Talking;
         let is_ok = reply.text().is_some_and(|text| text == "OK");
         let error = reply.error().unwrap_or_default();
         let transaction = &self.commands[self.sent].transaction;
@@ -166,38 +166,38 @@ impl Relay {
             Question::Answer(_) if lacks_replies => return self.repeat_transaction(),
             Question::Answer(_) => return self.take_next(reply, out),
         };
-        self.commands[self.sent].order.role = Role::Refused(refusal);
+        self.commands[self.sent].request.role = Role::Refused(refusal);
     }
 }
 
 impl Command {
     fn is_stopped(&self) -> bool {
-        matches!(self.order.role, Role::Stopped { .. }) || self.order.is_for_relay()
+        matches!(self.request.role, Role::Stopped { .. }) || self.request.is_for_relay()
     }
 
     /// Whether each connection begins with it, so that stopping it would not protect a server.
     fn is_setting(&self) -> bool {
-        matches!(self.order.role, Role::Setting { .. })
+        matches!(self.request.role, Role::Setting { .. })
     }
 
     /// Only a write can have run, and it has a number.
     fn stop(&mut self) {
-        let is_write = self.number > 0 && self.order.role == Role::Ordinary && !self.order.is_read();
-        self.order.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
+        let is_write = self.number > 0 && self.request.role == Role::Ordinary && !self.request.is_read();
+        self.request.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
     }
 
     /// The role of a write that may have run. `ONCE` has a number of the client, which only the client may ask about.
     fn stopped(&self, is_transaction: bool) -> Role {
-        if self.order.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
+        if self.request.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
     }
 
     fn stop_in_transaction(&mut self, has_perhaps_run: bool) {
-        let role = self.order.role;
-        self.order.role = if self.order.is_for_relay() {
+        let role = self.request.role;
+        self.request.role = if self.request.is_for_relay() {
             role
-        } else if self.order.ends_transaction() {
+        } else if self.request.ends_transaction() {
             if role == Role::Discard || !has_perhaps_run {
-                return self.order.abort();
+                return self.request.abort();
             }
             self.stopped(true)
         } else if !has_perhaps_run {
@@ -208,6 +208,6 @@ impl Command {
     }
 
     fn is_sent_exec(&self) -> bool {
-        self.order.role == Role::Exec && self.sends > 0
+        self.request.role == Role::Exec && self.sends > 0
     }
 }

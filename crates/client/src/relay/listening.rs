@@ -4,9 +4,9 @@
 use memchr::memmem;
 use quorate_resp::encode_command;
 
-use super::order::{Order, Role};
 use super::reply::Reply;
-use super::{Answer, Link, Output, Relay, UNSENT};
+use super::request::{Request, Role};
+use super::{Answer, ConnectionState, Output, Relay, UNSENT};
 
 /// The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
 const MARK: &[u8] = b"no more messages";
@@ -25,11 +25,11 @@ pub(super) struct Listener {
 
 impl Listener {
     /// Sends a command without a number. Returns whether it ends a subscription.
-    pub(super) fn pass<R>(&mut self, order: &Order, out: &mut Output<R>) -> bool {
-        out.server.extend_from_slice(&order.bytes);
-        self.is_bound |= order.changes_settings()
-            || matches!(order.role, Role::Multi | Role::Watch | Role::Silence { .. });
-        order.ends_subscription()
+    pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
+        out.server.extend_from_slice(&request.bytes);
+        self.is_bound |= request.changes_settings()
+            || matches!(request.role, Role::Multi | Role::Watch | Role::Silence { .. });
+        request.ends_subscription()
     }
 
     /// The server has sent this, which may confirm that a subscription begins or ends.
@@ -50,7 +50,7 @@ impl Listener {
 impl Relay {
     /// How many commands at the beginning of the queue are subscriptions.
     pub(super) fn subscriptions(&self) -> usize {
-        self.commands.iter().take_while(|command| command.order.role == Role::Listen).count()
+        self.commands.iter().take_while(|command| command.request.role == Role::Listen).count()
     }
 
     /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent again.
@@ -58,17 +58,17 @@ impl Relay {
         self.listener = Listener::default();
         let mut is_ending = false;
         for command in self.commands.range(..self.subscriptions()) {
-            is_ending = self.listener.pass(&command.order, out);
+            is_ending = self.listener.pass(&command.request, out);
         }
-        self.link = Link::Listening { has_begun: false, is_ending };
+        self.state = ConnectionState::Listening { has_begun: false, is_ending };
     }
 
     /// Sends the commands that have waited, and goes on listening.
     fn listen_on<R>(&mut self, mut is_ending: bool, out: &mut Output<R>) {
         for command in self.commands.drain(..) {
-            is_ending = self.listener.pass(&command.order, out);
+            is_ending = self.listener.pass(&command.request, out);
         }
-        self.link = Link::Listening { has_begun: true, is_ending };
+        self.state = ConnectionState::Listening { has_begun: true, is_ending };
     }
 
     /// A reply or a message for a client that listens.
@@ -89,11 +89,11 @@ impl Relay {
         }
         let is_free = !self.listener.is_subscribed() && !self.listener.is_bound;
         if is_refused {
-            self.link = Link::Talking;
+            self.state = ConnectionState::Talking;
         } else if is_ending && is_free && reply.ends_listening() {
             // More than one command may have ended subscriptions, and each gets messages.
             encode_command(&mut out.server, &[b"PING", MARK]);
-            self.link = Link::Ending;
+            self.state = ConnectionState::Ending;
         } else {
             self.listen_on(is_ending, out);
         }
@@ -116,7 +116,7 @@ impl Relay {
             // A command that was already on its way has subscribed again.
             self.listen_on(false, out);
         } else {
-            self.link = Link::Talking;
+            self.state = ConnectionState::Talking;
         }
     }
 }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::crashes::STOPPED;
-use super::order::{Order, Role, words};
 use super::reply::Reply;
-use super::{Answer, Leave, Link, Output, Relay, Setting, UNSENT};
+use super::request::{Request, Role, words};
+use super::{Answer, ConnectionState, Leave, Output, Relay, Setting, UNSENT};
 
 /// A proxy knows that no attempt has run, because the session has no part in the group of the command.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
@@ -16,49 +16,52 @@ impl Relay {
     /// # Errors
     /// If it cannot go on.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        if reply.is_push() && !matches!(self.link, Link::Listening { .. }) {
+        if reply.is_push() && !matches!(self.state, ConnectionState::Listening { .. }) {
             // Before the connection is prepared, it is for the client that has used it before.
-            if !matches!(self.link, Link::Preparing(_)) {
+            if !matches!(self.state, ConnectionState::Preparing(_)) {
                 self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
             }
             return Ok(());
         }
         if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
-            let is_last = self.link == Link::Talking && self.answered + 1 == self.sent;
+            let is_last = self.state == ConnectionState::Talking && self.answered + 1 == self.sent;
             if is_last && self.is_counted && error.starts_with(UNSENT.as_bytes()) {
                 // This attempt has not reached a server.
                 self.commands[self.answered].sends -= 1;
             }
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
-        match self.link {
+        match self.state {
             // Late, or not asked for.
-            Link::Closed => {}
-            Link::Preparing(count) => {
+            ConnectionState::Closed => {}
+            ConnectionState::Preparing(count) => {
                 // Its own login, or that of the client, which was accepted before.
                 if let Some(error) = reply.error().filter(|error| is_refused_login(error)) {
                     return Err(Leave(Bytes::copy_from_slice(error)));
                 }
-                self.link = if count > 1 { Link::Preparing(count - 1) } else { Link::Talking };
+                self.state =
+                    if count > 1 { ConnectionState::Preparing(count - 1) } else { ConnectionState::Talking };
             }
-            Link::Opening => self.opened(reply, out),
-            Link::Using => self.used(reply, out)?,
-            Link::Looking => {
-                self.commands[self.sent].order.start_after(&reply);
-                self.link = Link::Talking;
+            ConnectionState::Opening => self.opened(reply, out),
+            ConnectionState::Using => self.used(reply, out)?,
+            ConnectionState::Looking => {
+                self.commands[self.sent].request.start_after(&reply);
+                self.state = ConnectionState::Talking;
             }
-            Link::Settling(question) => self.settled(reply, question, out),
-            Link::Talking => self.talked(reply, out)?,
-            Link::Listening { has_begun, is_ending } => self.heard(reply, has_begun, is_ending, out),
-            Link::Ending => self.heard_last(reply, out),
+            ConnectionState::Settling(question) => self.settled(reply, question, out),
+            ConnectionState::Talking => self.talked(reply, out)?,
+            ConnectionState::Listening { has_begun, is_ending } => {
+                self.heard(reply, has_begun, is_ending, out)
+            }
+            ConnectionState::Ending => self.heard_last(reply, out),
         }
         self.send(out);
         Ok(())
     }
 
     fn opened<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
-        self.link = Link::Talking;
+        self.state = ConnectionState::Talking;
         if let Some(session) = reply.text() {
             // A copy: a slice would keep the whole input in memory.
             self.session = Some(Bytes::copy_from_slice(&session));
@@ -70,7 +73,7 @@ impl Relay {
     }
 
     fn used<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        self.link = Link::Talking;
+        self.state = ConnectionState::Talking;
         match reply.error() {
             None => (self.is_counted, self.has_moved, self.kept) = (true, false, 0),
             Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.take_next(reply, out),
@@ -84,9 +87,9 @@ impl Relay {
     fn has_perhaps_run(&self, place: usize) -> bool {
         let mut commands = self.commands.range(place.min(self.commands.len())..);
         let Some(first) = commands.next() else { return false };
-        let is_transaction = first.order.role == Role::Multi;
+        let is_transaction = first.request.role == Role::Multi;
         let decisive = if is_transaction {
-            commands.find(|command| command.order.ends_transaction())
+            commands.find(|command| command.request.ends_transaction())
         } else {
             Some(first)
         };
@@ -96,7 +99,7 @@ impl Relay {
     /// The next command gets this answer instead of being sent.
     pub(super) fn take_next<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
-        if let Some(error) = reply.error().filter(|_| command.order.role == Role::Multi) {
+        if let Some(error) = reply.error().filter(|_| command.request.role == Role::Multi) {
             self.refuse_transaction(&Bytes::copy_from_slice(error), command.is_answered);
         }
         if !command.is_answered && !command.is_silent {
@@ -108,8 +111,8 @@ impl Relay {
     fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
         let end = self.end_of_transaction(0);
         let count = end.map_or(self.commands.len(), |end| end + 1);
-        for command in self.commands.range_mut(..count).filter(|command| !command.order.is_for_relay()) {
-            (command.order.role, command.refusal) = (Role::Refused(STOPPED), Some(error.clone()));
+        for command in self.commands.range_mut(..count).filter(|command| !command.request.is_for_relay()) {
+            (command.request.role, command.refusal) = (Role::Refused(STOPPED), Some(error.clone()));
         }
         self.commands.retain(|command| !command.is_answered);
         if end.is_some() {
@@ -123,8 +126,8 @@ impl Relay {
 
     /// The place of the first command from this place on that ends a transaction.
     pub(super) fn end_of_transaction(&self, place: usize) -> Option<usize> {
-        let ends = |order: &Order| order.ends_transaction() || order.role == Role::Reset;
-        (place..self.commands.len()).find(|place| ends(&self.commands[*place].order))
+        let ends = |request: &Request| request.ends_transaction() || request.role == Role::Reset;
+        (place..self.commands.len()).find(|place| ends(&self.commands[*place].request))
     }
 
     /// An answer to a command.
@@ -135,9 +138,9 @@ impl Relay {
         let command = &mut self.commands[self.answered];
         let is_failed = reply.error().is_some();
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
-            && !command.order.names_session()
+            && !command.request.names_session()
             && (command.sends == 1
-                || self.is_collecting && command.order.role != Role::Exec
+                || self.is_collecting && command.request.role != Role::Exec
                 || error.starts_with(NEVER_RUN))
         {
             // The session had ended before this command was sent, or nothing of its transaction has run.
@@ -151,9 +154,9 @@ impl Relay {
             out.client.push(command.refusal.take().map_or(Answer::Reply(reply), Answer::Refused));
         }
         command.is_answered = true;
-        let role = command.order.role;
+        let role = command.request.role;
         // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
-        let has_ended = command.order.ends_transaction() && self.is_collecting;
+        let has_ended = command.request.ends_transaction() && self.is_collecting;
         self.answered += 1;
         self.has_watched |= role == Role::Watch && !is_failed;
         self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_collecting);
@@ -162,7 +165,7 @@ impl Relay {
         if !self.is_collecting {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
             self.finish(has_run);
-            if role == Role::Multi && self.commands.iter().all(|other| other.order.role != Role::Multi) {
+            if role == Role::Multi && self.commands.iter().all(|other| other.request.role != Role::Multi) {
                 // The server has refused it, so no transaction has begun.
                 (self.is_in_transaction, self.sends_transaction) = (false, false);
             }
@@ -176,22 +179,22 @@ impl Relay {
         let is_transaction = self.answered > 1;
         for _ in 0..std::mem::take(&mut self.answered) {
             if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
-                self.remember(&command.order, is_transaction);
+                self.remember(&command.request, is_transaction);
             }
         }
     }
 
     /// This command has run. If it is a setting, each connection begins with it from now on.
-    pub(super) fn remember(&mut self, order: &Order, is_in_transaction: bool) {
-        let Role::Setting { is_login } = order.role else { return };
+    pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
+        let Role::Setting { is_login } = request.role else { return };
         // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
-        if words(&order.bytes).nth(1).is_none() {
+        if words(&request.bytes).nth(1).is_none() {
             return;
         }
-        if is_in_transaction && order.selects_no_database() {
+        if is_in_transaction && request.selects_no_database() {
             return;
         }
-        let setting = Setting { name: order.setting(), bytes: order.bytes.clone(), is_login };
+        let setting = Setting { name: request.setting(), bytes: request.bytes.clone(), is_login };
         if setting.name == b"client tracking off" {
             self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
             return;
@@ -218,20 +221,20 @@ impl Relay {
         self.is_counted &= command.number == 0;
         if let Some(refusal) = command.refusal {
             answer = Answer::Refused(refusal);
-        } else if let Role::Refused(error) = command.order.role {
+        } else if let Role::Refused(error) = command.request.role {
             answer = Answer::Refused(Bytes::from_static(error.as_bytes()));
-        } else if matches!(command.order.role, Role::Stopped { .. }) {
+        } else if matches!(command.request.role, Role::Stopped { .. }) {
             answer = Answer::Refused(Bytes::from_static(STOPPED.as_bytes()));
-        } else if let Role::Status(text) = command.order.role {
+        } else if let Role::Status(text) = command.request.role {
             answer = Answer::Status(text);
-        } else if command.order.role == Role::Quit {
+        } else if command.request.role == Role::Quit {
             self.is_over = true;
-        } else if command.order.role == Role::Reset {
+        } else if command.request.role == Role::Reset {
             // The next connection begins without any settings.
             self.settings.clear();
             self.commands.drain(..self.sent);
             (self.sent, self.answered, self.has_watched) = (0, 0, false);
-            (self.link, self.is_collecting, self.is_counted) = (Link::Closed, false, false);
+            (self.state, self.is_collecting, self.is_counted) = (ConnectionState::Closed, false, false);
             self.sends_transaction = false;
             answer = Answer::Status("RESET");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::{
-    ClientCommand, Clients, Closed, Exec, Input, Kind, Look, Numbering, Order, Output, Page, Replies,
+    ClientCommand, ClientRequest, Clients, Closed, Exec, Input, Kind, Look, Numbering, Output, Page, Replies,
     bytes_of,
 };
 use quorate_keyspace::{Context, Keyspace, Limits, Wanted, commands};
@@ -44,23 +44,24 @@ impl Server {
     pub(crate) fn send(&mut self, client: u64, line: &str) -> Vec<Request> {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let order = match &words[0][..] {
-            b"multi" => Order::Multi,
-            b"exec" => {
-                Order::Exec(Box::new(Exec { once: Ok(None), own: vec![Bytes::from_static(b"+own\r\n")] }))
-            }
-            b"select" => Order::Select,
-            b"subscribe" => Order::Subscribe(Kind::Channel),
-            b"psubscribe" => Order::Subscribe(Kind::Pattern),
-            b"unsubscribe" => Order::Unsubscribe(Kind::Channel),
-            b"reply-off" => Order::Replies(Replies::Off),
-            b"client" => Order::Track,
-            b"time" => Order::Later,
+            b"multi" => ClientRequest::Multi,
+            b"exec" => ClientRequest::Exec(Box::new(Exec {
+                once: Ok(None),
+                own: vec![Bytes::from_static(b"+own\r\n")],
+            })),
+            b"select" => ClientRequest::Select,
+            b"subscribe" => ClientRequest::Subscribe(Kind::Channel),
+            b"psubscribe" => ClientRequest::Subscribe(Kind::Pattern),
+            b"unsubscribe" => ClientRequest::Unsubscribe(Kind::Channel),
+            b"reply-off" => ClientRequest::Replies(Replies::Off),
+            b"client" => ClientRequest::Track,
+            b"time" => ClientRequest::Later,
             // All commands that follow may have run on another connection.
             b"session" => {
                 let session = "324d66b1e62bcb83c0544e42ed119e56-14-0".parse().unwrap();
-                Order::Continue(Box::new(Numbering::new(session, Seq(1), Seq(u64::MAX))), false)
+                ClientRequest::Continue(Box::new(Numbering::new(session, Seq(1), Seq(u64::MAX))), false)
             }
-            name => Order::Data(commands::by_name(name).unwrap()),
+            name => ClientRequest::Data(commands::by_name(name).unwrap()),
         };
         let mut out = Output::default();
         let caller = &Caller::default();

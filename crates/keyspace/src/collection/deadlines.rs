@@ -7,8 +7,8 @@
 //! | `t`, deadline (8), field | |
 
 use super::{Collection, Kind, REMOVED_PART, digest_of, with_hash};
-use crate::fuse::pay_ns;
-use crate::prices::{KEPT_FIELD_NS, REMOVED_FIELD_NS};
+use crate::costs::{KEPT_FIELD_NS, REMOVED_FIELD_NS};
+use crate::data_budget::pay_ns;
 use crate::tree::{Pairs, Tree};
 
 /// The deadlines of fields are lower, as in Redis.

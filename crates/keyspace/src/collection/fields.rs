@@ -8,8 +8,8 @@ use smallvec::SmallVec;
 
 use super::packed::{BYTES_MAX, HEAD_BYTES, ITEMS_MAX, head};
 use super::{HASH_BYTES, Kind, Packed, digest_of, hash_of, with_hash};
+use crate::costs::{CHANGED_ITEM_NS, pay_for};
 use crate::database::Hasher;
-use crate::prices::{CHANGED_ITEM_NS, pay_for};
 use crate::spec::Args;
 use crate::tree::{Pair, Pairs, pair_bytes, put};
 

@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use std::ops::Deref;
 
 use super::{Collection, HASH_BYTES, Kind, Names, Packed};
-use crate::fuse::pay_ns;
-use crate::prices::{FOUND_NS, pay_for};
+use crate::costs::{FOUND_NS, pay_for};
+use crate::data_budget::pay_ns;
 
 /// A collection that may be packed. The methods that stand here read the block. Those of [`Collection`] open it first.
 pub(crate) enum Found<'a> {

@@ -9,7 +9,7 @@
 
 use super::Collection;
 use super::streams::{Bytes, Id, State, decode_numbers, encode_numbers};
-use crate::prices::{FOUND_NS, pay_for};
+use crate::costs::{FOUND_NS, pay_for};
 use crate::tree::take_length;
 
 const CONSUMER: u8 = b'c';

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Collection, Kind, digest_of};
-use crate::prices::{CHANGED_ITEM_NS, FOUND_NS, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, FOUND_NS, pay_for};
 use crate::tree::Tree;
 
 /// The digest of a list multiplies with this number for each place, so that it depends on the order.

@@ -17,8 +17,8 @@ use super::compact::{Text, put_text};
 use super::{
     Collection, HASH_BYTES, Kind, SCORE_BYTES, hash_of, score_from_bytes, score_to_bytes, whole_digest,
 };
+use crate::costs::OPENED_ITEM_NS;
 use crate::database::Hasher;
-use crate::prices::OPENED_ITEM_NS;
 use crate::tree::{Pairs, Tree, put, put_length, take_length};
 
 /// A collection with more items or bytes is not packed. These limits and the length of a block are part of the replicated state, because

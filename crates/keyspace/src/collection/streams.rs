@@ -20,8 +20,8 @@ use smallvec::SmallVec;
 
 use super::compact::{put_text, take_text};
 use super::{Collection, Kind, digest_of};
-use crate::fuse::pay_ns;
-use crate::prices::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, FIELD_NS, FOUND_NS, Paid, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, FIELD_NS, FOUND_NS, Paid, pay_for};
+use crate::data_budget::pay_ns;
 use crate::tree::{Pairs, Tree, put_length, take_length};
 
 /// Lists of field names that a stream remembers. Other entries contain their names.

@@ -1,13 +1,13 @@
 //! Unions, intersections and differences of sorted sets. Members of ordinary sets count with score 1.
 
-use super::parts::{charge_names, common, counted_keys, not_negative};
+use super::collection_commands::{charge_names, common, counted_keys, not_negative};
 use super::sorted_sets::{Scored, number, store};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, score_from_bytes};
+use crate::costs::{SORTED_KEY_NS, paid};
+use crate::data_budget::is_blown;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
-use crate::fuse::is_blown;
-use crate::prices::{SORTED_KEY_NS, paid};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::{LEVEL_OF_REAL_WORK, View};

@@ -2,10 +2,10 @@
 
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
+use crate::data_budget::pay_ns;
 use crate::dump::{self, Content, Fault};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
-use crate::fuse::pay_ns;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::value::Value;

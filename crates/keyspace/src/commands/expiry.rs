@@ -101,13 +101,13 @@ pub(super) fn deadline(
 
 /// The options of `SET` and `GETEX` about when a key expires.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Lifetime<'a> {
+pub(super) struct Ttl<'a> {
     time: Option<(Unit, &'a [u8])>,
     /// `KEEPTTL` or `PERSIST`.
     pub(super) has_word: bool,
 }
 
-impl<'a> Lifetime<'a> {
+impl<'a> Ttl<'a> {
     /// Takes an option and its value from `rest`. `false` if it is not one of these options, or contradicts an
     /// earlier one. `word` stands for itself.
     pub(super) fn take(&mut self, option: &[u8], word: &str, rest: &mut &'a Args<'a>) -> bool {

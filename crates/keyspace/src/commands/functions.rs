@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::scripting::{RUNS, split};
 use super::{FCALL_RO, is_word, syntax};
 use crate::categories::Categories;
+use crate::costs::{FOUND_NS, ITEM_NS};
+use crate::data_budget::pay_ns;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText, shown};
-use crate::fuse::pay_ns;
 use crate::glob::{matches, steps_per_byte};
-use crate::prices::{FOUND_NS, ITEM_NS};
 use crate::reply::Reply;
 use crate::scripts::inside::Data;
 use crate::scripts::libraries::Library;
@@ -113,7 +113,11 @@ pub(super) static COMMANDS: &[Spec] = &[
 fn pay_for_texts(context: &Context, bytes: usize) -> Result<(), CommandError> {
     const BYTES_PER_WORK: usize = 25;
     let work = 1 + (bytes / BYTES_PER_WORK) as u64;
-    if context.fuse().pay(work, 2 * bytes as u64) { Ok(()) } else { Err(ErrorText::TooMuchWork.into()) }
+    if context.data_budget().pay(work, 2 * bytes as u64) {
+        Ok(())
+    } else {
+        Err(ErrorText::TooMuchWork.into())
+    }
 }
 
 fn other(text: &str) -> CommandResult {
@@ -133,7 +137,7 @@ fn library(context: &Context, text: &[u8]) -> Result<Result<Library, String>, Co
         return Err(CommandError::ScriptTooLarge { bytes, limit });
     }
     context.charge(bytes + 1)?;
-    if !context.fuse().pay(LIBRARY_WORK + bytes, 0) {
+    if !context.data_budget().pay(LIBRARY_WORK + bytes, 0) {
         return Err(ErrorText::TooMuchWork.into());
     }
     let before = left_of(context);

@@ -1,8 +1,8 @@
 //! Hashes: keys whose values consist of fields.
 
+use super::collection_commands::{copy, random_options, random_places, scan};
 use super::counters::{decimal_sum, sum};
 use super::integer;
-use super::parts::{copy, random_options, random_places, scan};
 use crate::collection::{Found, Kind};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};

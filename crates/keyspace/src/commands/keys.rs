@@ -1,6 +1,6 @@
 //! Commands for keys of any type.
 
-use super::parts::{STEPS_PER_WORK, ScanOptions};
+use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
 use crate::collection::Kind;
@@ -13,7 +13,7 @@ use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::value::Value;
 use crate::view::View;
-use crate::{DATABASES, SHARDS};
+use crate::{DATABASES, KEY_TABLES};
 
 const BOTH: Keys = Keys::range(1, 2, 1);
 
@@ -221,10 +221,10 @@ fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
 /// The keys of a shard that match a pattern, and how many were examined. Counts the work first.
 fn matching<'a>(
     view: &View<'a>,
-    shard: usize,
+    key_table: usize,
     pattern: Option<&[u8]>,
 ) -> Result<(usize, Vec<Record<'a>>), CommandError> {
-    let mut values = view.shard(shard)?;
+    let mut values = view.key_table(key_table)?;
     let examined = values.len();
     view.context.charge(examined as u64 + 1)?;
     if let Some(pattern) = pattern {
@@ -237,8 +237,8 @@ fn matching<'a>(
 
 fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Vec::new();
-    for shard in 0..SHARDS {
-        found.append(&mut matching(view, shard, Some(args[0]))?.1);
+    for key_table in 0..KEY_TABLES {
+        found.append(&mut matching(view, key_table, Some(args[0]))?.1);
     }
     Ok(names(found))
 }
@@ -256,24 +256,24 @@ fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
             _ => 0,
         })?;
     let is_wanted = |value: &Record<'_>| wanted.is_none_or(|name| is_word(name, type_name(*value)));
-    let first = usize::try_from(cursor).unwrap_or(SHARDS);
-    let mut shard = first;
+    let first = usize::try_from(cursor).unwrap_or(KEY_TABLES);
+    let mut key_table = first;
     let (mut examined, mut found) = (0, Vec::new());
-    while shard < SHARDS && examined < count && (shard == first || !view.context.is_half_used()) {
-        let (seen, values) = matching(view, shard, pattern)?;
+    while key_table < KEY_TABLES && examined < count && (key_table == first || !view.context.is_half_used()) {
+        let (seen, values) = matching(view, key_table, pattern)?;
         examined += seen;
         found.extend(values.into_iter().filter(is_wanted));
-        shard += 1;
+        key_table += 1;
     }
-    let next = if shard < SHARDS { shard } else { 0 };
+    let next = if key_table < KEY_TABLES { key_table } else { 0 };
     Ok(Reply::Array(vec![Reply::bytes(next.to_string().as_bytes()), names(found)]))
 }
 
 fn randomkey(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     view.data()?;
     let start = view.context.random() as usize;
-    for offset in 0..SHARDS {
-        let (_, values) = matching(view, start.wrapping_add(offset) % SHARDS, None)?;
+    for offset in 0..KEY_TABLES {
+        let (_, values) = matching(view, start.wrapping_add(offset) % KEY_TABLES, None)?;
         if !values.is_empty() {
             let chosen = values[view.context.random() as usize % values.len()];
             return Ok(Reply::bytes(chosen.key()));

@@ -1,9 +1,9 @@
 //! `LCS`: the longest common subsequence of two strings.
 
 use super::{integer, is_word, syntax};
+use crate::costs::paid;
+use crate::data_budget::pay_bytes;
 use crate::error::{CommandError, ErrorText};
-use crate::fuse::pay_bytes;
-use crate::prices::paid;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};

@@ -1,6 +1,6 @@
 //! Lists: keys whose values consist of elements in an order that the clients determine.
 
-use super::parts::{charge_names, copy, counted_keys, not_negative, places};
+use super::collection_commands::{charge_names, copy, counted_keys, not_negative, places};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
 use crate::edit::Edit;

@@ -142,7 +142,7 @@ impl View<'_> {
         }
         // The same on all servers, whether or not they have compiled it already.
         self.context.charge_bytes(COMPILED_COST * text.len())?;
-        if !self.context.fuse().pay(bytes, 0) {
+        if !self.context.data_budget().pay(bytes, 0) {
             return Err(ErrorText::TooMuchWork.into());
         }
         let (scripts, name) = (self.state()?.scripts(), name_of(text));

@@ -1,11 +1,11 @@
 //! Sets: keys whose values consist of different members.
 
-use super::parts::{charge_names, common, counted_keys, not_negative, random_places, scan};
+use super::collection_commands::{charge_names, common, counted_keys, not_negative, random_places, scan};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
+use crate::costs::SORTED_KEY_NS;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
-use crate::prices::SORTED_KEY_NS;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};

@@ -4,10 +4,12 @@ use std::ops::Range;
 
 use quorate_resp::double_text;
 
-use super::parts::{charge_names, counted_keys, not_negative, random_options, random_places, scan};
+use super::collection_commands::{
+    charge_names, counted_keys, not_negative, random_options, random_places, scan,
+};
 use super::sets::remove;
 use super::zadd::zadd;
-use super::{integer, is_word, parts, syntax};
+use super::{collection_commands, integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, score_from_bytes};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -417,7 +419,7 @@ fn places(
         By::Place => {
             let (start, last) = (integer(first)?, integer(last)?);
             let Some(set) = find(view, key)? else { return Ok(0..0) };
-            let places = parts::places(start, last, set.len());
+            let places = collection_commands::places(start, last, set.len());
             if options.is_reverse { set.len() - places.end..set.len() - places.start } else { places }
         }
         By::Score => {

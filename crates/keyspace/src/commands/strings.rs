@@ -1,6 +1,6 @@
 //! Strings: reading, setting and changing them.
 
-use super::expiry::{Lifetime, Unit, deadline, persist};
+use super::expiry::{Ttl, Unit, deadline, persist};
 use super::{integer, is_word, range, syntax};
 use crate::edit::{Deadline, Edit};
 use crate::error::{CommandError, ErrorText};
@@ -188,7 +188,7 @@ impl Condition<'_> {
 }
 
 /// What `SET` and `MSETEX` do with the deadline of a key. `command` is the number of the command.
-fn new_deadline(edit: &Edit<'_>, command: u16, lifetime: &Lifetime<'_>) -> Result<Deadline, CommandError> {
+fn new_deadline(edit: &Edit<'_>, command: u16, lifetime: &Ttl<'_>) -> Result<Deadline, CommandError> {
     Ok(match lifetime.deadline(edit, command)? {
         Some(due) => Deadline::At(due),
         None if lifetime.has_word => Deadline::Keep,
@@ -203,7 +203,7 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(Reply::Ok);
     }
     let mut condition = Condition::Always;
-    let mut lifetime = Lifetime::default();
+    let mut lifetime = Ttl::default();
     let mut returns_old = false;
     let mut rest = options;
     while let [option, after @ ..] = rest {
@@ -295,7 +295,7 @@ fn msetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let count = integer(args[0]).ok().and_then(|count| i32::try_from(count).ok()).filter(|count| *count > 0);
     let count = count.ok_or(ErrorText::InvalidNumkeys)? as usize;
     let (pairs, mut rest) = args[1..].split_at_checked(2 * count).ok_or(ErrorText::PairCount)?;
-    let (mut condition, mut lifetime) = (Condition::Always, Lifetime::default());
+    let (mut condition, mut lifetime) = (Condition::Always, Ttl::default());
     while let [option, after @ ..] = rest {
         rest = after;
         if !condition.take(option) && !lifetime.take(option, "keepttl", &mut rest) {
@@ -327,7 +327,7 @@ fn getdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let mut lifetime = Lifetime::default();
+    let mut lifetime = Ttl::default();
     let mut rest = &args[1..];
     while let [option, after @ ..] = rest {
         rest = after;

@@ -3,8 +3,8 @@
 use super::packed::{decompress, intset, listpack, ziplist, zipmap};
 use super::{EXPIRING_HASH, FOOTER_BYTES, HASH, LIST, SET, SORTED_SET, STREAM, STRING, checksum, streams};
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind};
-use crate::fuse::pay_bytes;
-use crate::prices::{TEXT_NS, pay_for};
+use crate::costs::{TEXT_NS, pay_for};
+use crate::data_budget::pay_bytes;
 
 /// The newest version of Redis' format that is known completely, that of Redis 7.4. Newer ones have the same types, and more.
 const VERSION_MAX: u16 = 12;

@@ -10,7 +10,7 @@ use super::load::{Format, Reader};
 use super::packed::{Listpack, listpack};
 use super::{put_length, put_text};
 use crate::collection::{Collection, Group, Id, Pending};
-use crate::prices::{CHANGED_ITEM_NS, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, pay_for};
 
 /// Flags of an entry: it was deleted, or its fields have the names that stand at the beginning.
 const IS_DELETED: i64 = 1;

@@ -2,10 +2,10 @@
 
 use super::Edit;
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed};
+use crate::costs::{KEY_NS, paid, pay_for};
+use crate::data_budget::pay_ns;
 use crate::database::Hashed;
 use crate::error::CommandError;
-use crate::fuse::pay_ns;
-use crate::prices::{KEY_NS, paid, pay_for};
 use crate::record::{Held, Record};
 use crate::spec::Args;
 use crate::value::Meta;

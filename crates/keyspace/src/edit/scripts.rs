@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Edit, Undo};
+use crate::costs::CHANGED_KEY_NS;
 use crate::error::CommandError;
-use crate::prices::CHANGED_KEY_NS;
 use crate::reply::Reply;
 use crate::scripts::{Script, Scripts, edition_of};
 use crate::spec::CommandResult;

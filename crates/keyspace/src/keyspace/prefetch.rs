@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use super::Keyspace;
 use crate::command::Call;
-use crate::database::shard_of;
+use crate::database::key_table_of;
 use crate::page::{Page, tag_of};
 use crate::spec::Keys;
 use crate::value::{Body, More};
@@ -49,7 +49,10 @@ impl Keyspace {
             }
         }
         for (page, (database, hash)) in pages.iter_mut().zip(&places[..count]) {
-            *page = self.database(*database).shard(shard_of(*hash)).and_then(|shard| shard.page(*hash));
+            *page = self
+                .database(*database)
+                .key_table(key_table_of(*hash))
+                .and_then(|key_table| key_table.page(*hash));
         }
         let pages = &pages[..count];
         touched += pages.iter().flatten().map(|page| page.address()).sum::<usize>();

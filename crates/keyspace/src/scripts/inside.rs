@@ -3,17 +3,17 @@
 use quorate_lua::{Host, Left, Stopped};
 use quorate_resp::parse_integer;
 
-use super::replies::{price_ns, reply_for_script};
+use super::replies::{cost_ns, reply_for_script};
 use super::run::{self, STEPS_PER_WORK, left_of};
 use super::scope::{LEVEL_OF_SCRIPT_SCOPES, Scope};
 use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
+use crate::costs::{paid, pay_for};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
 use crate::keyspace::check_keys;
-use crate::prices::{paid, pay_for};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Function, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
@@ -148,7 +148,7 @@ impl Inside<'_, '_> {
         paid(if self.context.has_level(LEVEL_OF_REAL_WORK) {
             pay_for(CALL_NS + words.len() as u64 * WORD_NS, bytes)
         } else {
-            self.context.fuse().pay(1 + (bytes / BYTES_PER_WORK) as u64, 0)
+            self.context.data_budget().pay(1 + (bytes / BYTES_PER_WORK) as u64, 0)
         })
     }
 
@@ -197,7 +197,7 @@ impl Inside<'_, '_> {
         self.context.charge_bytes(COPIES * bytes)?;
         let reply = self.run_command(spec, arguments)?;
         self.context.charge_bytes(COPIES * reply.value_bytes())?;
-        self.context.pay_ns(price_ns(&reply))?;
+        self.context.pay_ns(cost_ns(&reply))?;
         Ok(reply_for_script(reply, protocol))
     }
 

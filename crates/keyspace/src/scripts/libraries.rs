@@ -66,7 +66,7 @@ impl Library {
 
     /// A library of a snapshot that contains only its text; `None` if it cannot be one.
     pub(crate) fn run(text: &[u8]) -> Option<Self> {
-        let left = Left { steps: STEPS_MAX, fuel: u64::MAX };
+        let left = Left { steps: STEPS_MAX, data_budget: u64::MAX };
         Self::new(text, Edition::First, left).ok().map(|(library, _)| library)
     }
 

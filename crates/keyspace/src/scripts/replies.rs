@@ -6,7 +6,7 @@ use quorate_resp::double_text;
 use crate::reply::Reply;
 
 /// The price of copying a reply for a script, in nanoseconds, from level 11 of the log on.
-pub(super) fn price_ns(reply: &Reply) -> u64 {
+pub(super) fn cost_ns(reply: &Reply) -> u64 {
     const ITEM_NS: u64 = 60;
     const BYTES_PER_NS: usize = 8;
     ITEM_NS
@@ -17,8 +17,8 @@ pub(super) fn price_ns(reply: &Reply) -> u64 {
             | Reply::Set(items)
             | Reply::Couples(items)
             | Reply::Keyed(items)
-            | Reply::Array(items) => items.iter().map(price_ns).sum(),
-            Reply::Map(pairs) => pairs.iter().map(|(_, reply)| ITEM_NS + price_ns(reply)).sum(),
+            | Reply::Array(items) => items.iter().map(cost_ns).sum(),
+            Reply::Map(pairs) => pairs.iter().map(|(_, reply)| ITEM_NS + cost_ns(reply)).sum(),
             Reply::Ok
             | Reply::Nil
             | Reply::NilArray

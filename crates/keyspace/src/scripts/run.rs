@@ -85,24 +85,25 @@ impl<'a> Given<'a> {
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
     if !context.has_level(LEVEL_OF_FUSES) {
-        return Left { steps, fuel: u64::MAX };
+        return Left { steps, data_budget: u64::MAX };
     }
-    let all = context.fuse().work_left().saturating_mul(STEPS_PER_WORK);
+    let all = context.data_budget().work_left().saturating_mul(STEPS_PER_WORK);
     // What commands have estimated counts only in older logs.
     let steps = if context.has_level(LEVEL_OF_REAL_WORK) { all } else { steps.min(all) };
-    Left { steps, fuel: all - steps }
+    Left { steps, data_budget: all - steps }
 }
 
 /// Pays into the fuse for what a script has used. Returns whether there was enough.
 pub(crate) fn pay_for(context: &Context, before: Left, after: Left) -> bool {
-    let used = (before.steps - after.steps).saturating_add(before.fuel.saturating_sub(after.fuel));
-    context.fuse().pay(used.div_ceil(STEPS_PER_WORK), 0)
+    let used =
+        (before.steps - after.steps).saturating_add(before.data_budget.saturating_sub(after.data_budget));
+    context.data_budget().pay(used.div_ceil(STEPS_PER_WORK), 0)
 }
 
 /// Runs the text of a library to find out its functions. Also returns what is left.
 pub(super) fn functions_of(program: &Arc<Program>, left: Left) -> (Result<Vec<Function>, Outcome>, Left) {
     MACHINE.with_borrow_mut(|machine| {
-        let budget = Budget { steps: left.steps, bytes: BYTES_MAX, fuel: left.fuel };
+        let budget = Budget { steps: left.steps, bytes: BYTES_MAX, data_budget: left.data_budget };
         let functions = machine.functions(program, budget);
         (functions, machine.left())
     })
@@ -131,7 +132,7 @@ pub(crate) fn run<'a>(start: Start<'_>, data: Data<'a, '_>, given: Given<'a>) ->
     }
     let may_grow = flags.is_some_and(|flags| flags.allow_oom);
     let left = left_of(context);
-    let budget = Budget { steps: left.steps, bytes: BYTES_MAX, fuel: left.fuel };
+    let budget = Budget { steps: left.steps, bytes: BYTES_MAX, data_budget: left.data_budget };
     let scope = given.scope(database);
     let mut inside = Inside { data, context, database, scope, is_read_only, may_grow, left };
     context.touched.spans_group.set(given.is_for_whole_group);
@@ -152,7 +153,7 @@ pub(crate) fn run<'a>(start: Start<'_>, data: Data<'a, '_>, given: Given<'a>) ->
     match outcome {
         // Not an error of the script, so nothing of it stays.
         Outcome::Stopped(Stopped::Bytes) => Err(ErrorText::ScriptBytes.into()),
-        Outcome::Stopped(Stopped::Steps | Stopped::Fuel | Stopped::Host) => {
+        Outcome::Stopped(Stopped::Steps | Stopped::DataBudget | Stopped::Host) => {
             // A server answers long reads on another thread if this one does not finish.
             context.exhaust();
             Err(ErrorText::ScriptSteps.into())

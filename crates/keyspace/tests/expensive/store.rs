@@ -106,9 +106,9 @@ impl Permissions for KeysLike {
         (!spec.keys_in(arguments).all(|key| may_use(key, 0))).then_some("may not use this key")
     }
 
-    fn price_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64 {
-        let price = |key: &&[u8]| Patterns::price_ns(self.0.characters(), key.len());
-        150 + spec.keys_in(arguments).map(|key| 30 + price(key)).sum::<u64>()
+    fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64 {
+        let cost = |key: &&[u8]| Patterns::cost_ns(self.0.characters(), key.len());
+        150 + spec.keys_in(arguments).map(|key| 30 + cost(key)).sum::<u64>()
     }
 }
 

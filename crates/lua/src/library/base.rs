@@ -47,7 +47,7 @@ pub(super) const COROUTINES: &[Row] = &[
 ];
 
 /// Fuel for compiling one byte.
-const COMPILE_FUEL: u64 = 2;
+const COMPILE_COST: u64 = 2;
 
 /// What `_G[name]` does if the variable does not exist.
 pub(super) fn missing_global(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result<usize> {
@@ -379,7 +379,7 @@ fn load_text(machine: &mut Machine, arguments: Arguments, source: Text, name: Ch
     // Compiling costs about as much as running this many instructions.
     let bytes = machine.strings.length(source) as u64;
     machine.charge(400 + bytes * 8, 1_000 + bytes * 16)?;
-    machine.burn(bytes * COMPILE_FUEL)?;
+    machine.burn(bytes * COMPILE_COST)?;
     match compile_chunk(machine.strings.get(source)?, machine.edition) {
         Ok(program) => {
             let function = machine.load(Arc::new(program), name)?;

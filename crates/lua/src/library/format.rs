@@ -19,7 +19,7 @@ struct Directive {
     precision: Option<usize>,
 }
 
-const DIRECTIVE_FUEL: u64 = 4;
+const DIRECTIVE_COST: u64 = 4;
 
 pub(super) fn format(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result<usize> {
     let template = machine.text_argument(arguments, 1)?;
@@ -51,7 +51,7 @@ pub(super) fn format(machine: &mut Machine, _: &mut dyn Host, arguments: Argumen
         let before = result.len();
         convert(machine, arguments, argument, (&directive, kind), &mut result)?;
         machine.charge(8, (result.len() - before) as u64)?;
-        machine.burn(DIRECTIVE_FUEL)?;
+        machine.burn(DIRECTIVE_COST)?;
     }
     let result = machine.text(&result)?;
     machine.give(arguments, &[result])
@@ -136,7 +136,7 @@ fn convert(
         }
         b'e' | b'E' | b'f' | b'g' | b'G' => {
             let number = machine.number_argument(arguments, argument)?;
-            machine.burn(directive.float_fuel(number, kind))?;
+            machine.burn(directive.float_cost(number, kind))?;
             directive.float(number, kind, result);
         }
         b'q' => {
@@ -209,7 +209,7 @@ impl Directive {
     }
 
     /// Each digit takes as long as the number is: it is computed exactly.
-    fn float_fuel(&self, number: f64, kind: u8) -> u64 {
+    fn float_cost(&self, number: f64, kind: u8) -> u64 {
         let before_point = if kind == b'f' { number.abs().max(1.0).log2() as u64 / 3 } else { 0 };
         let digits = self.precision.unwrap_or(6) as u64 + before_point.min(400);
         8 + digits * digits / 25

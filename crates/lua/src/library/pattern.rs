@@ -1,6 +1,6 @@
 //! The patterns of `find`, `match`, `gmatch` and `gsub`.
 
-use crate::fuel::{Fuel, Spent};
+use crate::data_budget::{DataBudget, Spent};
 use crate::machine::{Machine, Result};
 use crate::value::Value;
 
@@ -40,15 +40,15 @@ type Matched<T> = std::result::Result<T, Wrong>;
 pub(super) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
-    fuel: &'a Fuel,
+    data_budget: &'a DataBudget,
     depth: usize,
     /// Where each capture begins, and what it is.
     pub(super) captures: Vec<(usize, Capture)>,
 }
 
 impl<'a> Matcher<'a> {
-    fn new(text: &'a [u8], pattern: &'a [u8], fuel: &'a Fuel) -> Self {
-        Self { text, pattern, fuel, depth: 0, captures: Vec::new() }
+    fn new(text: &'a [u8], pattern: &'a [u8], data_budget: &'a DataBudget) -> Self {
+        Self { text, pattern, data_budget, depth: 0, captures: Vec::new() }
     }
 
     /// Tries the whole pattern at one place. Returns the end of the match.
@@ -63,7 +63,7 @@ impl<'a> Matcher<'a> {
     }
 
     fn charge(&self, steps: u64) -> Matched<()> {
-        if self.fuel.take_steps(steps) { Ok(()) } else { Err(Wrong::Exhausted) }
+        if self.data_budget.take_steps(steps) { Ok(()) } else { Err(Wrong::Exhausted) }
     }
 
     fn matches(&mut self, mut at: usize, mut item: usize) -> Matched<Option<usize>> {
@@ -143,7 +143,7 @@ impl<'a> Matcher<'a> {
                     };
                     at += if *byte == b'%' { 2 } else { 1 };
                     if (at - item).is_multiple_of(SET_BYTES) {
-                        self.fuel.burn(1)?;
+                        self.data_budget.burn(1)?;
                     }
                     if self.pattern.get(at) == Some(&b']') {
                         return Ok(at + 1);
@@ -165,7 +165,7 @@ impl<'a> Matcher<'a> {
 
     /// `set` is the place of `[`, and `end` that of `]`.
     fn is_in_set(&self, byte: u8, set: usize, end: usize) -> Matched<bool> {
-        self.fuel.burn(((end - set) / SET_BYTES) as u64)?;
+        self.data_budget.burn(((end - set) / SET_BYTES) as u64)?;
         let is_inverse = self.pattern[set + 1] == b'^';
         let mut at = set + 1 + usize::from(is_inverse);
         while at < end {
@@ -317,7 +317,7 @@ impl Machine {
             Some(rest) if has_anchor => (rest, true),
             _ => (pattern, false),
         };
-        let mut matcher = Matcher::new(text, pattern, &strings.fuel);
+        let mut matcher = Matcher::new(text, pattern, &strings.data_budget);
         let mut at = from;
         let wrong = loop {
             match matcher.at(at) {

@@ -3,7 +3,7 @@
 use sha1::{Digest, Sha1};
 
 use super::Row;
-use crate::fuel::Paid;
+use crate::data_budget::Paid;
 use crate::machine::{Arguments, Fail, Host, Machine, Reply, Result};
 use crate::number;
 use crate::value::{Text, Value};

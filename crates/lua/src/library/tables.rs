@@ -17,7 +17,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
 ];
 
 /// For moving an element, which may not be in the list part of its table.
-const MOVED_FUEL: u64 = 2;
+const MOVED_COST: u64 = 2;
 
 fn at(machine: &mut Machine, table: u32, index: i64) -> Result<Value> {
     machine.raw_get(table, Value::Number(index as f64))
@@ -86,7 +86,7 @@ fn insert(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
             let mut index = end.max(place);
             while index > place {
                 machine.charge(2, 0)?;
-                machine.burn(MOVED_FUEL)?;
+                machine.burn(MOVED_COST)?;
                 let value = at(machine, table, index - 1)?;
                 set(machine, table, index, value)?;
                 index -= 1;
@@ -108,7 +108,7 @@ fn remove(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
     let removed = at(machine, table, place)?;
     for index in place..end {
         machine.charge(2, 0)?;
-        machine.burn(MOVED_FUEL)?;
+        machine.burn(MOVED_COST)?;
         let value = at(machine, table, index + 1)?;
         set(machine, table, index, value)?;
     }

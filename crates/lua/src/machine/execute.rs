@@ -7,7 +7,7 @@ use super::{Arguments, Fail, Frame, Host, Machine, Result};
 use crate::opcode::{ALL, CONSTANT, Op, Operand};
 use crate::value::Value;
 
-const POWER_FUEL: u64 = 4;
+const POWER_COST: u64 = 4;
 
 /// What follows an instruction.
 enum Then {
@@ -104,7 +104,7 @@ impl Machine {
             let op = code[next];
             next += 1;
             self.next = next;
-            if !self.strings.fuel.step() {
+            if !self.strings.data_budget.step() {
                 return Err(self.exhausted(true));
             }
             match op {
@@ -184,7 +184,7 @@ impl Machine {
                 Op::Divide(to, left, right) => arithmetic!(Divide, to, left, right),
                 Op::Modulo(to, left, right) => arithmetic!(Modulo, to, left, right),
                 Op::Power(to, left, right) => {
-                    self.burn(POWER_FUEL)?;
+                    self.burn(POWER_COST)?;
                     arithmetic!(Power, to, left, right);
                 }
                 Op::Negate(to, value) => arithmetic!(Negate, to, value, value),

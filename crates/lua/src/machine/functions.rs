@@ -80,11 +80,11 @@ impl Machine {
     /// Only for names that exist, so that the order of the globals stays the same.
     fn set_global(&mut self, name: Text, value: Value) {
         // Also without fuel, so that the next script finds the globals as they were.
-        let left = self.strings.fuel.left();
-        self.strings.fuel.set(Left { fuel: u64::MAX, ..left });
+        let left = self.strings.data_budget.left();
+        self.strings.data_budget.set(Left { data_budget: u64::MAX, ..left });
         let globals = self.libraries.globals as usize;
         self.tables[globals].set(Value::Text(name), value, &self.strings).expect("there is fuel");
-        self.strings.fuel.set(left);
+        self.strings.data_budget.set(left);
     }
 
     fn load_library(&mut self, program: &Arc<Program>) -> Result<()> {

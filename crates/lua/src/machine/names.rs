@@ -5,7 +5,7 @@ use crate::opcode::{CONSTANT, Op, Operand, Prototype};
 use crate::value::Value;
 
 /// Instructions that the search for a name looks at for one unit of fuel.
-const OPS_PER_FUEL: u64 = 8;
+const OPS_PER_COST_UNIT: u64 = 8;
 
 /// The name of a chunk as Lua shortens it for errors.
 fn short_name(name: &[u8], length_max: usize) -> String {
@@ -118,7 +118,7 @@ impl Machine {
         let mut register = register;
         let mut at = self.next.saturating_sub(1);
         loop {
-            self.burn((at + prototype.variables.len()) as u64 / OPS_PER_FUEL)?;
+            self.burn((at + prototype.variables.len()) as u64 / OPS_PER_COST_UNIT)?;
             let exists = |from: usize, to: usize| (from..to).contains(&at);
             let mut variables = prototype.variables.iter().rev();
             let local = variables.find(|it| it.register == register && exists(it.from, it.to));

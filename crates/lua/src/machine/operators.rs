@@ -9,9 +9,9 @@ use crate::value::{Text, Value};
 /// Tables that refer to each other by `__index`.
 const CHAIN_MAX: usize = 100;
 /// Fuel for each of them from the third one on.
-const CHAIN_FUEL: u64 = 7;
+const CHAIN_COST: u64 = 7;
 /// Fuel for writing a number that is not whole.
-const FRACTION_FUEL: u64 = 11;
+const FRACTION_COST: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arithmetic {
@@ -70,7 +70,7 @@ impl Machine {
                 if let Some(number) = number::parse_digits(self.strings.unpaid_start(text)) {
                     return Ok(Some(number));
                 }
-                self.burn(number::parse_fuel(self.strings.length(text)))?;
+                self.burn(number::parse_cost(self.strings.length(text)))?;
                 Ok(number::parse(self.strings.get(text)?))
             }
             _ => Ok(None),
@@ -86,7 +86,7 @@ impl Machine {
         let mut text = Vec::with_capacity(24);
         number::write(number, &mut text);
         self.charge(8, 32)?;
-        self.burn(if number.trunc() == number { 0 } else { FRACTION_FUEL })?;
+        self.burn(if number.trunc() == number { 0 } else { FRACTION_COST })?;
         Ok(Some(self.strings.add(&text)?))
     }
 
@@ -123,7 +123,7 @@ impl Machine {
     ) -> Result<Value> {
         for number in 0..CHAIN_MAX {
             self.charge(1, 0)?;
-            self.burn(if number > 1 { CHAIN_FUEL } else { 0 })?;
+            self.burn(if number > 1 { CHAIN_COST } else { 0 })?;
             if let Value::Table(table) = object {
                 let value = self.raw_get(table, key)?;
                 if !value.is_nil() || self.tables[table as usize].metatable.is_none() {
@@ -155,7 +155,7 @@ impl Machine {
     ) -> Result<()> {
         for number in 0..CHAIN_MAX {
             self.charge(1, 0)?;
-            self.burn(if number > 1 { CHAIN_FUEL } else { 0 })?;
+            self.burn(if number > 1 { CHAIN_COST } else { 0 })?;
             if let Value::Table(table) = object {
                 let has_metatable = self.tables[table as usize].metatable.is_some();
                 if !has_metatable || !self.raw_get(table, key)?.is_nil() {

@@ -117,7 +117,7 @@ async fn listen(
 }
 
 /// A connection to the replica.
-pub(super) struct Link<'a> {
+pub(super) struct ReplicaConnection<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) changes: &'a Changes,
     writer: WriteHalf<TcpStream>,
@@ -127,7 +127,7 @@ pub(super) struct Link<'a> {
     name: String,
 }
 
-impl<'a> Link<'a> {
+impl<'a> ReplicaConnection<'a> {
     /// After the replica has sent `PSYNC`. `buffer` has what came after that.
     pub(super) fn new(
         (cluster, changes): (&'a Cluster, &'a Changes),

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::changes::Changes;
-use super::replica::{INPUT_BYTES_MAX, Link, Progress, SILENCE_MAX};
+use super::replica::{INPUT_BYTES_MAX, Progress, ReplicaConnection, SILENCE_MAX};
 use super::users;
 use crate::cluster::Cluster;
 use crate::{Failed, Target, complain};
@@ -149,8 +149,11 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
                 let next = std::str::from_utf8(next).ok().and_then(|next| next.parse::<u64>().ok());
                 let position = next.and_then(|next| next.checked_sub(1));
                 let known = position.map_or((&b"?"[..], 0), |position| (*history, position));
-                let mut link =
-                    Link::new((&shared.cluster, &shared.changes), (stream, name), (decoder, buffer));
+                let mut link = ReplicaConnection::new(
+                    (&shared.cluster, &shared.changes),
+                    (stream, name),
+                    (decoder, buffer),
+                );
                 let result = link.run(&mut progress, known).await;
                 *shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
                 link.close().await;

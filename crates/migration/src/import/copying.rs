@@ -9,14 +9,14 @@ use quorate_rdb::Item;
 
 use super::compare::{Comparison, only_in_cluster};
 use super::events::{Events, HISTORY};
+use super::executor::Sides;
 use super::follow::{Follower, bit, databases_in};
-use super::inflow::{Begins, Inflow, Snapshot};
 use super::load::{self, Items};
 use super::record::{PART, Record};
+use super::replication_spool::{Begins, Inflow, Snapshot};
 use super::scan::all_keys;
-use super::sides::Sides;
 use super::source::Questions;
-use super::users::{OldUsers, copy_users};
+use super::users::{SourceUsers, copy_users};
 use crate::{complain, print};
 
 /// A copy that has not begun yet: its changes already arrive.
@@ -32,7 +32,7 @@ impl<'a> Sides<'a> {
     pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
         let live = self.live;
         if live.copies_users {
-            OldUsers::read(&live.source)?;
+            SourceUsers::read(&live.source)?;
         }
         if live.scans {
             let (events, inflow) = Events::begin(&live.source, &live.spool)?;

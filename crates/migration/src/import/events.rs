@@ -10,7 +10,7 @@ use anyhow::bail;
 use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
-use super::inflow::{Inflow, Link};
+use super::replication_spool::{Inflow, ReplicationConnection};
 use super::source::{Questions, Source, text};
 use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
@@ -71,7 +71,7 @@ impl Events {
                 state.follow(inflow, questions, position).map_err(io::Error::other)
             });
         }
-        let mut link = Link::open(source)?;
+        let mut link = ReplicationConnection::open(source)?;
         link.send(&["PSUBSCRIBE", CHANNELS])?;
         let (events, inflow) = Self::receiving(folder, move |state, inflow| state.receive(inflow, link))?;
         events.check(source)?;
@@ -180,7 +180,7 @@ impl State {
     }
 
     /// Returns when nothing else uses the stream.
-    fn receive(&self, inflow: &Arc<Inflow>, mut link: Link) -> io::Result<()> {
+    fn receive(&self, inflow: &Arc<Inflow>, mut link: ReplicationConnection) -> io::Result<()> {
         link.set_patience(WAIT)?;
         let mut decoder = ReplyDecoder::new(ReplyLimits::default());
         // The last question that was sent, while its answer is missing.

@@ -11,8 +11,8 @@ use quorate_resp::Frame;
 
 use super::compare::Changed;
 use super::events::Events;
-use super::inflow::Inflow;
 use super::record::{RECORD, Record};
+use super::replication_spool::Inflow;
 use super::route::Route;
 use super::source::{Found, Questions, Source, text};
 use super::stream::{Stream, Unit, names_of, swapped, with_deadline};

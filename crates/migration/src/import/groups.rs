@@ -1,7 +1,7 @@
 //! Takes a step of a move in all groups. [`GroupStep`] has the order, and why it is safe.
 
 use anyhow::anyhow;
-use quorate_cutover::{GroupStep, Move, OutOfStep, Phase};
+use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 
 use super::steps::{Known, Trouble, change, join};
 use super::writer::Writer;
@@ -19,7 +19,7 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    fn find<'m>(&self, moves: &'m [Known]) -> Option<&'m Move> {
+    fn find<'m>(&self, moves: &'m [Known]) -> Option<&'m Migration> {
         moves.iter().map(|known| &known.it).rfind(|it| it.is_from(self.source))
     }
 }
@@ -68,8 +68,8 @@ impl Writer {
 
 fn words_of(
     step: GroupStep,
-    first: Option<&Move>,
-    own: Option<&Move>,
+    first: Option<&Migration>,
+    own: Option<&Migration>,
     runner: &Runner<'_>,
 ) -> Option<Vec<String>> {
     let changed = |next, databases: u16| {
@@ -79,7 +79,7 @@ fn words_of(
     };
     match step {
         GroupStep::Begin => {
-            let Move { number, by, source, databases, .. } = first?;
+            let Migration { number, by, source, databases, .. } = first?;
             let words = ["BEGIN", &number.to_string(), by, source, &databases.to_string(), "REPLACE"]
                 .map(str::to_owned);
             Some(words[..5 + usize::from(runner.replaces)].to_vec())

@@ -3,13 +3,13 @@
 
 use quorate_cutover::Progress;
 use quorate_keyspace::slots::IMPORT_PART;
-use quorate_replica::machine::moves;
+use quorate_replica::machine::migrations;
 use serde::{Deserialize, Serialize};
 
-use super::old_server::Settings;
+use super::source_control::Settings;
 
 /// The key, in the first database of the import. The cluster deletes it when it takes over.
-pub(super) const RECORD: &str = moves::RECORD;
+pub(super) const RECORD: &str = migrations::RECORD;
 
 /// A large value has this name until it is complete.
 pub(super) const PART: &str = IMPORT_PART;

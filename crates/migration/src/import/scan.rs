@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use quorate_rdb::{Item, is_empty};
 use quorate_resp::Frame;
 
-use super::live::sizes;
+use super::live_migration::sizes;
 use super::load::Items;
 use super::source::{Questions, Source};
 use super::writer::Writer;

@@ -2,11 +2,11 @@
 
 use quorate_basis::wording::utc;
 use quorate_cutover::Phase;
-use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
+use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 
 use super::follow::databases_in;
-use super::live::Live;
-use super::old_server::OldServer;
+use super::live_migration::Live;
+use super::source_control::SourceControl;
 use super::steps::Known;
 use super::writer::Writer;
 use crate::{Failed, print, table};
@@ -22,7 +22,7 @@ impl Live<'_> {
         let Known { it, idle_ms, .. } = &known;
         let databases = databases_in(it.databases).map(|database| database.to_string());
         let databases = databases.collect::<Vec<_>>().join(", ");
-        let old = OldServer::connect(&self.source, self.timeout(), "quorate-status", (self.scans, false));
+        let old = SourceControl::connect(&self.source, self.timeout(), "quorate-status", (self.scans, false));
         let accepts = old.as_ref().map_err(|why| format!("{why:#}")).map(|old| old.check_open().is_ok());
         let lives = known.lives();
         let mut rows = vec![

@@ -7,8 +7,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use quorate_cutover::{Move, Phase, UserVersions};
-use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
+use quorate_cutover::{Migration, Phase, UserVersions};
+use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_resp::Frame;
 
 use super::groups::Runner;
@@ -18,9 +18,9 @@ use super::writer::Writer;
 use crate::Target;
 
 /// Otherwise, a run that only waits would look like one that has ended.
-const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(4);
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(4);
 
-const _: () = assert!(3 * SIGN_OF_LIFE_EVERY.as_millis() < RUN_IDLE_MS_MAX as u128);
+const _: () = assert!(3 * KEEPALIVE_EVERY.as_millis() < RUN_IDLE_MS_MAX as u128);
 
 /// Why a step has failed. `is_open`: it may have run all the same, or still will.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl<E: Into<anyhow::Error>> From<E> for Trouble {
 
 /// A move, and for how long its run has said nothing.
 pub(crate) struct Known {
-    pub(crate) it: Move,
+    pub(crate) it: Migration,
     pub(crate) idle_ms: u64,
     /// The users that it has copied. Only the answer to `LOOK` has them.
     pub(crate) users: UserVersions,
@@ -63,7 +63,7 @@ pub(super) fn host_name() -> String {
     name.split_whitespace().next().unwrap_or("?").to_owned()
 }
 
-/// [`Move::by`] for this process.
+/// [`Migration::by`] for this process.
 pub(crate) fn name_of_run(command: &str) -> String {
     format!("{command} {} {}", std::process::id(), host_name())
 }
@@ -118,7 +118,7 @@ fn known(fields: &Frame) -> Option<Known> {
         words.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
     };
     let field = |name: &str| pairs.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
-    let it = Move::of_fields(field)?;
+    let it = Migration::of_fields(field)?;
     let idle_ms = field("now-ms")?.parse::<u64>().ok()?.saturating_sub(it.heard_ms);
     let users = field("users").unwrap_or_default();
     let users: Vec<&str> = users.split(' ').collect();
@@ -139,12 +139,12 @@ pub(super) fn join(number: u64, after: u64, run: u64, by: &str, source: &str) ->
 }
 
 /// Tells the cluster that the run lives, until it is dropped.
-pub(crate) struct SignsOfLife {
+pub(crate) struct Keepalive {
     has_ended: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl SignsOfLife {
+impl Keepalive {
     pub(crate) fn begin(groups: &[Target], words: [String; 6]) -> anyhow::Result<Self> {
         let (writer, has_ended) =
             (Writer::open(groups, groups[0].timeout)?, Arc::new(AtomicBool::new(false)));
@@ -154,14 +154,14 @@ impl SignsOfLife {
             while !ended.load(Ordering::Relaxed) {
                 // If the cluster does not answer, the run notices that itself.
                 (0..writer.count()).for_each(|group| drop(writer.step(group, &words)));
-                thread::park_timeout(SIGN_OF_LIFE_EVERY);
+                thread::park_timeout(KEEPALIVE_EVERY);
             }
         });
         Ok(Self { has_ended, thread: Some(thread.context("the thread for signs of life")?) })
     }
 }
 
-impl Drop for SignsOfLife {
+impl Drop for Keepalive {
     fn drop(&mut self) {
         self.has_ended.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {

@@ -8,8 +8,8 @@ use quorate_keyspace::mix;
 use quorate_replica::cluster::versions::LEVEL_OF_COPIED_USERS;
 use quorate_resp::Frame;
 
-use super::found::plural;
-use super::live::Live;
+use super::file_summary::plural;
+use super::live_migration::Live;
 use super::source::{Questions, Source, text};
 use super::transaction::OVERTAKEN;
 use super::writer::Writer;
@@ -19,14 +19,14 @@ use crate::{LOGIN, complain, print};
 const DEFAULT: &str = "default";
 
 /// The users of the old server.
-pub(super) struct OldUsers {
+pub(super) struct SourceUsers {
     /// The rules of those that can be copied.
     rules: BTreeMap<String, String>,
     /// The others, each with the reason.
     staying: BTreeMap<String, &'static str>,
 }
 
-impl OldUsers {
+impl SourceUsers {
     pub(super) fn read(source: &Source) -> anyhow::Result<Self> {
         let answer = Questions::open(source)?.ask(&["ACL", "LIST"]).context("the users cannot be copied")?;
         let Frame::Array(lines) = answer else { bail!("no answer to ACL LIST") };
@@ -63,11 +63,11 @@ pub(super) fn copy_users(live: &Live<'_>, writer: &Writer) -> anyhow::Result<Opt
     if !live.copies_users {
         let has_users = copied.iter().any(|users| !users.is_empty());
         if has_users {
-            write_users(writer, &OldUsers::read(&live.source)?, copied, UserScope::Changed)?;
+            write_users(writer, &SourceUsers::read(&live.source)?, copied, UserScope::Changed)?;
         }
         return Ok(has_users.then_some(UserScope::Changed));
     }
-    let old = OldUsers::read(&live.source)?;
+    let old = SourceUsers::read(&live.source)?;
     for (name, why) in &old.staying {
         complain(&format!("the user {name} of the cluster stays as it is, because {why}"));
     }
@@ -85,7 +85,7 @@ pub(super) fn copy_users(live: &Live<'_>, writer: &Writer) -> anyhow::Result<Opt
 
 /// Copies the changes to users since [`copy_users`].
 pub(super) fn update_users(source: &Source, writer: &Writer, scope: UserScope) -> anyhow::Result<()> {
-    write_users(writer, &OldUsers::read(source)?, copied_users(writer)?, scope).map(drop)
+    write_users(writer, &SourceUsers::read(source)?, copied_users(writer)?, scope).map(drop)
 }
 
 /// For each group, the users that the move has copied into it.
@@ -102,7 +102,7 @@ fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
 /// Returns the users that the cluster has refused.
 fn write_users(
     writer: &Writer,
-    old: &OldUsers,
+    old: &SourceUsers,
     copied: Vec<UserVersions>,
     scope: UserScope,
 ) -> anyhow::Result<BTreeSet<String>> {
@@ -153,7 +153,7 @@ fn send_user(
 }
 
 /// Writes the users into a cluster whose log cannot tell them from other changes of users yet. Returns the users that it has refused.
-fn write_unfenced(writer: &Writer, old: &OldUsers) -> anyhow::Result<BTreeSet<String>> {
+fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet<String>> {
     complain(
         "the upgrade of the cluster is not finished, so users that change on the old server from now on do not follow, and a command that is suspended \
          could still write them after the switch. To prevent both, run `quorate upgrade finish`, and then this command again",
@@ -173,7 +173,7 @@ fn write_unfenced(writer: &Writer, old: &OldUsers) -> anyhow::Result<BTreeSet<St
 }
 
 /// Names the users that only the cluster has. They can be left over from a rehearsal, and nothing deletes them.
-fn name_other_users(writer: &Writer, old: &OldUsers) -> anyhow::Result<()> {
+fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
     // The user of the import may lack the permission for this.
     let Some(Frame::Array(names)) = writer.send_to(0, &[vec!["ACL", "USERS"]])?.pop() else { return Ok(()) };
     let is_other = |name: &String| {

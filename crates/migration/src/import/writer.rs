@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use bytes::{Bytes, BytesMut};
-use quorate_cutover::Move;
+use quorate_cutover::Migration;
 use quorate_keyspace::Home;
 use quorate_resp::{Frame, encode_command};
 use tokio::runtime::{Builder, Runtime};
@@ -35,7 +35,7 @@ pub(super) struct Writer {
     /// All connections have this database.
     selected: Cell<u8>,
     /// The move as the cluster had it last, and the run that writes here.
-    now: RefCell<Option<(Move, u64)>>,
+    now: RefCell<Option<(Migration, u64)>>,
 }
 
 /// A search for all keys that the cluster has in a database.
@@ -101,11 +101,11 @@ impl Writer {
         self.groups.len()
     }
 
-    pub(super) fn position(&self) -> Option<(Move, u64)> {
+    pub(super) fn position(&self) -> Option<(Migration, u64)> {
         self.now.borrow().clone()
     }
 
-    pub(super) fn note(&self, now: Option<Move>, run: u64) {
+    pub(super) fn note(&self, now: Option<Migration>, run: u64) {
         self.now.replace(now.map(|now| (now, run)));
     }
 

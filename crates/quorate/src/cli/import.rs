@@ -1,6 +1,6 @@
 //! `quorate import`, which compares the commands of the applications with those that the server has.
 
-use quorate_migration::import::examine::KnownCommands;
+use quorate_migration::import::preflight::KnownCommands;
 use quorate_migration::import::{self, ImportArgs};
 
 use super::Failed;

@@ -20,7 +20,7 @@ use super::archive::replay::{Moment, Replay};
 use super::archive::{Archive, time_of};
 use super::groups::for_each;
 use super::history::{LatestWrite, first_write, parse_position, parse_time};
-use super::put_back::PutBack;
+use super::restore_keys::PutBack;
 use super::{
     EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Target, archive, backup_file, complain, old_backup, print,
 };

@@ -117,10 +117,10 @@ impl Survivor {
         let mut machine = Some(self.machine);
         let mut write = |disk: &Arc<dyn Disk>, cluster: ClusterId, position: Position| {
             let machine = machine.take().expect("one snapshot is written").into_new_cluster(cluster);
-            let image = machine.image();
-            let digest = image.digest();
+            let snapshot = machine.snapshot();
+            let digest = snapshot.digest();
             let mut writer = SnapshotWriter::create(Arc::clone(disk), cluster, position)?;
-            for block in image.blocks() {
+            for block in snapshot.blocks() {
                 writer.block(&block)?;
                 progress(writer.bytes());
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_raft::NodeId;
 use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{
-    Disk, DiskError, DiskFile, FolderError, HeldWrites, Identity, ProcessRecord, WritePlace,
+    Disk, DiskError, DiskFile, FolderError, Identity, ProcessRecord, QuarantinedWrites, WritePlace,
 };
 
 use crate::command::{Reply, Seq, SessionKey};
@@ -27,7 +27,7 @@ pub(super) fn left_out(
     identity: &Identity,
     machine_start: u128,
 ) -> Result<(BTreeSet<WritePlace>, RecoveryMarks), FolderError> {
-    let HeldWrites { promised, mut skipped } = HeldWrites::load(disk)?;
+    let QuarantinedWrites { promised, mut skipped } = QuarantinedWrites::load(disk)?;
     skipped.extend(promised.into_keys());
     let number = identity.boot_number;
     let earlier = read(disk, FILE)?.filter(|record| record.boot_number == number);

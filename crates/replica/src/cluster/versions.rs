@@ -24,7 +24,7 @@ pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
 pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 
 /// From this level on, the state knows how far moves from other servers have come.
-pub const LEVEL_OF_MOVES: u16 = 11;
+pub const LEVEL_OF_MIGRATIONS: u16 = 11;
 
 /// From this level on, the state remembers that the cluster has an archive, and how far it has come.
 pub const LEVEL_OF_ARCHIVES: u16 = 12;
@@ -33,7 +33,7 @@ pub const LEVEL_OF_ARCHIVES: u16 = 12;
 pub const LEVEL_OF_COPIED_USERS: u16 = 12;
 
 /// From this level on, an old server has at most one move, and the move stays known when other moves have taken all its databases.
-pub const LEVEL_OF_UNIQUE_MOVES: u16 = 12;
+pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;
 
 /// The level of a state that does not name one.
 pub(crate) const LEVEL_FIRST: u16 = 1;

@@ -146,7 +146,11 @@ impl Group {
         match write.write.command().filter(|command| command.can_be_long()) {
             None => 0,
             Some(command)
-                if self.machine.past_work.most(command).is_some_and(|work| self.turn.is_short(work)) =>
+                if self
+                    .machine
+                    .past_work
+                    .most(command)
+                    .is_some_and(|work| self.apply_slice.is_short(work)) =>
             {
                 1
             }

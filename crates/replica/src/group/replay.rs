@@ -33,9 +33,9 @@ impl Group {
     pub(super) fn note_replay(&mut self) {
         // While it applied what was committed before its start, the others have gone on.
         self.replay.is_over |= self.is_current()
-            && (!self.turn.has_more
+            && (!self.apply_slice.has_more
                 || self.clock.now_ms().saturating_sub(self.machine.now_ms()) <= CAUGHT_UP_MS);
-        if !self.replay.is_over && self.turn.has_more {
+        if !self.replay.is_over && self.apply_slice.has_more {
             self.replay.since_ms.get_or_insert(self.uptime_ms);
         }
     }
@@ -48,7 +48,7 @@ impl Group {
     /// How much of the log is applied, in percent; `None` if this server has caught up since its start, does not know yet
     /// what is committed, or has applied what it has and waits for a leader.
     pub(crate) fn replay_percent(&self) -> Option<u64> {
-        let can_go_on = self.turn.has_more || self.node.leader().is_some();
+        let can_go_on = self.apply_slice.has_more || self.node.leader().is_some();
         self.replay.since_ms.filter(|_| !self.replay.is_over && can_go_on)?;
         let (done, all) = (self.machine.applied(), self.node.commit());
         let percent = done.distance_from(self.replay.from) * 100 / all.distance_from(self.replay.from).max(1);

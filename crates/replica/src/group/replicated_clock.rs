@@ -123,7 +123,7 @@ impl Group {
         }
         if !self.clock.is_known {
             // Until then, this server does not know the latest entry.
-            let has_applied_all = self.node.is_leader_ready() && !self.turn.has_more;
+            let has_applied_all = self.node.is_leader_ready() && !self.apply_slice.has_more;
             self.clock.learn(&self.node.clocks().filter(|_| has_applied_all)?);
         }
         Some(self.clock.now_ms())

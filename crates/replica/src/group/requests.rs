@@ -11,7 +11,7 @@ use crate::config::WRITE_BYTES_MAX;
 use crate::event::ConnectionId;
 use crate::gateway::pending::WaitingRead;
 use crate::machine::entry::{LoggedWrite, StateLimits};
-use crate::machine::moves::MoveStep;
+use crate::machine::migrations::MigrationStep;
 use crate::machine::session::check_ttl;
 use crate::machine::users::Caller;
 
@@ -47,7 +47,7 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
             }
-            LoggedWrite::Move(_) if !self.machine.knows_moves() => {
+            LoggedWrite::Migration(_) if !self.machine.knows_moves() => {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
             }
@@ -57,15 +57,16 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "backup|forget", is_new }))
             }
-            LoggedWrite::Move(step)
-                if matches!(**step, MoveStep::User(_)) && self.machine.level() < LEVEL_OF_COPIED_USERS =>
+            LoggedWrite::Migration(step)
+                if matches!(**step, MigrationStep::User(_))
+                    && self.machine.level() < LEVEL_OF_COPIED_USERS =>
             {
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new: false }))
             }
             LoggedWrite::ExtendSession { .. }
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
-            | LoggedWrite::Move(_)
+            | LoggedWrite::Migration(_)
             | LoggedWrite::CloseSession { .. }
             | LoggedWrite::JoinImport { .. }
             | LoggedWrite::EndImport { .. }

@@ -14,7 +14,7 @@ impl Group {
     pub(super) fn take_snapshot(&mut self, out: &mut Outbox) {
         let position = self.machine.applied_position();
         if position.index > self.node.snapshot().index {
-            self.transfers.take(self.machine.image(), out);
+            self.transfers.take(self.machine.snapshot(), out);
         } else {
             self.transfers.nothing_to_take();
         }
@@ -25,7 +25,7 @@ impl Group {
     /// is written, the server cannot restart from a damaged snapshot.
     pub(crate) fn replace_snapshot(&mut self, out: &mut Outbox) {
         if self.transfers.may_take(self.uptime_ms) && !self.is_in_doubt() {
-            self.transfers.take(self.machine.image(), out);
+            self.transfers.take(self.machine.snapshot(), out);
         }
     }
 

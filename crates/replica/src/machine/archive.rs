@@ -113,7 +113,7 @@ mod tests {
 
     fn through_snapshot(machine: &Machine) -> Machine {
         let mut loader = Loader::new(machine.cluster(), machine.applied_position());
-        machine.image().blocks().for_each(|block| loader.block(&block).unwrap());
+        machine.snapshot().blocks().for_each(|block| loader.block(&block).unwrap());
         loader.finish().unwrap()
     }
 

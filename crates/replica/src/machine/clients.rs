@@ -11,7 +11,7 @@ use crate::machine::replies::Replies;
 
 /// With 1,024 shards, copying one shard takes microseconds at 100,000 sessions, and so does cloning the
 /// pointers to all of them.
-const CLIENT_SHARDS: usize = 1_024;
+const CLIENT_TABLES: usize = 1_024;
 
 /// The name of a user. In a type of its own, so that a pointer to it takes only 8 bytes of each session.
 #[derive(Debug)]
@@ -33,19 +33,19 @@ pub(crate) struct Client {
 }
 
 /// Boxed, because the nodes of a B-tree are half empty if keys are inserted in order.
-pub(crate) type ClientShard = BTreeMap<SessionKey, Box<Client>>;
+pub(crate) type ClientTable = BTreeMap<SessionKey, Box<Client>>;
 
 /// The sessions of all clients. Clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
-    shards: Vec<Arc<ClientShard>>,
+    tables: Vec<Arc<ClientTable>>,
     count: u64,
 }
 
 impl Default for Clients {
     fn default() -> Self {
         // All shards start as the same empty one.
-        Self { shards: vec![Arc::default(); CLIENT_SHARDS], count: 0 }
+        Self { tables: vec![Arc::default(); CLIENT_TABLES], count: 0 }
     }
 }
 
@@ -55,40 +55,40 @@ impl Clients {
     }
 
     pub(crate) fn get(&self, key: SessionKey) -> Option<&Client> {
-        self.shards[shard_of(key)].get(&key).map(|client| &**client)
+        self.tables[table_of(key)].get(&key).map(|client| &**client)
     }
 
     pub(crate) fn get_mut(&mut self, key: SessionKey) -> Option<&mut Client> {
-        let shard = &mut self.shards[shard_of(key)];
+        let table = &mut self.tables[table_of(key)];
         // `make_mut` copies a shared shard.
-        if Arc::get_mut(shard).is_none() && !shard.contains_key(&key) {
+        if Arc::get_mut(table).is_none() && !table.contains_key(&key) {
             return None;
         }
-        Arc::make_mut(shard).get_mut(&key).map(|client| &mut **client)
+        Arc::make_mut(table).get_mut(&key).map(|client| &mut **client)
     }
 
     /// # Panics
     /// If the session exists.
     pub(crate) fn insert(&mut self, key: SessionKey, client: Client) {
-        let previous = Arc::make_mut(&mut self.shards[shard_of(key)]).insert(key, Box::new(client));
+        let previous = Arc::make_mut(&mut self.tables[table_of(key)]).insert(key, Box::new(client));
         assert!(previous.is_none(), "two sessions under one key");
         self.count += 1;
     }
 
     pub(crate) fn remove(&mut self, key: SessionKey) -> Option<Box<Client>> {
-        let shard = &mut self.shards[shard_of(key)];
-        if !shard.contains_key(&key) {
+        let table = &mut self.tables[table_of(key)];
+        if !table.contains_key(&key) {
             return None;
         }
         self.count -= 1;
-        Arc::make_mut(shard).remove(&key)
+        Arc::make_mut(table).remove(&key)
     }
 
-    pub(crate) fn into_shards(self) -> Vec<Arc<ClientShard>> {
-        self.shards
+    pub(crate) fn into_tables(self) -> Vec<Arc<ClientTable>> {
+        self.tables
     }
 }
 
-fn shard_of(key: SessionKey) -> usize {
-    mix(key.index ^ mix(u64::from(key.ordinal))) as usize % CLIENT_SHARDS
+fn table_of(key: SessionKey) -> usize {
+    mix(key.index ^ mix(u64::from(key.ordinal))) as usize % CLIENT_TABLES
 }

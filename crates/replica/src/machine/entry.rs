@@ -36,7 +36,7 @@
 //! | 27 and 28 | as 16 and 21, for a command that a server has counted |
 //! | 29, join an import | session, its number (8), databases (2) |
 //! | 30, end an import | its number (8) |
-//! | 31, a step of a move | its kind (1), and its fields (`writes/moves.rs`) |
+//! | 31, a step of a move | its kind (1), and its fields (`writes/migrations.rs`) |
 //! | 40, note the archive | the replicated time in ms until which everything is stored (8) |
 //! | 41, forget the archive | |
 //!
@@ -50,7 +50,7 @@ use quorate_raft::NodeId;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Seq, SessionKey};
 use crate::machine::disk_shortage::{DiskShortage, SHORTAGE_BYTES_MAX};
-use crate::machine::moves::MoveStep;
+use crate::machine::migrations::MigrationStep;
 use crate::machine::users::{Caller, UserChange};
 
 mod limits;
@@ -230,7 +230,7 @@ pub enum LoggedWrite {
         number: u64,
     },
     /// A step of a move from another server, or back. Since level 11.
-    Move(Box<MoveStep>),
+    Migration(Box<MigrationStep>),
     /// Creates, changes or deletes users.
     ChangeUsers(UserChange),
     /// An archiver has reported its progress. Since level 12.
@@ -250,7 +250,7 @@ pub enum LoggedWrite {
         /// Which command of a client's session it was, if it was one: if an earlier send of it has run, that is the answer.
         once: Option<OnceName>,
     },
-    /// What stands in the place of a write that has ended or blocked servers ([`quorate_storage::held_writes`]). It is never
+    /// What stands in the place of a write that has ended or blocked servers ([`quorate_storage::quarantine`]). It is never
     /// proposed: the servers replace the write when they apply its entry, and before they send it to others.
     Skipped {
         /// Which command of a client's session it was, if it was one.
@@ -297,7 +297,7 @@ impl LoggedWrite {
             | Self::CloseSession { session }
             | Self::JoinImport { session, .. }
             | Self::ExtendSession { session } => Some(*session),
-            Self::Move(step) => step.session(),
+            Self::Migration(step) => step.session(),
             Self::Refused { once, .. } | Self::Skipped { once } => once.as_ref().map(|once| once.session),
             Self::Plain(_)
             | Self::OpenSession { .. }
@@ -319,7 +319,7 @@ impl LoggedWrite {
             | Self::ExtendSession { .. }
             | Self::JoinImport { .. }
             | Self::EndImport { .. }
-            | Self::Move(_)
+            | Self::Migration(_)
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive
@@ -352,7 +352,7 @@ impl LoggedWrite {
             | Self::ExtendSession { .. }
             | Self::JoinImport { .. }
             | Self::EndImport { .. }
-            | Self::Move(_)
+            | Self::Migration(_)
             | Self::ChangeUsers(_)
             | Self::NoteArchive { .. }
             | Self::ForgetArchive

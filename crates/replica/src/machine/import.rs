@@ -1,4 +1,4 @@
-//! An import below the level that knows moves ([`super::moves`]). The replicated state knows which sessions belong to it: only their commands change the databases into which it
+//! An import below the level that knows moves ([`super::migrations`]). The replicated state knows which sessions belong to it: only their commands change the databases into which it
 //! copies data. A new import closes the sessions of the one before, so nothing that is still on its way can run.
 
 use std::collections::BTreeSet;

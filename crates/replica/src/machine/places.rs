@@ -1,4 +1,4 @@
-//! Names the writes of an entry, see [`quorate_storage::held_writes`].
+//! Names the writes of an entry, see [`quorate_storage::quarantine`].
 
 use quorate_raft::Index;
 use quorate_storage::WritePlace;

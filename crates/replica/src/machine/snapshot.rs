@@ -1,7 +1,7 @@
 //! Encodes the state machine at one applied position as a sequence of blocks, and decodes it again. Knows
 //! neither files nor the network.
 //!
-//! Taking an [`Image`] lasts microseconds, because it shares all data with the state machine. If a shard
+//! Taking an [`MachineSnapshot`] lasts microseconds, because it shares all data with the state machine. If a shard
 //! changes while the image still needs it, the shard is copied. Any thread can encode the image.
 //!
 //! # Format
@@ -25,7 +25,7 @@
 //! | n length, bytes | the users (`users/snapshot.rs`); missing until the first change |
 //! | n | the level ([`crate::cluster::versions`]); missing while it is 1 |
 //! | n length, bytes | the scripts ([`quorate_keyspace::scripts::Scripts::to_bytes`]); missing if there are none |
-//! | n length, bytes | the import that is open (`import.rs`), from level 11 on all moves (`moves.rs`); missing if there is none |
+//! | n length, bytes | the import that is open (`import.rs`), from level 11 on all moves (`migrations.rs`); missing if there is none |
 //! | 1, 1 | the number of this group, and of all groups; missing if there is only one |
 //! | n, n, 1 | the archive, in the order of [`ArchiveMark`]; missing below level 12 |
 //! | n | number of parts of the last changes; missing below level 7 |
@@ -57,7 +57,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_keyspace::Placement;
-use quorate_keyspace::load::KeyspaceImage;
+use quorate_keyspace::load::KeyspaceSnapshot;
 use quorate_raft::{MEMBER_INFO_BYTES_MAX, MEMBERS_MAX, Membership, Position};
 use quorate_storage::ClusterId;
 
@@ -72,12 +72,12 @@ use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::Clients;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
-use crate::machine::moves::Moves;
+use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
 use crate::machine::users::Users;
 
 /// The version of the format. The next one is 3, because programs before the first format used 2.
-pub const IMAGE_FORMAT: u64 = 1;
+pub const MACHINE_SNAPSHOT_FORMAT: u64 = 1;
 const HAS_LIMITS: u8 = 1;
 const HAS_MEMBERSHIP: u8 = 2;
 const HAS_USERS: u8 = 4;
@@ -99,8 +99,8 @@ fn have_refusals(level: u16) -> bool {
     level >= LEVEL_OF_EXTENDED_SESSIONS
 }
 
-/// The state of the machine when it had applied everything up to [`Image::position`], and nothing after it.
-pub struct Image {
+/// The state of the machine when it had applied everything up to [`MachineSnapshot::position`], and nothing after it.
+pub struct MachineSnapshot {
     pub(crate) cluster: ClusterId,
     pub(crate) position: Position,
     pub(crate) digest: u64,
@@ -111,14 +111,14 @@ pub struct Image {
     pub(crate) level: u16,
     pub(crate) placement: Placement,
     pub(crate) import: Option<Import>,
-    pub(crate) moves: Moves,
+    pub(crate) moves: Migrations,
     pub(crate) archive: ArchiveMark,
     pub(crate) gateways: BTreeMap<SessionKey, GatewaySession>,
     pub(crate) clients: Clients,
-    pub(crate) keyspace: KeyspaceImage,
+    pub(crate) keyspace: KeyspaceSnapshot,
 }
 
-impl Image {
+impl MachineSnapshot {
     /// The cluster to which the state belongs.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -147,7 +147,7 @@ impl Image {
     }
 }
 
-impl std::fmt::Debug for Image {
+impl std::fmt::Debug for MachineSnapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "the state at {}, digest {:016x}", self.position, self.digest)
     }

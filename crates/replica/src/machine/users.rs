@@ -21,7 +21,7 @@ pub use rules::{RuleError, inside, joined};
 pub(crate) use snapshot::USERS_BYTES_MAX;
 
 use crate::machine::entry::LoggedWrite;
-use crate::machine::moves::MoveStep;
+use crate::machine::migrations::MigrationStep;
 use selector::Selector;
 
 /// The user of all connections that have not logged in.
@@ -376,11 +376,11 @@ impl User {
             LoggedWrite::ChangeUsers(UserChange::Delete(_)) => Action::DELETE_USERS,
             LoggedWrite::JoinImport { .. } => Action::JOIN_IMPORT,
             LoggedWrite::EndImport { .. } => Action::END_IMPORT,
-            LoggedWrite::Move(step) if let MoveStep::User(copy) = &**step => {
+            LoggedWrite::Migration(step) if let MigrationStep::User(copy) = &**step => {
                 let action = if copy.content.is_some() { Action::SET_USER } else { Action::DELETE_USERS };
                 return [Action::MOVE, action].iter().all(|action| self.check(action, &[]).is_ok());
             }
-            LoggedWrite::Move(_) => Action::MOVE,
+            LoggedWrite::Migration(_) => Action::MOVE,
             LoggedWrite::ForgetArchive => Action::FORGET_ARCHIVE,
         };
         self.check(&action, &[]).is_ok()
@@ -418,9 +418,9 @@ impl Permissions for User {
         })
     }
 
-    fn price_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64 {
+    fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64 {
         let (action, keys) = (action_of(spec, arguments), spec.needs(arguments));
-        std::iter::once(&self.root).chain(&self.selectors).map(|it| it.price_ns(&action, &keys)).sum()
+        std::iter::once(&self.root).chain(&self.selectors).map(|it| it.cost_ns(&action, &keys)).sum()
     }
 }
 

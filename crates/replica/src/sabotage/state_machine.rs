@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_cutover::{Move, Phase};
+use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{
     Changed, Command, CommandError, Context, ErrorText, Keyspace, Published, Reply, WatchedKey,
@@ -14,9 +14,9 @@ use super::{CLOCK_MS, ENTRIES, FOUNDING_LIMITS, MEMORY_BYTES_MAX, SCRIPTS, SERVE
 use crate::command::{Seq, SessionKey};
 use crate::machine::entry::{Bundle, Item, LoggedWrite, StateLimits, UserWrite};
 use crate::machine::import::Import;
-use crate::machine::moves::Moves;
+use crate::machine::migrations::Migrations;
 use crate::machine::session::{Admission, GatewayAdmission, Sessions};
-use crate::machine::snapshot::Image;
+use crate::machine::snapshot::MachineSnapshot;
 use crate::machine::users::Caller;
 use crate::machine::{ApplyObserver, Batch, Machine};
 
@@ -56,7 +56,7 @@ pub(crate) fn set_import(machine: &mut Machine, import: &Option<Import>) -> Opti
 }
 
 /// The same for a move.
-pub(crate) fn set_moves(machine: &mut Machine, moves: &Moves) -> Option<()> {
+pub(crate) fn set_moves(machine: &mut Machine, moves: &Migrations) -> Option<()> {
     is_on("expiry-during-import").then(|| machine.moves.clone_from(moves))
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn forget_archive(machine: &mut Machine) -> Option<crate::command::Re
 }
 
 /// A step is legal although another run has come between.
-pub(crate) fn may_change(it: &Move, from: Phase, next: Option<Phase>) -> Option<bool> {
+pub(crate) fn may_change(it: &Migration, from: Phase, next: Option<Phase>) -> Option<bool> {
     let is_known = it.phase == from || next != Some(from);
     (is_on("step-without-phase") && is_known).then_some(true)
 }
@@ -338,9 +338,9 @@ pub(crate) fn answer(machine: &Machine, command: &Command) -> Option<Option<crat
 }
 
 /// Leaves a part of the state out of a snapshot.
-pub(crate) fn image(machine: &Machine) -> Option<Image> {
+pub(crate) fn snapshot(machine: &Machine) -> Option<MachineSnapshot> {
     if is_on("snapshot-without-members") {
-        return Some(Image { membership: None, ..correctly(|| machine.image()) });
+        return Some(MachineSnapshot { membership: None, ..correctly(|| machine.snapshot()) });
     }
     let (has_no_data, has_no_sessions) = (is_on("snapshot-without-data"), is_on("snapshot-without-sessions"));
     if !has_no_data && !has_no_sessions {
@@ -350,5 +350,5 @@ pub(crate) fn image(machine: &Machine) -> Option<Image> {
     let sessions = if has_no_sessions { Sessions::default() } else { machine.sessions().clone() };
     let head = (machine.limits, machine.membership().cloned(), Arc::clone(machine.users()));
     let rest = Machine::of_parts((machine.cluster(), machine.applied_position()), head, sessions, keyspace);
-    Some(correctly(|| rest.image()))
+    Some(correctly(|| rest.snapshot()))
 }

@@ -6,7 +6,7 @@ use quorate_raft::{NodeId, Position};
 use quorate_storage::ClusterId;
 
 use crate::machine::Machine;
-use crate::machine::snapshot::Image;
+use crate::machine::snapshot::MachineSnapshot;
 use crate::transfer::backup::{BackupJob, BackupNews};
 
 /// Work on snapshot files, to be done in this order and outside the main loop. `last` is the position of the
@@ -19,7 +19,7 @@ pub enum SnapshotJob {
     /// The same for emptied databases.
     Free(Vec<Discarded>),
     /// Write this state as a snapshot. Results: [`SnapshotNews::Taken`], [`SnapshotNews::NotTaken`].
-    Take(Box<Image>),
+    Take(Box<MachineSnapshot>),
     /// Prepare to receive this snapshot, or to continue if a part of it is here. Ends the transfer of any
     /// other snapshot. Result: [`SnapshotNews::Received`].
     Receive { cluster: ClusterId, last: Position },

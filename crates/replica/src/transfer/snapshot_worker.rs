@@ -17,7 +17,7 @@ use quorate_storage::{
 };
 
 use crate::machine::Machine;
-use crate::machine::snapshot::{Blocks, Image, LoadError, LoadWorker, Splitter};
+use crate::machine::snapshot::{Blocks, LoadError, LoadWorker, MachineSnapshot, Splitter};
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
 use reading::{PieceRequest, SnapshotReading};
@@ -185,7 +185,7 @@ impl SnapshotWorker {
                 drop(databases);
                 Ok(Worked::More)
             }
-            Some(SnapshotJob::Take(image)) => self.begin(*image),
+            Some(SnapshotJob::Take(snapshot)) => self.begin(*snapshot),
             Some(SnapshotJob::Receive { cluster, last }) => self.receive(cluster, last),
             Some(SnapshotJob::Store { last, offset, bytes }) => self.store(last, offset, &bytes),
             Some(SnapshotJob::Read { to, cluster, last, offset, length }) => {
@@ -208,10 +208,10 @@ impl SnapshotWorker {
         }
     }
 
-    fn begin(&mut self, image: Image) -> Result<Worked, DiskError> {
-        let (cluster, position, digest) = (image.cluster(), image.position(), image.digest());
+    fn begin(&mut self, snapshot: MachineSnapshot) -> Result<Worked, DiskError> {
+        let (cluster, position, digest) = (snapshot.cluster(), snapshot.position(), snapshot.digest());
         assert!(self.writing.is_none(), "only one snapshot is written at a time");
-        let (needed, free) = (image.bytes_min(), self.disk.free_bytes()?);
+        let (needed, free) = (snapshot.bytes_min(), self.disk.free_bytes()?);
         if free < needed {
             // An attempt would take the last free space from the log.
             let why = format!(
@@ -221,7 +221,7 @@ impl SnapshotWorker {
         }
         match SnapshotWriter::create(Arc::clone(&self.disk), cluster, position) {
             Ok(writer) => {
-                self.writing = Some(Writing { writer, blocks: image.blocks(), position, digest });
+                self.writing = Some(Writing { writer, blocks: snapshot.blocks(), position, digest });
                 Ok(Worked::More)
             }
             Err(error) => not_taken(position, error),

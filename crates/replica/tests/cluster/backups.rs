@@ -258,10 +258,10 @@ fn a_failed_backup_returns_the_reason() {
     let (backup, floor) = begin(&mut cluster, id(1));
     cluster.run(3);
     let job = cluster.servers.get_mut(&id(1)).unwrap().jobs.pop_front();
-    let Some(SnapshotJob::Take(image)) = job else { panic!("{job:?}") };
-    assert!(image.position().index.0 >= floor);
+    let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
+    assert!(snapshot.position().index.0 >= floor);
     let why = "no room".to_owned();
-    let failed = SnapshotNews::NotTaken { position: image.position(), why: why.clone() };
+    let failed = SnapshotNews::NotTaken { position: snapshot.position(), why: why.clone() };
     cluster.step(id(1), Event::Snapshot(failed));
     // News about an unknown backup is ignored.
     cluster.step(id(1), Event::Snapshot(SnapshotNews::Backup(BackupNews::NotThere { number: 77 })));
@@ -290,9 +290,9 @@ fn a_backup_without_a_usable_snapshot_takes_a_new_one() {
                     looked += 1;
                     SnapshotNews::Backup(BackupNews::NotThere { number })
                 }
-                SnapshotJob::Take(image) => {
+                SnapshotJob::Take(snapshot) => {
                     taken.push(cluster.now_ms);
-                    SnapshotNews::NotTaken { position: image.position(), why: "no room".to_owned() }
+                    SnapshotNews::NotTaken { position: snapshot.position(), why: "no room".to_owned() }
                 }
                 SnapshotJob::Forget(_)
                 | SnapshotJob::Free(_)

@@ -224,7 +224,7 @@ fn the_memory_use_is_the_same_after_a_snapshot() {
         cluster.servers[&id(1)].identity.cluster().unwrap(),
         machine.applied_position(),
     );
-    for block in machine.image().blocks() {
+    for block in machine.snapshot().blocks() {
         loader.block(&block).unwrap();
     }
     let loaded = loader.finish().unwrap();

@@ -169,8 +169,8 @@ fn taken_for_laggard(cluster: &mut Cluster, away: NodeId, leader: NodeId) -> Pos
     cluster.cut.clear();
     cluster.run(50);
     let job = cluster.servers.get_mut(&leader).unwrap().jobs.pop_front();
-    let Some(SnapshotJob::Take(image)) = job else { panic!("{job:?}") };
-    image.position()
+    let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
+    snapshot.position()
 }
 
 #[test]

@@ -183,8 +183,8 @@ fn a_failed_snapshot_is_tried_again_later() {
     fill(&mut cluster, id(1));
     cluster.run(1);
     let job = cluster.servers.get_mut(&id(1)).unwrap().jobs.pop_front();
-    let Some(SnapshotJob::Take(image)) = job else { panic!("{job:?}") };
-    let last = image.position();
+    let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
+    let last = snapshot.position();
     let failed = SnapshotNews::NotTaken { position: last, why: "no room".to_owned() };
     cluster.step(id(1), Event::Snapshot(failed));
     // A second answer to the same job is ignored.
@@ -206,8 +206,8 @@ fn a_failed_download_does_not_affect_the_snapshot_that_is_being_taken() {
     fill(&mut cluster, id(1));
     cluster.run(1);
     let job = cluster.servers.get_mut(&id(1)).unwrap().jobs.pop_front();
-    let Some(SnapshotJob::Take(image)) = job else { panic!("{job:?}") };
-    let failed = SnapshotNews::Failed { last: image.position(), why: "spoiled".to_owned() };
+    let Some(SnapshotJob::Take(snapshot)) = job else { panic!("{job:?}") };
+    let failed = SnapshotNews::Failed { last: snapshot.position(), why: "spoiled".to_owned() };
     cluster.step(id(1), Event::Snapshot(failed));
     cluster.step(id(1), Event::TakeSnapshot);
     cluster.run(2_000);

@@ -98,7 +98,7 @@ fn is_script_without_keys(spec: &Spec, words: &[Bytes]) -> bool {
 mod tests {
     use super::*;
     use crate::replies::command;
-    use crate::{Output, ToLines};
+    use crate::{Output, ToGroups};
 
     /// During an upgrade, the servers would take the word for a wrong number of keys.
     #[test]
@@ -108,7 +108,7 @@ mod tests {
             let (mut router, mut out) =
                 (Router::new(3, (1..=3).collect(), "", Some(node)), Output::default());
             router.command(Ok(["EVAL_RO", "return 1", "0"].map(Bytes::from).into()), &mut out);
-            assert_eq!(out.lines, [ToLines::Send(2, command(&["EVAL_RO", "return 1", count]))]);
+            assert_eq!(out.lines, [ToGroups::Send(2, command(&["EVAL_RO", "return 1", count]))]);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `SUBSCRIBE` and its relatives. The subscriptions are in `quorate-frontend`.
 
-use quorate_frontend::{Counted, Kind, Order};
+use quorate_frontend::{ClientRequest, Counted, Kind};
 use quorate_keyspace::{Flags, Spec, matches};
 use quorate_resp::Protocol;
 
@@ -22,11 +22,11 @@ pub(super) fn check(call: &Call<'_>, spec: &Spec) -> Result<(), CommandError> {
 }
 
 pub(super) fn subscribe(kind: Kind) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Subscribe(kind)))
+    Ok(Outcome::Ask(ClientRequest::Subscribe(kind)))
 }
 
 pub(super) fn unsubscribe(kind: Kind) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Unsubscribe(kind)))
+    Ok(Outcome::Ask(ClientRequest::Unsubscribe(kind)))
 }
 
 /// Clients of Redis Cluster ask every server, and add up the answers.

@@ -116,7 +116,7 @@ fn slots(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `CLUSTER SHARDS`.
+/// `CLUSTER KEY_TABLES`.
 fn shards(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     map(call.server)?.shards(&mut call.reply());
     Ok(Outcome::Answered)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_frontend::{Input, Order, Replies};
+use quorate_frontend::{ClientRequest, Input, Replies};
 use quorate_keyspace::Reply;
 use quorate_replica::replica::ConnectionId;
 use quorate_resp::Protocol;
@@ -58,7 +58,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 }
 
 pub(super) fn select(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Select))
+    Ok(Outcome::Ask(ClientRequest::Select))
 }
 
 const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
@@ -320,7 +320,7 @@ fn kill_filter(mut arguments: &[Bytes]) -> Result<KillFilter, CommandError> {
 pub(super) fn client_reply(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let modes = [("on", Replies::On), ("off", Replies::Off), ("skip", Replies::SkipNext)];
     let mode = modes.into_iter().find(|(word, _)| is_word(call.argument(2), word));
-    mode.map(|(_, replies)| Outcome::Ask(Order::Replies(replies))).ok_or(CommandError::Syntax)
+    mode.map(|(_, replies)| Outcome::Ask(ClientRequest::Replies(replies))).ok_or(CommandError::Syntax)
 }
 
 /// `CLIENT NO-TOUCH`: reading a key never changes it, so both modes are the same.

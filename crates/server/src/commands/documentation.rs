@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use quorate_frontend::{Message, Order};
+use quorate_frontend::{ClientRequest, Message};
 use quorate_keyspace::{Categories, Flags, Keys, Spec, matches};
 use quorate_resp::{Encoder, Protocol, parse_integer};
 
@@ -18,7 +18,7 @@ type Whole = [OnceLock<Message>; 2];
 fn answer_whole(call: &Call<'_>, whole: &Whole, put: impl FnOnce(&mut Encoder<'_>)) -> Outcome {
     let protocol = call.protocol();
     let answer = whole[usize::from(protocol == Protocol::Resp3)].get_or_init(|| Message::new(protocol, put));
-    Outcome::Ask(Order::Answer(answer.clone()))
+    Outcome::Ask(ClientRequest::Answer(answer.clone()))
 }
 
 fn subcommands(container: &Spec) -> Vec<&'static Spec> {

@@ -5,7 +5,7 @@ use quorate_cutover::Phase;
 use quorate_frontend::Client as State;
 use quorate_replica::command::{Operation, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
-use quorate_replica::machine::moves::{MoveStep, RunName, TEXT_BYTES_MAX, UserCopy};
+use quorate_replica::machine::migrations::{MigrationStep, RunName, TEXT_BYTES_MAX, UserCopy};
 use quorate_replica::machine::users::DEFAULT_USER;
 
 use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table};
@@ -28,7 +28,7 @@ pub(super) fn end(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::ask(Operation::Write(LoggedWrite::EndImport { number })))
 }
 
-/// `IMPORT MOVE …`: the steps are those of [`MoveStep`].
+/// `IMPORT MOVE …`: the steps are those of [`MigrationStep`].
 pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let words = &call.arguments[2..];
     let text = |word: &Bytes| {
@@ -47,7 +47,7 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         })
     };
     let (cluster, step) = match words {
-        [word] if is_word(word, "look") => (None, MoveStep::Look),
+        [word] if is_word(word, "look") => (None, MigrationStep::Look),
         [word, rest @ ..] if is_word(word, "begin") && matches!(rest.len(), 4 | 5) => {
             let replaces = match rest.get(4) {
                 Some(word) if !is_word(word, "replace") => return Err(CommandError::Syntax),
@@ -55,18 +55,18 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             };
             let SessionId { cluster, key: session } = session(call)?;
             let (run, databases) = (run(rest)?, databases(&rest[3])?);
-            (Some(cluster), MoveStep::Begin { session, run, databases, replaces })
+            (Some(cluster), MigrationStep::Begin { session, run, databases, replaces })
         }
         [word, it, after, rest @ ..] if is_word(word, "join") && rest.len() == 3 => {
             let SessionId { cluster, key: session } = session(call)?;
             let (it, after) = (number(it)?, number(after)?);
-            (Some(cluster), MoveStep::Join { session, number: it, after, run: run(rest)? })
+            (Some(cluster), MigrationStep::Join { session, number: it, after, run: run(rest)? })
         }
         [word, it, run, from, next, added, rest @ ..] if is_word(word, "change") && rest.len() < 2 => {
             let next = if is_word(next, END) { None } else { Some(phase(next)?) };
             let (it, run, from, databases) = (number(it)?, number(run)?, phase(from)?, databases(added)?);
             let note = rest.first().map(text).transpose()?;
-            (None, MoveStep::Change { number: it, run, from, next, databases, note })
+            (None, MigrationStep::Change { number: it, run, from, next, databases, note })
         }
         [word, after, run, rest @ ..] if is_word(word, "exit") => {
             let closes = match rest {
@@ -74,12 +74,12 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
                 [word] if is_word(word, "open") || is_word(word, "closed") => Some(is_word(word, "closed")),
                 _ => return Err(CommandError::Syntax),
             };
-            (None, MoveStep::Exit { after: number(after)?, run: number(run)?, closes })
+            (None, MigrationStep::Exit { after: number(after)?, run: number(run)?, closes })
         }
-        [word, rest @ ..] if is_word(word, "user") => (None, MoveStep::User(user_copy(call, rest)?)),
+        [word, rest @ ..] if is_word(word, "user") => (None, MigrationStep::User(user_copy(call, rest)?)),
         _ => return Err(CommandError::Syntax),
     };
-    let step = LoggedWrite::Move(Box::new(step));
+    let step = LoggedWrite::Migration(Box::new(step));
     Ok(Outcome::ask(match cluster {
         Some(cluster) => Operation::InSession(cluster, step),
         None => Operation::Write(step),

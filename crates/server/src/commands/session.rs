@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_frontend::{Numbering, Once, Order, Then};
+use quorate_frontend::{ClientRequest, Numbering, Once, Then};
 use quorate_keyspace::{self as keyspace, Flags};
 use quorate_replica::cluster::versions::LEVEL_OF_RELEASE;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
@@ -43,7 +43,7 @@ pub(super) fn open(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         )));
     }
     let operation = Operation::Write(LoggedWrite::OpenSession { ttl_ms });
-    Ok(Outcome::Ask(Order::Ask(Box::new((operation, Then::OpenSession)))))
+    Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, Then::OpenSession)))))
 }
 
 /// `SESSION CLOSE <session>`.
@@ -52,7 +52,7 @@ pub(super) fn close(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         Some(session) => {
             let operation =
                 Operation::InSession(session.cluster, LoggedWrite::CloseSession { session: session.key });
-            Ok(Outcome::Ask(Order::Ask(Box::new((operation, Then::CloseSession)))))
+            Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, Then::CloseSession)))))
         }
         // This cannot be the id of a session. Closing a closed session is no error either.
         None => call.ok(),
@@ -76,7 +76,7 @@ pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let numbering = numbering.ok_or_else(|| {
         CommandError::err("SESSION AT must follow SESSION USE, with its first sequence or a later one")
     })?;
-    Ok(Outcome::Ask(Order::Continue(Box::new(numbering), false)))
+    Ok(Outcome::Ask(ClientRequest::Continue(Box::new(numbering), false)))
 }
 
 /// A new cluster has reached its level when its log has this many entries.
@@ -103,7 +103,7 @@ pub(super) fn continue_on(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
     }
     let session = session(call.argument(2)).ok_or(CommandError::Reply(ReplyError::SessionExpired))?;
     let numbering = Numbering::new(session, Seq(first), Seq(latest));
-    Ok(Outcome::Ask(Order::Continue(Box::new(numbering), has_watched)))
+    Ok(Outcome::Ask(ClientRequest::Continue(Box::new(numbering), has_watched)))
 }
 
 /// `ONCE <session> <sequence> <acknowledged> <command> [argument …]`. The command can be `DISCARD`: then the
@@ -135,7 +135,7 @@ pub(super) fn once(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         }
         name => return Err(CommandError::err(format!("ONCE does not wrap '{name}'"))),
     };
-    Ok(Outcome::Ask(Order::Ask(Box::new((operation, then)))))
+    Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, then)))))
 }
 
 /// Session, sequence and acknowledged sequence of a command.

@@ -1,6 +1,6 @@
 //! `CLIENT TRACKING` and its relatives. What each client has read is in `quorate-frontend`.
 
-use quorate_frontend::{Mode, Order};
+use quorate_frontend::{ClientRequest, Mode};
 use quorate_keyspace::commands;
 
 use super::{Call, CommandError, Outcome, identity, is_word};
@@ -11,7 +11,7 @@ pub(super) fn client_tracking(call: &mut Call<'_>) -> Result<Outcome, CommandErr
     if call.arguments.iter().any(|argument| is_word(argument, "bcast")) {
         check_names(call)?;
     }
-    Ok(Outcome::Ask(Order::Track))
+    Ok(Outcome::Ask(ClientRequest::Track))
 }
 
 /// With `BCAST`, a client hears the names of keys that others use, as with `SCAN`.
@@ -32,7 +32,7 @@ pub(super) fn client_caching(call: &mut Call<'_>) -> Result<Outcome, CommandErro
     let mode = call.argument(2);
     match is_word(mode, "yes") {
         false if !is_word(mode, "no") => Err(CommandError::Syntax),
-        is_on => Ok(Outcome::Ask(Order::Cache(is_on))),
+        is_on => Ok(Outcome::Ask(ClientRequest::Cache(is_on))),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_frontend::{Client, Exec, Once, Order};
+use quorate_frontend::{Client, ClientRequest, Exec, Once};
 use quorate_resp::Encoder;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -18,7 +18,7 @@ const OWN_BYTES_MAX: usize = 16 << 20;
 const OWN_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(super) fn multi(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Multi))
+    Ok(Outcome::Ask(ClientRequest::Multi))
 }
 
 pub(super) fn exec(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -26,11 +26,11 @@ pub(super) fn exec(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 }
 
 pub(super) fn discard(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Discard))
+    Ok(Outcome::Ask(ClientRequest::Discard))
 }
 
 pub(super) fn unwatch(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    Ok(Outcome::Ask(Order::Unwatch))
+    Ok(Outcome::Ask(ClientRequest::Unwatch))
 }
 
 /// `EXEC` with arguments.
@@ -54,13 +54,13 @@ pub(super) fn end(call: &mut Call<'_>, once: Result<Option<Once>, String>) -> Ou
                  limit of {OWN_BYTES_MAX} bytes or {} ms; send such commands without MULTI",
                 OWN_TIME_MAX.as_millis()
             ));
-            return Outcome::Ask(Order::Exec(Box::new(Exec { once, own: Vec::new() })));
+            return Outcome::Ask(ClientRequest::Exec(Box::new(Exec { once, own: Vec::new() })));
         }
         let answer = run_own(call, arguments);
         bytes += answer.len();
         answers.push(answer);
     }
-    Outcome::Ask(Order::Exec(Box::new(Exec { once, own: answers })))
+    Outcome::Ask(ClientRequest::Exec(Box::new(Exec { once, own: answers })))
 }
 
 pub(super) fn not_allowed() -> CommandError {
@@ -80,7 +80,7 @@ fn run_own(call: &mut Call<'_>, arguments: &[Bytes]) -> Bytes {
         let (server, known) = (call.server, call.known);
         let inner = &mut Call { server, client: call.client, arguments, known, out: &mut out };
         match run(inner) {
-            Ok(Outcome::Ask(Order::Answer(answer))) => return answer.to_bytes(),
+            Ok(Outcome::Ask(ClientRequest::Answer(answer))) => return answer.to_bytes(),
             Ok(_) => None,
             Err(error) => Some(error.to_string()),
         }

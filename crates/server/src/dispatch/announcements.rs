@@ -7,7 +7,7 @@ use quorate_frontend::{ConnectionId, Input, Message};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::effects::tell;
-use crate::commands::{moving, sentinel};
+use crate::commands::{maintenance_notices, sentinel};
 use crate::server::Server;
 use crate::topology::LOOK_EVERY;
 
@@ -34,7 +34,7 @@ pub(crate) fn look(server: &Server, is_regular: bool) {
 
 /// This server stops after this delay.
 pub(crate) fn stop(server: &Server, delay: Duration) {
-    push(server, moving::stop_messages(server, delay));
+    push(server, maintenance_notices::stop_messages(server, delay));
 }
 
 fn push(server: &Server, messages: Vec<(ConnectionId, Message)>) {

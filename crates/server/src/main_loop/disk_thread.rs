@@ -11,7 +11,9 @@ use quorate_raft::WriteId;
 use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{Compaction, DiskSpace, DiskWrite};
 use quorate_replica::wire::PeerEnvelope;
-use quorate_storage::{Disk, DiskError, HeldWrites, Identity, KnownBoots, Wal, WriteError, identity, reinit};
+use quorate_storage::{
+    Disk, DiskError, Identity, KnownBoots, QuarantinedWrites, Wal, WriteError, identity, reinit,
+};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::figures::disk_watch::DiskWatch;
@@ -42,7 +44,7 @@ pub(crate) enum DiskJob {
     Write(DiskWrite),
     StoreIdentity(Identity),
     StoreBoots(KnownBoots),
-    StoreHeld(HeldWrites),
+    StoreHeld(QuarantinedWrites),
     BeginAnew(Identity),
     Compact(Compaction),
 }
@@ -132,7 +134,7 @@ struct Writer {
     /// The same.
     boots: Option<KnownBoots>,
     /// The same.
-    held: Option<HeldWrites>,
+    held: Option<QuarantinedWrites>,
     /// The same, for a folder that must be reinitialized.
     reinit: Option<Identity>,
     /// The free space that was reported last, and when.

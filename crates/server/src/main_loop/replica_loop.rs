@@ -14,7 +14,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 use crate::commands::identity;
-use crate::dispatch::{effects, turns};
+use crate::dispatch::{effects, fair_share};
 use crate::figures::counters::Counters;
 use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::read_thread::ReadThread;
@@ -111,7 +111,7 @@ impl<'a> ReplicaLoop<'a> {
     /// sync.
     fn collect_events(&mut self, context: &mut Context<'_>) -> Poll<Option<Ended>> {
         self.server.inbox.begin_turn();
-        self.has_more_commands = turns::serve_waiting(self.server);
+        self.has_more_commands = fair_share::serve_waiting(self.server);
         self.server.inbox.take(&mut self.events, context);
         if let Some(sentence) = self.server.inbox.failure() {
             return Poll::Ready(Some(Ended::Halted(sentence)));
@@ -218,11 +218,11 @@ impl<'a> ReplicaLoop<'a> {
             actions.answers,
         );
         for (id, lasted, number) in actions.long_writes {
-            turns::has_run_long(self.server, id, lasted, number);
+            fair_share::has_run_long(self.server, id, lasted, number);
         }
         effects::look_for_elements(self.server, actions.changed.as_deref());
-        turns::send_answers(self.server, now);
-        turns::limit_memory(self.server);
+        fair_share::send_answers(self.server, now);
+        fair_share::limit_memory(self.server);
         self.server.replica.leaving.tell(actions.left);
         let has_room = self.server.replica.has_room();
         self.server.inbox.turned(has_room);

@@ -21,14 +21,14 @@ use crate::watch::monitor;
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// What can tell the server to stop.
-pub(crate) struct Orders {
+pub(crate) struct StopRequests {
     terminate: Signal,
     interrupt: Signal,
     /// With `--exit-on-stdin-close`: the end of standard input.
     stdin: Option<oneshot::Receiver<()>>,
 }
 
-impl Orders {
+impl StopRequests {
     /// From now on, signals no longer end the process at once.
     pub(crate) fn new(exit_on_stdin_close: bool) -> anyhow::Result<Self> {
         // Changed certificates are found without it. Without a handler, the process would end.
@@ -85,7 +85,7 @@ fn watch_stdin() -> anyhow::Result<oneshot::Receiver<()>> {
 }
 
 /// Serves on for `--stop-delay`, while `/readyz` says that the server is about to stop. Returns whether it must stop at once.
-pub(crate) async fn announce(server: &Server, orders: &mut Orders) -> bool {
+pub(crate) async fn announce(server: &Server, orders: &mut StopRequests) -> bool {
     server.replica.leaving.begin();
     // The other servers must not send clients here.
     monitor::report(server);
@@ -104,7 +104,7 @@ pub(crate) async fn announce(server: &Server, orders: &mut Orders) -> bool {
 }
 
 /// Hands over leadership and answers the commands that have arrived, but reads no new ones.
-pub(crate) async fn run(server: &Server, orders: &mut Orders) {
+pub(crate) async fn run(server: &Server, orders: &mut StopRequests) {
     info!("stopping: handing over leadership and answering the commands that have arrived");
     server.inbox.close();
     server.clients.sockets.leave();

@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio_rustls::client::TlsStream;
 use tracing::warn;
 
-use super::line::Line;
+use super::send_queue::SendQueue;
 
 /// Time between two log lines about one link that is down.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ pub(crate) struct Link {
     pub(super) address: Address,
     /// Keeps the connection open, and sends the queue.
     task: RefCell<Option<AbortHandle>>,
-    pub(super) line: Line,
+    pub(super) line: SendQueue,
     /// Signals that the other server has connected here, so it is worth trying again at once.
     pub(super) is_back: Notify,
     /// An attempt to connect has ended, with or without success.
@@ -45,7 +45,7 @@ impl Link {
             found: Cell::new(None),
             address,
             task: RefCell::new(None),
-            line: Line::default(),
+            line: SendQueue::default(),
             is_back: Notify::new(),
             is_tried: Cell::new(false),
             reported: RefCell::new(None),

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use quorate_basis::open_files;
 use quorate_basis::wording::{self, Bytes, utc};
-use quorate_cutover::{Move, Phase};
+use quorate_cutover::{Migration, Phase};
 use quorate_raft::NodeId;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::machine::entry::StateLimits;
-use quorate_replica::machine::moves::RUN_IDLE_MS_MAX;
+use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 use quorate_replica::replica::Replica;
 use quorate_replica::{EvictionPolicy, Standing, Status};
 
@@ -363,7 +363,7 @@ fn import_open(status: &Status) -> Option<Problem> {
     (!texts.is_empty()).then(|| Problem { kind: Kind::ImportOpen, text: texts.join("; ") })
 }
 
-fn closed_by(it: &Move, now_ms: u64) -> String {
+fn closed_by(it: &Migration, now_ms: u64) -> String {
     let databases = (0..16).filter(|database| it.databases >> database & 1 == 1);
     let databases = databases.map(|database: u8| database.to_string()).collect::<Vec<_>>().join(", ");
     let source = it.address();

@@ -7,7 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_cutover::Move;
+use quorate_cutover::Migration;
 use quorate_raft::Role;
 use quorate_replica::Status;
 
@@ -169,7 +169,7 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
 
 /// For how long nothing has been heard of each move from another server.
 fn moves(status: &Status) -> Metric {
-    let silence = |it: &Move| {
+    let silence = |it: &Migration| {
         let labels = vec![("source", it.address().to_owned()), ("phase", it.phase.name().to_owned())];
         (labels, status.time_ms.saturating_sub(it.heard_ms))
     };

@@ -180,7 +180,7 @@ impl ApplyObserver for Record {
                 | LoggedWrite::ExtendSession { .. }
                 | LoggedWrite::JoinImport { .. }
                 | LoggedWrite::EndImport { .. }
-                | LoggedWrite::Move(_)
+                | LoggedWrite::Migration(_)
                 | LoggedWrite::ChangeUsers(_)
                 | LoggedWrite::NoteArchive { .. }
                 | LoggedWrite::ForgetArchive

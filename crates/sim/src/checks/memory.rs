@@ -4,7 +4,7 @@ use quorate_keyspace::view::FULL_DISK;
 use quorate_raft::{Payload, Term};
 use quorate_replica::machine::entry::batch_head;
 
-use crate::checks::ailments::{Ailment, NOTICED_AFTER, SERVES_WITHIN};
+use crate::checks::degraded_servers::{Degradation, NOTICED_AFTER, SERVES_WITHIN};
 use crate::invariants::Violation;
 use crate::world::network::HostIndex;
 use crate::world::schedule::SECOND;
@@ -18,7 +18,7 @@ impl World {
     pub(super) fn run_out_of_memory(&mut self, voters: &[HostIndex]) -> Result<(), Violation> {
         let (ailing, others) = (voters[0], &voters[1..]);
         self.probe(|probe| probe.ask_at(voters));
-        self.fall_ill(Ailment::NoMemoryLeft, ailing, others[0]);
+        self.fall_ill(Degradation::NoMemoryLeft, ailing, others[0]);
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
         // The next leader must know it, too.
         if let Some(leader) = self.leading().filter(|leader| *leader != ailing) {

@@ -1,8 +1,8 @@
 //! Checks over a whole run: recovery after the faults, and the history of the clients.
 
-pub mod ailments;
 #[cfg(test)]
 mod catch_up;
+pub mod degraded_servers;
 pub mod effects;
 pub mod events;
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use quorate_sim::moves::{self, BUGS, SHARED_BUGS, Summary};
+use quorate_sim::migrations::{self, BUGS, SHARED_BUGS, Summary};
 
 /// Returns false if a seed fails. `is_shared`: two old servers compete for the same databases.
 pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bool) -> io::Result<bool> {
-    let run = if is_shared { moves::run_shared } else { moves::run };
+    let run = if is_shared { migrations::run_shared } else { migrations::run };
     let mut all = Summary::default();
     for seed in from..from.saturating_add(count) {
         match run(seed) {
@@ -35,8 +35,8 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
 
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
-    let is_found = hunt_all(out, &SHARED_BUGS, |bug| moves::hunt_shared(bug, from))?;
-    Ok(hunt_all(out, &BUGS, |bug| moves::hunt(bug, from))? && is_found)
+    let is_found = hunt_all(out, &SHARED_BUGS, |bug| migrations::hunt_shared(bug, from))?;
+    Ok(hunt_all(out, &BUGS, |bug| migrations::hunt(bug, from))? && is_found)
 }
 
 /// `hunt` returns the seed that finds a bug.

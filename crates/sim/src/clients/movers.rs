@@ -3,11 +3,10 @@
 //! The stream of the old server arrives late: a key gets a deadline that has passed, and the command that prolongs its life comes later. The key
 //! must still be there. Until the import ends, no one else may change its database.
 
-use quorate_cutover as moving;
 use quorate_keyspace::{Command, Reply as Data};
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::LoggedWrite;
-use quorate_replica::machine::moves::{MoveStep, RunName};
+use quorate_replica::machine::migrations::{MigrationStep, RunName};
 
 use quorate_storage::ClusterId;
 
@@ -122,19 +121,19 @@ impl Mover {
             (Stage::Empty, Some(_)) => Operation::Write(LoggedWrite::Plain(command(&["flushdb"]))),
             (Stage::Begin, Some(SessionId { cluster, key: session })) => {
                 let (run, databases, replaces) = (self.run(), 1 << DATABASE, false);
-                step(Some(cluster), MoveStep::Begin { session, run, databases, replaces })
+                step(Some(cluster), MigrationStep::Begin { session, run, databases, replaces })
             }
             (Stage::Join, Some(SessionId { cluster, key: session })) => {
                 let (number, after, run) = (self.number, self.number, self.run());
-                step(Some(cluster), MoveStep::Join { session, number, after, run })
+                step(Some(cluster), MigrationStep::Join { session, number, after, run })
             }
             (Stage::Set, Some(session)) => self.once(session, &["set", &key, "x"]),
             (Stage::Expire, Some(session)) => self.once(session, &["pexpireat", &key, PAST]),
             (Stage::Prolong, Some(session)) => self.once(session, &["pexpireat", &key, FUTURE]),
             (Stage::End, Some(_)) => {
-                let (number, from) = (self.number, moving::Phase::Copying);
+                let (number, from) = (self.number, quorate_cutover::Phase::Copying);
                 let end =
-                    MoveStep::Change { number, run: number, from, next: None, databases: 0, note: None };
+                    MigrationStep::Change { number, run: number, from, next: None, databases: 0, note: None };
                 step(None, end)
             }
         }
@@ -228,8 +227,8 @@ impl Mover {
     }
 }
 
-fn step(cluster: Option<ClusterId>, step: MoveStep) -> Operation {
-    let step = LoggedWrite::Move(Box::new(step));
+fn step(cluster: Option<ClusterId>, step: MigrationStep) -> Operation {
+    let step = LoggedWrite::Migration(Box::new(step));
     cluster
         .map_or_else(|| Operation::Write(step.clone()), |cluster| Operation::InSession(cluster, step.clone()))
 }

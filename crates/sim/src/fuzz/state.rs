@@ -40,7 +40,7 @@ pub fn state(data: &[u8]) {
         bytes[DIGEST].copy_from_slice(&computed.to_le_bytes());
     }
     let Ok(mut machine) = load(&bytes, block_bytes) else { return };
-    let again: Vec<Bytes> = machine.image().blocks().collect();
+    let again: Vec<Bytes> = machine.snapshot().blocks().collect();
     let again = load(&again.concat(), usize::MAX).expect("its own blocks are readable");
     assert_eq!(again.digest(), machine.digest());
     assert_eq!(again.sessions().next_deadline_ms(), machine.sessions().next_deadline_ms());
@@ -130,7 +130,7 @@ mod tests {
         noop(&mut machine);
         noop(&mut machine);
         assert_eq!(machine.applied_position(), position());
-        let blocks: Vec<Bytes> = machine.image().blocks().collect();
+        let blocks: Vec<Bytes> = machine.snapshot().blocks().collect();
         let made = load(&blocks.concat(), 16).expect("a valid state");
         assert_eq!(made.digest(), machine.digest());
         let input = [&[15], &blocks.concat()[..]].concat();

@@ -7,7 +7,7 @@ use quorate_replica::command::{Seq, SessionKey};
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::{UserChange, joined};
 use quorate_replica::machine::{Machine, NoObserver};
-use quorate_replica::{Image, Loader};
+use quorate_replica::{Loader, MachineSnapshot};
 use quorate_storage::ClusterId;
 
 /// Each line is a change: the name of a user and its rules, separated by spaces.
@@ -38,7 +38,7 @@ pub fn users(input: &[u8]) {
         let _ = user.check_call(&get.calls()[0]);
     }
     let mut loader = Loader::new(cluster, machine.applied_position());
-    let blocks = Image::blocks(machine.image());
+    let blocks = MachineSnapshot::blocks(machine.snapshot());
     blocks.for_each(|block| loader.block(&block).expect("a valid block"));
     let loaded = loader.finish().expect("a valid state");
     assert_eq!(loaded.digest(), machine.digest());

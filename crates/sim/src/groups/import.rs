@@ -8,9 +8,9 @@ mod actor;
 use quorate_cutover::{Command, Phase};
 use quorate_keyspace::Reply as Data;
 use quorate_replica::command::Reply;
-use quorate_replica::machine::moves::MoveStep;
+use quorate_replica::machine::migrations::MigrationStep;
 
-use crate::moves::cluster::Cluster;
+use crate::migrations::cluster::Cluster;
 use crate::world::prng::Prng;
 use actor::Actor;
 
@@ -29,7 +29,7 @@ struct Clusters {
 impl Clusters {
     /// Returns the run that has the word in the old cluster, and whether that is closed.
     fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> (u64, bool) {
-        let reply = self.old.step(self.now_ms, MoveStep::Exit { after, run, closes });
+        let reply = self.old.step(self.now_ms, MigrationStep::Exit { after, run, closes });
         let Reply::Data(Data::Array(items)) = reply else { unreachable!("the old cluster has no import") };
         let [Data::Integer(run), Data::Integer(is_closed)] = items[..] else {
             unreachable!("it has two numbers")

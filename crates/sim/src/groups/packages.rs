@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{self, Answer, Relay, UNSENT};
 use quorate_raft::sabotage::is_on;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToLines};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToGroups};
 
 use super::commands_in;
 use crate::world::prng::Prng;
@@ -203,10 +203,10 @@ impl Scene {
         }
         for order in routed.lines.drain(..) {
             match order {
-                ToLines::Send(group, command) => {
+                ToGroups::Send(group, command) => {
                     lines[usize::from(group - 1)].commands.extend(commands_in(&mut command.into()));
                 }
-                ToLines::Close(group) => lines[usize::from(group - 1)] = Line::default(),
+                ToGroups::Close(group) => lines[usize::from(group - 1)] = Line::default(),
             }
         }
         if leaves {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_keyspace::{Call, DATABASES, Home, Placement};
 use quorate_resp::{ReplyDecoder, ReplyLimits};
-use quorate_routing::{GroupSet, ToLines};
+use quorate_routing::{GroupSet, ToGroups};
 
 use super::application::{Application, OF_TRANSACTIONS};
 use super::group::{Group, Line};
@@ -168,10 +168,10 @@ impl Scene {
         let application = &mut self.applications[at];
         for order in std::mem::take(&mut application.out.lines) {
             match order {
-                ToLines::Send(group, command) => application.lines[usize::from(group - 1)]
+                ToGroups::Send(group, command) => application.lines[usize::from(group - 1)]
                     .commands
                     .extend(commands_in(&mut command.into())),
-                ToLines::Close(group) => application.lines[usize::from(group - 1)] = Line::default(),
+                ToGroups::Close(group) => application.lines[usize::from(group - 1)] = Line::default(),
             }
         }
         let (mut bytes, mut decoder) =

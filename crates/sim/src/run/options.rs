@@ -6,7 +6,7 @@ use quorate_replica::replica::LOG_MEMORY_BYTES;
 use quorate_storage::DiskBug;
 use serde::{Deserialize, Serialize};
 
-use crate::checks::ailments::Ailment;
+use crate::checks::degraded_servers::Degradation;
 use crate::run::duration;
 use crate::run::flags::Flags;
 use crate::world::prng::Prng;
@@ -34,7 +34,7 @@ const TRANSACTIONS: u64 = 0x7472_616e_7361;
 const GUESTS: u64 = 0x6775_6573_7473;
 const MEMORY: u64 = 0x6d65_6d6f_7279;
 const THREADS: u64 = 0x7468_7265_6164;
-const AILMENTS: u64 = 0x6169_6c6d_656e;
+const DEGRADATIONS: u64 = 0x6169_6c6d_656e;
 
 /// Everything that is decided before a run begins.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -208,7 +208,7 @@ pub struct FaultOptions {
     pub transfer: Option<Micros>,
     /// A trouble that one server has after the other faults, while another one restarts.
     #[serde(default)]
-    pub ailment: Option<Ailment>,
+    pub ailment: Option<Degradation>,
     pub flags: Flags,
     /// A storage bug that all disks imitate.
     #[serde(skip)]
@@ -326,11 +326,11 @@ impl Options {
             let leaves = &mut Prng::new(prng.clone().draw() ^ LEAVES);
             options.faults.leave = every(leaves, 0.7, 6 * SECOND, SECOND);
             options.change_members(&mut Prng::new(prng.clone().draw() ^ MEMBERS));
-            let ailments = &mut Prng::new(prng.clone().draw() ^ AILMENTS);
+            let ailments = &mut Prng::new(prng.clone().draw() ^ DEGRADATIONS);
             // Full memory is another reason to refuse writes.
             if ailments.chance(0.3) && options.faults.flags.memory_bytes_max.is_none() {
-                let choice = ailments.below(Ailment::ALL.len() as u64) as usize;
-                options.faults.ailment = Some(Ailment::ALL[choice]);
+                let choice = ailments.below(Degradation::ALL.len() as u64) as usize;
+                options.faults.ailment = Some(Degradation::ALL[choice]);
             }
             options.run_out_of_memory(&mut Prng::new(prng.clone().draw() ^ MEMORY));
             let threads = &mut Prng::new(prng.clone().draw() ^ THREADS);
@@ -370,7 +370,7 @@ impl Options {
     fn run_out_of_memory(&mut self, prng: &mut Prng) {
         self.faults.flags.restarts_for_snapshots = prng.chance(0.05);
         if prng.chance(0.05) && self.faults.flags.memory_bytes_max.is_none() {
-            self.faults.ailment.get_or_insert(Ailment::NoMemoryLeft);
+            self.faults.ailment.get_or_insert(Degradation::NoMemoryLeft);
         }
     }
 

@@ -5,7 +5,7 @@ mod clocks;
 
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
-use crate::checks::ailments::Ailment;
+use crate::checks::degraded_servers::Degradation;
 use crate::run::flags::Flags;
 use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::prng::Prng;
@@ -302,7 +302,7 @@ pub(super) fn long_partitions(options: &mut Options, prng: &mut Prng) {
 }
 
 /// Three servers without other faults.
-fn ailing(options: &mut Options, ailment: Ailment) {
+fn ailing(options: &mut Options, ailment: Degradation) {
     *options = options.without_faults();
     options.nodes = 3;
     options.faults_last = 3 * SECOND;
@@ -312,22 +312,22 @@ fn ailing(options: &mut Options, ailment: Ailment) {
 
 /// One server cannot reach another one.
 pub(super) fn lost_name(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::LostName);
+    ailing(options, Degradation::LostName);
 }
 
 /// The disk of the leader is full, and a server that it cannot reach restarts.
 pub(super) fn full_disk_and_cut_link(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::FullDiskAndCutLink);
+    ailing(options, Degradation::FullDiskAndCutLink);
 }
 
 /// One server has a smaller memory limit than the others, and another one restarts.
 pub(super) fn little_memory(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::LittleMemory);
+    ailing(options, Degradation::LittleMemory);
 }
 
 /// One server has no memory left.
 pub(super) fn no_memory_left(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::NoMemoryLeft);
+    ailing(options, Degradation::NoMemoryLeft);
 }
 
 /// Servers that need snapshots, and have no room for them beside their state.
@@ -338,7 +338,7 @@ pub(super) fn no_room_for_snapshots(options: &mut Options, prng: &mut Prng) {
 
 /// Each server needs long to apply its log after a start.
 pub(super) fn long_replay(options: &mut Options, _: &mut Prng) {
-    ailing(options, Ailment::LongReplay);
+    ailing(options, Degradation::LongReplay);
     options.host.log_bytes_max = NO_SNAPSHOTS;
     options.faults_last = 8 * SECOND;
     options.workload.operations_max = None;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::{
-    Client, ClientCommand, Clients, Exec, Input, Look, Numbering, Once, Order, Output, Page, SentCommand,
-    Then, bytes_of,
+    Client, ClientCommand, ClientRequest, Clients, Exec, Input, Look, Numbering, Once, Output, Page,
+    SentCommand, Then, bytes_of,
 };
 use quorate_keyspace::{Call, Command, Published, Spec, commands};
 use quorate_replica::cluster::versions::LEVEL_OF_RELEASE;
@@ -83,20 +83,20 @@ fn continues_session(words: &[Bytes]) -> bool {
 }
 
 /// `SESSION OPEN TTL <milliseconds>` or `SESSION USE`.
-fn session_command(words: &[Bytes]) -> Order {
+fn session_command(words: &[Bytes]) -> ClientRequest {
     let text = |at: usize| String::from_utf8_lossy(&words[at]).into_owned();
     let number = |at: usize| text(at).parse().expect("a number");
     if continues_session(words) {
         let session = text(2).parse().expect("a session");
         let numbering = Numbering::new(session, Seq(number(3)), Seq(number(4)));
-        return Order::Continue(Box::new(numbering), words.len() > 5);
+        return ClientRequest::Continue(Box::new(numbering), words.len() > 5);
     }
     let open = Operation::Write(LoggedWrite::OpenSession { ttl_ms: Some(number(3)) });
-    Order::Ask(Box::new((open, Then::OpenSession)))
+    ClientRequest::Ask(Box::new((open, Then::OpenSession)))
 }
 
 /// `ONCE <session> <sequence> <acknowledged> DISCARD`, or a command on the data.
-fn once_command(words: &[Bytes]) -> Order {
+fn once_command(words: &[Bytes]) -> ClientRequest {
     let text = |at: usize| String::from_utf8_lossy(&words[at]).into_owned();
     let number = |at: usize| Seq(text(at).parse().expect("a number"));
     let session = text(1).parse().expect("a session");
@@ -107,22 +107,22 @@ fn once_command(words: &[Bytes]) -> Order {
         let spec = commands::find(&words[4..]).expect("a command on the data");
         once.run(Command::Single(Call::new(0, spec, &words[5..])))
     };
-    Order::Ask(Box::new((operation, Then::Send)))
+    ClientRequest::Ask(Box::new((operation, Then::Send)))
 }
 
-fn command_of(words: &[Bytes]) -> (Order, Option<&'static Spec>) {
+fn command_of(words: &[Bytes]) -> (ClientRequest, Option<&'static Spec>) {
     let once = Ok(None);
     let command = match &words[0].to_ascii_lowercase()[..] {
-        b"multi" => Order::Multi,
-        b"exec" => Order::Exec(Box::new(Exec { once, own: Vec::new() })),
-        b"select" => Order::Select,
-        b"client" => Order::Track,
+        b"multi" => ClientRequest::Multi,
+        b"exec" => ClientRequest::Exec(Box::new(Exec { once, own: Vec::new() })),
+        b"select" => ClientRequest::Select,
+        b"client" => ClientRequest::Track,
         b"session" => session_command(words),
         b"once" => once_command(words),
-        b"subscribe" => Order::Subscribe(quorate_frontend::Kind::Channel),
+        b"subscribe" => ClientRequest::Subscribe(quorate_frontend::Kind::Channel),
         _ => {
             let spec = commands::find(words).expect("a command on the data");
-            return (Order::Data(spec), Some(spec));
+            return (ClientRequest::Data(spec), Some(spec));
         }
     };
     (command, None)
@@ -186,7 +186,7 @@ impl World {
             return Ok(());
         }
         let (order, spec) = command_of(words);
-        if matches!(order, Order::Track)
+        if matches!(order, ClientRequest::Track)
             && let Some(client) = side.clients.get_mut(from)
         {
             client.protocol = Protocol::Resp3;

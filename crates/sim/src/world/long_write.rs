@@ -2,8 +2,8 @@
 
 use quorate_raft::Position;
 use quorate_replica::Machine;
+use quorate_replica::keepalive::KeepaliveMessages;
 use quorate_replica::replica::Actions;
-use quorate_replica::signs::Signs;
 
 use crate::invariants::Violation;
 use crate::world::network::HostIndex;
@@ -11,12 +11,17 @@ use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ProcessEvent, SimEvent, World};
 
 /// Time between two signs of life of a server that works on a long write, and when they end.
-const SIGNS_EVERY: Micros = 20 * MS;
-const SIGNS_LAST: Micros = 2 * SECOND;
+const KEEPALIVES_EVERY: Micros = 20 * MS;
+const KEEPALIVES_LAST: Micros = 2 * SECOND;
 
 impl World {
     /// What a step with a long write has to say leaves the process only when the write has run. Until then, there are signs of life.
-    pub(super) fn work_long(&mut self, host: HostIndex, (signs, busy): (&Signs, Micros), actions: Actions) {
+    pub(super) fn work_long(
+        &mut self,
+        host: HostIndex,
+        (signs, busy): (&KeepaliveMessages, Micros),
+        actions: Actions,
+    ) {
         let process = self.hosts[host].process.as_mut().expect("it has just been stepped");
         let running = process.replica.machine().map_or(Position::ZERO, Machine::applied_position);
         process.lives.finished = Some(Box::new(actions));
@@ -25,9 +30,11 @@ impl World {
             return;
         }
         let (messages, life) = (signs.while_applying(running), self.hosts[host].life);
-        let times = (1..).map(|count| count * SIGNS_EVERY).take_while(|after| *after < busy.min(SIGNS_LAST));
+        let times = (1..)
+            .map(|count| count * KEEPALIVES_EVERY)
+            .take_while(|after| *after < busy.min(KEEPALIVES_LAST));
         for after in times {
-            self.schedule.after(after, SimEvent::SignsOfLife { host, life, messages: messages.clone() });
+            self.schedule.after(after, SimEvent::Keepalive { host, life, messages: messages.clone() });
         }
     }
 

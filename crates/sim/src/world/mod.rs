@@ -68,7 +68,7 @@ pub enum SimEvent {
         what: ProcessEvent,
     },
     /// While this process works on a long write, another thread of it sends these messages.
-    SignsOfLife {
+    Keepalive {
         host: HostIndex,
         life: u64,
         messages: Vec<PeerEnvelope>,
@@ -352,7 +352,7 @@ impl World {
                 self.link_down(host, peer);
             }
             SimEvent::LinkDown { .. } => {}
-            SimEvent::SignsOfLife { host, life, messages } => {
+            SimEvent::Keepalive { host, life, messages } => {
                 if self.hosts[host].alive(life).is_some() {
                     self.send_all(host, messages)?;
                 }

@@ -10,7 +10,7 @@ use quorate_replica::Event;
 use quorate_replica::machine::entry;
 use quorate_replica::replica::{Actions, Config};
 use quorate_replica::write_marks::WriteMarks;
-use quorate_storage::{Folder, HeldWrites, Past, ProcessRecord, WritePlace};
+use quorate_storage::{Folder, Past, ProcessRecord, QuarantinedWrites, WritePlace};
 use serde::{Deserialize, Serialize};
 
 use crate::invariants::Violation;
@@ -107,7 +107,7 @@ pub(crate) struct Life {
     /// It waits for the watchdog.
     pub(crate) is_blocked: bool,
     /// Writes that it must not run, about to be written.
-    pub(crate) storing_held: Option<HeldWrites>,
+    pub(crate) storing_held: Option<QuarantinedWrites>,
     /// The actions of a step whose long write is still running.
     pub(crate) finished: Option<Box<Actions>>,
 }

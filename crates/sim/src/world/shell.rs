@@ -18,9 +18,11 @@ use quorate_replica::sabotage::{take_read_work, take_scripts};
 use quorate_replica::transfer::snapshot_worker;
 use quorate_replica::wire::{self, IdentityMessage, PeerEnvelope, PeerMessage};
 use quorate_storage::identity::IDENTITY_FILE;
-use quorate_storage::{Folder, FolderConfig, HeldWrites, Identity, Incarnation, KnownBoots, SnapshotReader};
+use quorate_storage::{
+    Folder, FolderConfig, Identity, Incarnation, KnownBoots, QuarantinedWrites, SnapshotReader,
+};
 
-use crate::checks::ailments::Ailment;
+use crate::checks::degraded_servers::Degradation;
 use crate::invariants::{Invariants, Violation, answered};
 use crate::report::timeline::Kind;
 use crate::report::trace_format::PeerText;
@@ -177,7 +179,7 @@ impl World {
         if self.options.host.script_lasts > 0 {
             // The small scripts of the simulator count as long.
             config.apply_bytes_max = 1;
-        } else if self.options.faults.ailment == Some(Ailment::LongReplay) {
+        } else if self.options.faults.ailment == Some(Degradation::LongReplay) {
             // One entry in each step. None of them is so large that the next step rests.
             config.apply_bytes_max = 64;
         }
@@ -473,7 +475,7 @@ impl World {
         &mut self,
         host: HostIndex,
         identity: Option<Identity>,
-        (starts, held): (Option<KnownBoots>, Option<HeldWrites>),
+        (starts, held): (Option<KnownBoots>, Option<QuarantinedWrites>),
         anew: Option<Identity>,
     ) {
         let process = self.hosts[host].process.as_mut().expect("it has just been stepped");

@@ -1,6 +1,6 @@
 //! The writes of a bundle, byte for byte. The table is in `entry.rs`.
 
-mod moves;
+mod migrations;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -147,9 +147,9 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u8(WRITE_END_IMPORT);
             out.put_u64_le(*number);
         }
-        LoggedWrite::Move(step) => {
+        LoggedWrite::Migration(step) => {
             out.put_u8(WRITE_MOVE);
-            moves::put(out, step);
+            migrations::put(out, step);
         }
         LoggedWrite::NoteArchive { stored_ms } => {
             out.put_u8(WRITE_NOTE_ARCHIVE);
@@ -183,7 +183,7 @@ fn write_length_hint(caller: &Caller, write: &LoggedWrite) -> usize {
             | LoggedWrite::NoteArchive { .. }
             | LoggedWrite::ForgetArchive
             | LoggedWrite::KeepAlive => 13,
-            LoggedWrite::ChangeUsers(_) | LoggedWrite::Move(_) => 256,
+            LoggedWrite::ChangeUsers(_) | LoggedWrite::Migration(_) => 256,
             LoggedWrite::Refused { .. } | LoggedWrite::Skipped { .. } => REFUSED_BYTES_MAX,
         }
 }
@@ -263,7 +263,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
             Ok(LoggedWrite::JoinImport { session, number, databases: reader.u16()? })
         }
         WRITE_END_IMPORT => Ok(LoggedWrite::EndImport { number: reader.u64()? }),
-        WRITE_MOVE => Ok(LoggedWrite::Move(Box::new(moves::parse(reader)?))),
+        WRITE_MOVE => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),

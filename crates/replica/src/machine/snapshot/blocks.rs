@@ -6,17 +6,17 @@ use std::vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use quorate_keyspace::history::Chunk;
-use quorate_keyspace::load::{DatabaseHead, ShardImage};
+use quorate_keyspace::load::{DatabaseHead, KeyTableSnapshot};
 use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
 use super::{
     HAS_CHANGES, HAS_DEADLINE, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS,
-    HAS_USERS, IMAGE_FORMAT, Image, KIND_SHIFT, have_refusals,
+    HAS_USERS, KIND_SHIFT, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
 use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES};
 use crate::command::SessionKey;
 use crate::machine::archive::ArchiveMark;
-use crate::machine::clients::{Client, ClientShard};
+use crate::machine::clients::{Client, ClientTable};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
 use crate::machine::replies::Recorded;
@@ -26,30 +26,30 @@ use crate::machine::session::GatewaySession;
 pub struct Blocks {
     buffer: BytesMut,
     block_bytes: usize,
-    clients: Walk<Arc<ClientShard>>,
+    clients: Walk<Arc<ClientTable>>,
     databases: Walk<DatabaseHead>,
     changes: Walk<Arc<Chunk>>,
-    keys: Walk<ShardImage>,
+    keys: Walk<KeyTableSnapshot>,
 }
 
 impl Blocks {
-    pub(super) fn new(image: Image, block_bytes: usize) -> Self {
+    pub(super) fn new(snapshot: MachineSnapshot, block_bytes: usize) -> Self {
         let mut buffer = BytesMut::new();
-        put_head(&mut buffer, &image);
-        for (key, gateway) in &image.gateways {
+        put_head(&mut buffer, &snapshot);
+        for (key, gateway) in &snapshot.gateways {
             put_gateway(&mut buffer, *key, gateway);
         }
-        let put = match (image.users.changes() > 0, have_refusals(image.level)) {
+        let put = match (snapshot.users.changes() > 0, have_refusals(snapshot.level)) {
             (true, true) => put_clients::<true, true>,
             (true, false) => put_clients::<true, false>,
             (false, true) => put_clients::<false, true>,
             (false, false) => put_clients::<false, false>,
         };
-        let clients = Walk::new(image.clients.into_shards(), put);
-        let databases = Walk::new(image.keyspace.heads, put_database);
-        let changes = if has_changes(image.level) { image.keyspace.changes } else { Vec::new() };
+        let clients = Walk::new(snapshot.clients.into_tables(), put);
+        let databases = Walk::new(snapshot.keyspace.heads, put_database);
+        let changes = if has_changes(snapshot.level) { snapshot.keyspace.changes } else { Vec::new() };
         let changes = Walk::new(changes, put_changes);
-        let keys = Walk::new(image.keyspace.shards, put_keys);
+        let keys = Walk::new(snapshot.keyspace.key_tables, put_keys);
         Self { buffer, block_bytes, clients, databases, changes, keys }
     }
 }
@@ -69,7 +69,7 @@ impl Iterator for Blocks {
 
 /// Encodes the records of all shards. Can stop after any record and continue there.
 struct Walk<S> {
-    shards: vec::IntoIter<S>,
+    key_tables: vec::IntoIter<S>,
     current: Option<S>,
     /// How many records of the current shard are encoded.
     done: usize,
@@ -79,32 +79,32 @@ struct Walk<S> {
 }
 
 impl<S> Walk<S> {
-    fn new(shards: Vec<S>, put: fn(&S, usize, &mut BytesMut, usize) -> usize) -> Self {
-        Self { shards: shards.into_iter(), current: None, done: 0, put }
+    fn new(key_tables: Vec<S>, put: fn(&S, usize, &mut BytesMut, usize) -> usize) -> Self {
+        Self { key_tables: key_tables.into_iter(), current: None, done: 0, put }
     }
 
     /// Encodes records until the buffer has `enough` bytes or no records are left.
     fn fill(&mut self, out: &mut BytesMut, enough: usize) {
         while out.len() < enough {
-            let Some(shard) = self.current.take().or_else(|| self.shards.next()) else { return };
-            self.done += (self.put)(&shard, self.done, out, enough);
+            let Some(key_table) = self.current.take().or_else(|| self.key_tables.next()) else { return };
+            self.done += (self.put)(&key_table, self.done, out, enough);
             if out.len() < enough {
                 self.done = 0;
             } else {
-                self.current = Some(shard);
+                self.current = Some(key_table);
             }
         }
     }
 }
 
 fn put_clients<const HAVE_OWNERS: bool, const HAVE_REFUSALS: bool>(
-    shard: &Arc<ClientShard>,
+    key_table: &Arc<ClientTable>,
     skip: usize,
     out: &mut BytesMut,
     enough: usize,
 ) -> usize {
     let mut count = 0;
-    for (key, client) in shard.iter().skip(skip) {
+    for (key, client) in key_table.iter().skip(skip) {
         put_key(out, *key);
         if HAVE_OWNERS {
             let owner = client.owner.as_ref().map_or(&[][..], |owner| &owner.0);
@@ -129,10 +129,10 @@ fn put_database(head: &DatabaseHead, skip: usize, out: &mut BytesMut, _: usize) 
     put_number(out, head.emptied);
     put_number(out, head.removed.len() as u64);
     let mut before = 0;
-    for (shard, version) in &head.removed {
-        put_number(out, u64::from(shard - before));
+    for (key_table, version) in &head.removed {
+        put_number(out, u64::from(key_table - before));
         put_number(out, *version);
-        before = *shard;
+        before = *key_table;
     }
     1
 }
@@ -153,13 +153,13 @@ fn put_changes(changes: &Arc<Chunk>, skip: usize, out: &mut BytesMut, _: usize) 
     1
 }
 
-fn put_keys(shard: &ShardImage, skip: usize, out: &mut BytesMut, enough: usize) -> usize {
+fn put_keys(key_table: &KeyTableSnapshot, skip: usize, out: &mut BytesMut, enough: usize) -> usize {
     let mut count = 0;
-    for value in shard.records(skip) {
+    for value in key_table.records(skip) {
         let meta = value.meta();
         let kind = value.kind().map_or(0, |kind| kind as u8);
         let has_deadline = if meta.deadline_ms == 0 { 0 } else { HAS_DEADLINE };
-        out.put_u8(shard.database | has_deadline | kind << KIND_SHIFT);
+        out.put_u8(key_table.database | has_deadline | kind << KIND_SHIFT);
         put_number(out, meta.version);
         if meta.deadline_ms != 0 {
             put_number(out, meta.deadline_ms);
@@ -168,7 +168,7 @@ fn put_keys(shard: &ShardImage, skip: usize, out: &mut BytesMut, enough: usize) 
         out.put_slice(value.key());
         put_number(out, value.len() as u64);
         out.reserve(value.len());
-        value.write_to(shard.seed, |piece| out.put_slice(piece));
+        value.write_to(key_table.seed, |piece| out.put_slice(piece));
         count += 1;
         if out.len() >= enough {
             break;
@@ -177,25 +177,25 @@ fn put_keys(shard: &ShardImage, skip: usize, out: &mut BytesMut, enough: usize) 
     count
 }
 
-fn put_head(out: &mut BytesMut, image: &Image) {
-    put_number(out, IMAGE_FORMAT);
-    out.put_u128_le(image.cluster.get());
-    put_number(out, image.position.term.0);
-    put_number(out, image.position.index.0);
-    out.put_u64_le(image.digest);
-    put_number(out, image.now_ms);
-    out.put_u64_le(image.keyspace.seed);
-    put_number(out, image.keyspace.version);
-    let has_limits = if image.limits.is_some() { HAS_LIMITS } else { 0 };
-    let has_membership = if image.membership.is_some() { HAS_MEMBERSHIP } else { 0 };
-    let has_users = if image.users.changes() > 0 { HAS_USERS } else { 0 };
-    let has_level = if image.level > LEVEL_FIRST { HAS_LEVEL } else { 0 };
-    let has_scripts = if image.keyspace.scripts.is_empty() { 0 } else { HAS_SCRIPTS };
-    let has_changes = if has_changes(image.level) { HAS_CHANGES } else { 0 };
-    let import = image.import.as_ref().map(Import::to_bytes);
-    let import = import.or_else(|| (!image.moves.is_empty()).then(|| image.moves.to_bytes()));
+fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {
+    put_number(out, MACHINE_SNAPSHOT_FORMAT);
+    out.put_u128_le(snapshot.cluster.get());
+    put_number(out, snapshot.position.term.0);
+    put_number(out, snapshot.position.index.0);
+    out.put_u64_le(snapshot.digest);
+    put_number(out, snapshot.now_ms);
+    out.put_u64_le(snapshot.keyspace.seed);
+    put_number(out, snapshot.keyspace.version);
+    let has_limits = if snapshot.limits.is_some() { HAS_LIMITS } else { 0 };
+    let has_membership = if snapshot.membership.is_some() { HAS_MEMBERSHIP } else { 0 };
+    let has_users = if snapshot.users.changes() > 0 { HAS_USERS } else { 0 };
+    let has_level = if snapshot.level > LEVEL_FIRST { HAS_LEVEL } else { 0 };
+    let has_scripts = if snapshot.keyspace.scripts.is_empty() { 0 } else { HAS_SCRIPTS };
+    let has_changes = if has_changes(snapshot.level) { HAS_CHANGES } else { 0 };
+    let import = snapshot.import.as_ref().map(Import::to_bytes);
+    let import = import.or_else(|| (!snapshot.moves.is_empty()).then(|| snapshot.moves.to_bytes()));
     let has_import = if import.is_some() { HAS_IMPORT } else { 0 };
-    let has_group = if image.placement.is_alone() { 0 } else { HAS_GROUP };
+    let has_group = if snapshot.placement.is_alone() { 0 } else { HAS_GROUP };
     out.put_u8(
         has_group
             | has_limits
@@ -206,24 +206,24 @@ fn put_head(out: &mut BytesMut, image: &Image) {
             | has_changes
             | has_import,
     );
-    for limit in image.limits.iter().flat_map(StateLimits::fields) {
+    for limit in snapshot.limits.iter().flat_map(StateLimits::fields) {
         put_number(out, limit);
     }
-    if let Some(membership) = &image.membership {
+    if let Some(membership) = &snapshot.membership {
         let bytes = membership.to_bytes();
         put_number(out, bytes.len() as u64);
         out.put_slice(&bytes);
     }
     if has_users != 0 {
-        let bytes = image.users.to_bytes();
+        let bytes = snapshot.users.to_bytes();
         put_number(out, bytes.len() as u64);
         out.put_slice(&bytes);
     }
     if has_level != 0 {
-        put_number(out, u64::from(image.level));
+        put_number(out, u64::from(snapshot.level));
     }
     if has_scripts != 0 {
-        let bytes = image.keyspace.scripts.to_bytes(image.level);
+        let bytes = snapshot.keyspace.scripts.to_bytes(snapshot.level);
         put_number(out, bytes.len() as u64);
         out.put_slice(&bytes);
     }
@@ -232,12 +232,12 @@ fn put_head(out: &mut BytesMut, image: &Image) {
         out.put_slice(&bytes);
     }
     if has_group != 0 {
-        out.put_slice(&[image.placement.group(), image.placement.groups()]);
+        out.put_slice(&[snapshot.placement.group(), snapshot.placement.groups()]);
     }
-    if image.level >= LEVEL_OF_ARCHIVES {
-        put_archive(out, image.archive);
+    if snapshot.level >= LEVEL_OF_ARCHIVES {
+        put_archive(out, snapshot.archive);
     }
-    let Image { gateways, clients, keyspace, .. } = image;
+    let MachineSnapshot { gateways, clients, keyspace, .. } = snapshot;
     if has_changes != 0 {
         put_number(out, keyspace.changes.len() as u64);
     }

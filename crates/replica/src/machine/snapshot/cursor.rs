@@ -7,7 +7,7 @@ use quorate_keyspace::Placement;
 use quorate_keyspace::collection::LOADED_BYTES_MAX;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::view::STRING_VALUES;
-use quorate_keyspace::{DATABASES, Kind, Meta, Reply, SHARDS};
+use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
 use quorate_raft::NodeId;
 
 use super::{HAS_DEADLINE, KIND_SHIFT};
@@ -16,7 +16,7 @@ use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::{IMPORT_BYTES_MAX, Import};
-use crate::machine::moves::{MOVES_BYTES_MAX, Moves};
+use crate::machine::migrations::{MOVES_BYTES_MAX, Migrations};
 use crate::machine::replies::{Recorded, Replies};
 use crate::machine::session::GatewaySession;
 use crate::machine::users::{USER_NAME_BYTES_MAX, USERS_BYTES_MAX, Users};
@@ -119,11 +119,11 @@ impl<'a> Cursor<'a> {
         let mut last = None;
         for _ in 0..self.number()? {
             let step = self.number()?;
-            let shard = last.map_or(Some(step), |last: u64| last.checked_add(step).filter(|_| step > 0));
-            let shard = shard.filter(|shard| *shard < SHARDS as u64);
-            let shard = shard.ok_or(Stop::Wrong("the shards of a database are not in order"))?;
-            last = Some(shard);
-            removed.push((shard as u16, self.number()?));
+            let key_table = last.map_or(Some(step), |last: u64| last.checked_add(step).filter(|_| step > 0));
+            let key_table = key_table.filter(|key_table| *key_table < KEY_TABLES as u64);
+            let key_table = key_table.ok_or(Stop::Wrong("the shards of a database are not in order"))?;
+            last = Some(key_table);
+            removed.push((key_table as u16, self.number()?));
         }
         Ok(DatabaseHead { number, emptied, removed })
     }
@@ -224,9 +224,9 @@ impl<'a> Cursor<'a> {
         Users::parse(&Bytes::copy_from_slice(bytes)).map_err(|malformed| Stop::Wrong(malformed.0))
     }
 
-    pub(super) fn moves(&mut self) -> Result<Moves, Stop> {
+    pub(super) fn moves(&mut self) -> Result<Migrations, Stop> {
         let bytes = self.bytes(MOVES_BYTES_MAX, "the moves are too large")?;
-        Moves::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))
+        Migrations::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))
     }
 
     pub(super) fn client(&mut self, has_owner: bool, has_refusal: bool) -> Result<Open, Stop> {

@@ -4,7 +4,7 @@
 use quorate_raft::Position;
 use quorate_storage::ClusterId;
 
-use super::IMAGE_FORMAT;
+use super::MACHINE_SNAPSHOT_FORMAT;
 use super::load_worker::LoadWorker;
 use super::splitter::Splitter;
 use crate::machine::Machine;
@@ -22,7 +22,7 @@ pub enum LoadError {
     },
     /// A newer version of the program wrote the state.
     #[error(
-        "the state in the snapshot has format {found}, but this program reads only format {IMAGE_FORMAT}: \
+        "the state in the snapshot has format {found}, but this program reads only format {MACHINE_SNAPSHOT_FORMAT}: \
          use a newer version"
     )]
     NewerFormat {

@@ -18,15 +18,15 @@ use super::load_worker::{self, LoadWorker};
 use super::loader::LoadError;
 use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
-    IMAGE_FORMAT, MEMBERSHIP_BYTES_MAX,
+    MACHINE_SNAPSHOT_FORMAT, MEMBERSHIP_BYTES_MAX,
 };
-use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MOVES};
+use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES, LEVEL_OF_MIGRATIONS};
 use crate::command::{Seq, SessionKey};
 use crate::machine::Machine;
 use crate::machine::archive::ArchiveMark;
 use crate::machine::entry::StateLimits;
 use crate::machine::import::Import;
-use crate::machine::moves::Moves;
+use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
 use crate::machine::users::Users;
 
@@ -78,7 +78,7 @@ struct Head {
     level: u16,
     scripts: Arc<Scripts>,
     import: Option<Import>,
-    moves: Moves,
+    moves: Migrations,
     placement: Placement,
     archive: ArchiveMark,
 }
@@ -318,7 +318,7 @@ impl Splitter {
     /// Reads the format, and the cluster and position of the state.
     fn check_origin(&self, cursor: &mut Cursor<'_>) -> Result<(), Stop> {
         match cursor.number()? {
-            IMAGE_FORMAT => {}
+            MACHINE_SNAPSHOT_FORMAT => {}
             0 => return Err(Stop::Wrong("there is no format 0")),
             found => return Err(Stop::Error(LoadError::NewerFormat { found })),
         }
@@ -364,9 +364,9 @@ impl Splitter {
             scripts = Arc::new(Scripts::parse(bytes).ok_or(Stop::Wrong("the scripts are malformed"))?);
         }
         let (import, moves) = match contents & HAS_IMPORT != 0 {
-            false => (None, Moves::default()),
-            true if level >= LEVEL_OF_MOVES => (None, cursor.moves()?),
-            true => (Some(cursor.import()?), Moves::default()),
+            false => (None, Migrations::default()),
+            true if level >= LEVEL_OF_MIGRATIONS => (None, cursor.moves()?),
+            true => (Some(cursor.import()?), Migrations::default()),
         };
         let placement = if contents & HAS_GROUP == 0 { Placement::ALONE } else { cursor.placement()? };
         let archive = if level < LEVEL_OF_ARCHIVES { ArchiveMark::default() } else { cursor.archive()? };

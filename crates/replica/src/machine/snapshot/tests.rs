@@ -171,7 +171,7 @@ fn by_default<const N: usize>(writes: [Write; N]) -> Vec<(&'static str, Write)> 
 }
 
 fn encode(machine: &Machine, block_bytes: usize) -> Vec<Bytes> {
-    Blocks::new(machine.image(), block_bytes).collect()
+    Blocks::new(machine.snapshot(), block_bytes).collect()
 }
 
 fn load_at<'a>(position: Position, blocks: impl IntoIterator<Item = &'a [u8]>) -> Result<Machine, LoadError> {
@@ -356,7 +356,7 @@ proptest! {
             history.step(step);
         }
         let expected = encode(&history.machine, block_bytes);
-        let mut blocks = Blocks::new(history.machine.image(), block_bytes);
+        let mut blocks = Blocks::new(history.machine.snapshot(), block_bytes);
         let mut seen = Vec::new();
         for step in after {
             history.step(step);
@@ -511,7 +511,7 @@ fn a_large_value_spans_several_blocks() {
     let value = Bytes::from((0..3_500_000u32).map(|at| (at % 251) as u8).collect::<Vec<_>>());
     let command = Command::of(&[b"set", b"k", &value]).unwrap();
     history.step(Step::Run(0, 1, by_default([Write::Plain(command)])));
-    let blocks: Vec<_> = history.machine.image().blocks().collect();
+    let blocks: Vec<_> = history.machine.snapshot().blocks().collect();
     assert_eq!(
         blocks.iter().map(|block| block.len() == BLOCK_BYTES_MAX).collect::<Vec<_>>(),
         [true, true, true, false]
@@ -534,10 +534,10 @@ fn a_small_state_makes_a_small_file() {
             by_default([Write::Once(0, seq, seq - 1, put(b"x", b"800", false))]),
         ));
     }
-    let image = history.machine.image();
-    let (position, digest) = (image.position(), image.digest());
+    let snapshot = history.machine.snapshot();
+    let (position, digest) = (snapshot.position(), snapshot.digest());
     let mut writer = SnapshotWriter::create(Arc::new(SimDisk::new()), cluster(), position).unwrap();
-    for block in image.blocks() {
+    for block in snapshot.blocks() {
         writer.block(&block).unwrap();
     }
     let bytes = writer.finish(digest).unwrap().bytes();

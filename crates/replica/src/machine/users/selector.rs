@@ -150,7 +150,7 @@ impl Selector {
     }
 
     /// The price of [`Selector::check`].
-    pub(super) fn price_ns(&self, action: &Action<'_>, keys: &[(&[u8], Access)]) -> u64 {
+    pub(super) fn cost_ns(&self, action: &Action<'_>, keys: &[(&[u8], Access)]) -> u64 {
         let characters =
             |patterns: &mut dyn Iterator<Item = &Box<[u8]>>| patterns.map(|it| it.len() + 1).sum();
         let of_keys = match self.keys.len() {
@@ -161,11 +161,11 @@ impl Selector {
             ..=FEW_RULES => characters(&mut self.channels.iter()),
             _ => self.compiled().channels.characters(),
         };
-        let price = |characters: usize, length: usize| {
-            NAME_NS + if characters == 0 { 0 } else { Patterns::price_ns(characters, length) }
+        let cost = |characters: usize, length: usize| {
+            NAME_NS + if characters == 0 { 0 } else { Patterns::cost_ns(characters, length) }
         };
-        let keys: u64 = keys.iter().map(|(key, _)| price(of_keys, key.len())).sum();
-        let channels: u64 = action.channels.iter().map(|channel| price(of_channels, channel.len())).sum();
+        let keys: u64 = keys.iter().map(|(key, _)| cost(of_keys, key.len())).sum();
+        let channels: u64 = action.channels.iter().map(|channel| cost(of_channels, channel.len())).sum();
         COMMAND_NS + keys + channels
     }
 

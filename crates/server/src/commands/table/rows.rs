@@ -5,8 +5,8 @@ use quorate_keyspace::{Categories, Flags, Spec};
 
 use super::Handler;
 use crate::commands::{
-    acl, backup, channels, configuration, connection, documentation, import, info, insight, members, monitor,
-    moving, scripting, server, servers, session, tracking, transaction,
+    acl, backup, channels, configuration, connection, diagnostics, documentation, import, info,
+    maintenance_notices, members, monitor, scripting, server, servers, session, tracking, transaction,
 };
 
 /// A command with the function that runs it.
@@ -146,7 +146,7 @@ pub(super) static ROWS: &[Row] = &[
         .about("[TYPE type] [ID client-id [client-id ...]]", "Describes all connections."),
     row("connection", ADMIN, "client|no-evict", 3, "7.0.0", connection::client_no_evict)
         .about("ON | OFF", "Protects the connection when clients use too much memory."),
-    row("connection", SLOW, "client|maint_notifications", -3, OURS, moving::client_maint_notifications)
+    row("connection", SLOW, "client|maint_notifications", -3, OURS, maintenance_notices::client_maint_notifications)
         .about(
             "ON | OFF [moving-endpoint-type type]",
             "Tells the client before this server stops where it should go.",
@@ -317,26 +317,26 @@ pub(super) static ROWS: &[Row] = &[
     ),
     row("server", MEMBERS, "members|transfer", -2, OURS, members::transfer)
         .about("[id] [FORCE]", "Transfers leadership to another member."),
-    row("server", ADMIN, "latency|doctor", 2, "2.8.13", insight::doctor)
+    row("server", ADMIN, "latency|doctor", 2, "2.8.13", diagnostics::doctor)
         .about("", "Lists the problems that this server knows."),
-    row("server", ADMIN, "latency|histogram", -2, "7.0.0", insight::histogram)
+    row("server", ADMIN, "latency|histogram", -2, "7.0.0", diagnostics::histogram)
         .about("[command [command ...]]", "Returns how long commands take on this server."),
-    row("server", ADMIN, "latency|history", 3, "2.8.13", insight::history)
+    row("server", ADMIN, "latency|history", 3, "2.8.13", diagnostics::history)
         .about("event", "Returns when commands were slow, and how long."),
-    row("server", ADMIN, "latency|latest", 2, "2.8.13", insight::latest)
+    row("server", ADMIN, "latency|latest", 2, "2.8.13", diagnostics::latest)
         .about("", "Returns the latest slow command."),
-    row("server", CHANGES, "latency|reset", -2, "2.8.13", insight::reset)
+    row("server", CHANGES, "latency|reset", -2, "2.8.13", diagnostics::reset)
         .about("[event [event ...]]", "Forgets the slow commands, as SLOWLOG RESET."),
-    row("server", FAST, "lolwut", -1, "5.0.0", insight::lolwut)
+    row("server", FAST, "lolwut", -1, "5.0.0", diagnostics::lolwut)
         .also(Categories::READ)
         .about("[VERSION version]", "Shows how many servers must agree."),
-    row("server", SLOW, "memory|doctor", 2, "4.0.0", insight::doctor)
+    row("server", SLOW, "memory|doctor", 2, "4.0.0", diagnostics::doctor)
         .about("", "Lists the problems that this server knows."),
-    row("server", SLOW, "memory|purge", 2, "4.0.0", insight::memory_purge)
+    row("server", SLOW, "memory|purge", 2, "4.0.0", diagnostics::memory_purge)
         .about("", "Has no effect: memory is returned by itself."),
-    row("server", SLOW, "memory|stats", 2, "4.0.0", insight::memory_stats)
+    row("server", SLOW, "memory|stats", 2, "4.0.0", diagnostics::memory_stats)
         .about("", "Describes how this server uses memory."),
-    row("server", ADMIN, "module|list", 2, "4.0.0", insight::modules)
+    row("server", ADMIN, "module|list", 2, "4.0.0", diagnostics::modules)
         .about("", "Returns nothing: there are no modules."),
     row(
         "server",

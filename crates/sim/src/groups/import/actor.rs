@@ -1,9 +1,9 @@
 //! One run of a command, request by request.
 
-use quorate_cutover::{Act, Answer, Command, GroupStep, Move, Phase, Progress, Run};
+use quorate_cutover::{Act, Answer, Command, GroupStep, Migration, Phase, Progress, Run};
 use quorate_raft::sabotage::is_on;
 use quorate_replica::command::{Reply, SessionKey};
-use quorate_replica::machine::moves::{MoveStep, RUN_IDLE_MS_MAX, RunName};
+use quorate_replica::machine::migrations::{MigrationStep, RUN_IDLE_MS_MAX, RunName};
 
 use super::Clusters;
 
@@ -15,9 +15,9 @@ enum Stage {
     /// The first group has answered this act. The second one is asked, …
     LookAtSecond(Act),
     /// … then the first one again, …
-    LookAtFirst(Act, Option<Move>),
+    LookAtFirst(Act, Option<Migration>),
     /// … and then the second one gets its step.
-    Step(Act, MoveStep),
+    Step(Act, MigrationStep),
     /// This group gets the numbers up to this position of the old cluster; in place of all that it has, if that is true.
     Write(Act, usize, (usize, bool)),
 }
@@ -91,11 +91,13 @@ impl Actor {
             (self.sessions[0].0, self.name(self.run.number()), clusters.old.numbers().len());
         let (number, from) = self.run.state().map_or((0, Phase::Copying), |now| (now.number, now.phase));
         let step = match act {
-            Act::Look => MoveStep::Look,
-            Act::Begin => MoveStep::Begin { session, run, databases: 1, replaces: false },
-            Act::Join { after } | Act::Rejoin { after } => MoveStep::Join { session, number, after, run },
+            Act::Look => MigrationStep::Look,
+            Act::Begin => MigrationStep::Begin { session, run, databases: 1, replaces: false },
+            Act::Join { after } | Act::Rejoin { after } => {
+                MigrationStep::Join { session, number, after, run }
+            }
             Act::Change(next) => {
-                MoveStep::Change { number, run: run.number, from, next, databases: 0, note: None }
+                MigrationStep::Change { number, run: run.number, from, next, databases: 0, note: None }
             }
             Act::Receive => return Ok(Some(Answer::HasChanges(self.receive(clusters)))),
             Act::Copy => return self.go_on(Stage::Write(act, 0, (length, true))),
@@ -142,19 +144,19 @@ impl Actor {
     fn align(
         &mut self,
         act: Act,
-        own: Option<&Move>,
+        own: Option<&Migration>,
         clusters: &Clusters,
     ) -> Result<Option<Answer>, Failure> {
         let (first, run, session) = (clusters.groups[0].state(), self.run.number(), self.sessions[1].0);
         let step = GroupStep::next(first.as_ref(), own, run, matches!(self.command, Command::Abort { .. }));
         let step = match (step.map_err(|_| "the groups are out of step")?, &first, own) {
             (Some(GroupStep::Begin), Some(first), _) => {
-                MoveStep::Begin { session, run: self.name(first.number), databases: 1, replaces: false }
+                MigrationStep::Begin { session, run: self.name(first.number), databases: 1, replaces: false }
             }
             (Some(GroupStep::Join), _, Some(own)) => {
-                MoveStep::Join { session, number: own.number, after: own.run, run: self.name(run) }
+                MigrationStep::Join { session, number: own.number, after: own.run, run: self.name(run) }
             }
-            (Some(GroupStep::Change(next)), _, Some(own)) => MoveStep::Change {
+            (Some(GroupStep::Change(next)), _, Some(own)) => MigrationStep::Change {
                 number: own.number,
                 run: own.run,
                 from: own.phase,

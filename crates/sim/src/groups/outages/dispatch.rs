@@ -2,7 +2,7 @@
 //! that the applications, relays and routers of this scene use.
 
 use bytes::Bytes;
-use quorate_frontend::{Client, Clients, ConnectionId, Exec, Kind, Numbering, Once, Order, Then};
+use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
 use quorate_keyspace::{Call, Command, commands};
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::command::{Operation, ReplyError, Seq, SessionId};
@@ -17,7 +17,7 @@ pub(super) const SESSION_FACTOR: u64 = 20;
 pub(super) enum Handling {
     /// The server knows the answer.
     Answer(Vec<u8>),
-    Order(Order),
+    ClientRequest(ClientRequest),
 }
 
 /// # Errors
@@ -32,24 +32,26 @@ pub(super) fn handling_of(
     let (name, is_subscriber) = (text(&words[0]).to_ascii_lowercase(), clients.channels().count(from) > 0);
     let order = match name.as_str() {
         "ping" => return Ok(Handling::Answer(pong(words.get(1), is_subscriber))),
-        "subscribe" => Order::Subscribe(Kind::Channel),
-        "ssubscribe" => Order::Subscribe(Kind::Shard),
-        "unsubscribe" => Order::Unsubscribe(Kind::Channel),
-        "sunsubscribe" => Order::Unsubscribe(Kind::Shard),
+        "subscribe" => ClientRequest::Subscribe(Kind::Channel),
+        "ssubscribe" => ClientRequest::Subscribe(Kind::Shard),
+        "unsubscribe" => ClientRequest::Unsubscribe(Kind::Channel),
+        "sunsubscribe" => ClientRequest::Unsubscribe(Kind::Shard),
         _ if is_subscriber => return Err(format!("ERR Can't execute '{name}' in this context")),
-        "multi" => Order::Multi,
-        "exec" => Order::Exec(Box::new(Exec { once: Ok(None), own: Vec::new() })),
-        "discard" => Order::Discard,
-        "unwatch" => Order::Unwatch,
-        "select" => Order::Select,
+        "multi" => ClientRequest::Multi,
+        "exec" => ClientRequest::Exec(Box::new(Exec { once: Ok(None), own: Vec::new() })),
+        "discard" => ClientRequest::Discard,
+        "unwatch" => ClientRequest::Unwatch,
+        "select" => ClientRequest::Select,
         "session" if level < LEVEL_MAX => {
             return Err("TRYAGAIN this server does not know the data yet".to_owned());
         }
         "session" => session_order(words, client)?,
         "once" => once_order(words, client)?,
-        _ => Order::Data(commands::find(words).ok_or_else(|| format!("ERR unknown command '{name}'"))?),
+        _ => {
+            ClientRequest::Data(commands::find(words).ok_or_else(|| format!("ERR unknown command '{name}'"))?)
+        }
     };
-    Ok(Handling::Order(order))
+    Ok(Handling::ClientRequest(order))
 }
 
 fn pong(word: Option<&Bytes>, is_subscriber: bool) -> Vec<u8> {
@@ -70,11 +72,11 @@ fn session(word: &[u8]) -> Result<SessionId, String> {
     text(word).parse().map_err(|_| ReplyError::SessionExpired.to_string())
 }
 
-fn ask(operation: Operation, then: Then) -> Order {
-    Order::Ask(Box::new((operation, then)))
+fn ask(operation: Operation, then: Then) -> ClientRequest {
+    ClientRequest::Ask(Box::new((operation, then)))
 }
 
-fn session_order(words: &[Bytes], client: &Client) -> Result<Order, String> {
+fn session_order(words: &[Bytes], client: &Client) -> Result<ClientRequest, String> {
     Ok(match &words[1].to_ascii_lowercase()[..] {
         b"open" => {
             let ttl_ms = Some(number(&words[3]) / SESSION_FACTOR);
@@ -90,23 +92,26 @@ fn session_order(words: &[Bytes], client: &Client) -> Result<Order, String> {
         }
         b"at" => {
             let numbering = client.numbering_at(Seq(number(&words[2])));
-            Order::Continue(Box::new(numbering.ok_or("ERR SESSION AT must follow SESSION USE")?), false)
+            ClientRequest::Continue(
+                Box::new(numbering.ok_or("ERR SESSION AT must follow SESSION USE")?),
+                false,
+            )
         }
         b"use" => {
             let numbering =
                 Numbering::new(session(&words[2])?, Seq(number(&words[3])), Seq(number(&words[4])));
-            Order::Continue(Box::new(numbering), words.len() > 5)
+            ClientRequest::Continue(Box::new(numbering), words.len() > 5)
         }
         other => return Err(format!("ERR unknown subcommand '{}'", text(other))),
     })
 }
 
 /// `ONCE <session> <sequence> <acknowledged> <command> …`.
-fn once_order(words: &[Bytes], client: &Client) -> Result<Order, String> {
+fn once_order(words: &[Bytes], client: &Client) -> Result<ClientRequest, String> {
     let (seq, acknowledged) = (Seq(number(&words[2])), Seq(number(&words[3])));
     let once = session(&words[1]).map(|session| Once { session, seq, acknowledged, is_counted: false });
     Ok(match &words[4].to_ascii_lowercase()[..] {
-        b"exec" => Order::Exec(Box::new(Exec { once: once.map(Some), own: Vec::new() })),
+        b"exec" => ClientRequest::Exec(Box::new(Exec { once: once.map(Some), own: Vec::new() })),
         _ if client.is_collecting() => return Err("ERR Command not allowed inside a transaction".to_owned()),
         b"discard" => ask(once?.discard(), Then::Send),
         _ => {

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
-use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToLines};
+use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, ToGroups};
 
 use super::Settings;
 use super::dispatch::SESSION_FACTOR;
@@ -112,7 +112,7 @@ impl Client {
             } else {
                 let mut bytes = BytesMut::new();
                 encode_command(&mut bytes, command.arguments());
-                self.out.lines.push(ToLines::Send(1, bytes.freeze()));
+                self.out.lines.push(ToGroups::Send(1, bytes.freeze()));
             }
         }
         is_open
@@ -136,7 +136,7 @@ impl Client {
                 has_replies = true;
                 self.received(group, reply);
                 // The rest of what a closed line has sent must not reach the router.
-                let is_closed = self.out.lines.contains(&ToLines::Close(group));
+                let is_closed = self.out.lines.contains(&ToGroups::Close(group));
                 self.follow(proxy, settings, network);
                 if is_closed {
                     has_ended = false;
@@ -164,12 +164,12 @@ impl Client {
     fn follow(&mut self, proxy: Process, settings: Settings, network: &mut Network) {
         for order in self.out.lines.drain(..) {
             match order {
-                ToLines::Send(group, command) => {
+                ToGroups::Send(group, command) => {
                     self.lines[usize::from(group - 1)]
                         .get_or_insert_with(|| Line::new(proxy, settings, network))
                         .command(command);
                 }
-                ToLines::Close(group) => {
+                ToGroups::Close(group) => {
                     self.lines[usize::from(group - 1)].take().iter_mut().for_each(|line| line.close(network));
                 }
             }

@@ -278,7 +278,7 @@ impl Running {
         let level = self.replica.machine().map_or(0, Machine::level);
         match handling_of(words, &self.clients, from, level) {
             Ok(Handling::Answer(answer)) => self.step_clients(Input::Answered(from, &answer), network),
-            Ok(Handling::Order(order)) => {
+            Ok(Handling::ClientRequest(order)) => {
                 let (bytes, caller) = (bytes_of(words), &Caller::default());
                 let command =
                     ClientCommand { from, order, name: "", arguments: words, bytes, caller, arrived };

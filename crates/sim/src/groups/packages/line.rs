@@ -8,7 +8,7 @@ use quorate_keyspace::{Command, Reply as Data, Transaction};
 use quorate_replica::command::{Reply, Seq, SessionKey};
 use quorate_replica::machine::entry::LoggedWrite;
 
-use crate::moves::cluster::{Cluster, push};
+use crate::migrations::cluster::{Cluster, push};
 
 const OK: &str = "+OK\r\n";
 

@@ -1,0 +1,245 @@
+//! What matters about a command, besides its bytes.
+
+use bytes::{Bytes, BytesMut};
+use quorate_resp::encode_command;
+
+use super::reply::Reply;
+
+/// What a command means for the connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Nothing.
+    Ordinary,
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+    /// It describes the connection, so each new one begins with it.
+    Setting {
+        is_login: bool,
+    },
+    /// More than one answer follows, or the client numbers its commands itself.
+    Listen,
+    /// It waits for entries that are newer than now.
+    ReadNew,
+    /// `CLIENT REPLY`: whether the client wants no answers, or only not the next one.
+    Silence {
+        is_on: bool,
+        lasts: bool,
+    },
+    Reset,
+    Quit,
+    /// Servers have crashed during it, so it is not sent again. It may have run.
+    Stopped {
+        is_transaction: bool,
+    },
+    /// The relay answers with this status, …
+    Status(&'static str),
+    /// … or this error.
+    Refused(&'static str),
+}
+
+/// Subcommands of `CLIENT` that describe the connection. The others run once.
+const CLIENT_SETTINGS: [&[u8]; 5] = [b"setname", b"setinfo", b"tracking", b"no-evict", b"no-touch"];
+/// Otherwise, a server that stops would send the client away from the relay.
+const NO_NOTIFICATIONS: &str =
+    "ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS";
+/// Otherwise, the server would count in another way than the relay.
+const OWN_NUMBERS: &str = "ERR SESSION AT must follow SESSION USE";
+/// How many databases a server has.
+const DATABASES: u8 = 16;
+/// The changes of keys are a stream. Its positions are not those of entries.
+const FEED: &[u8] = b"__changes@";
+
+/// Commands that change nothing, and are often the only ones of a client.
+const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall \
+    hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen group";
+
+/// A command as a client sends it, and what it means.
+#[derive(Debug, Clone)]
+pub(crate) struct Request {
+    pub(crate) bytes: Bytes,
+    pub(crate) role: Role,
+}
+
+impl Request {
+    pub(crate) fn new(bytes: Bytes) -> Self {
+        let mut request = Self { role: Role::Ordinary, bytes };
+        let mut words = words(&request.bytes).take(3).map(<[u8]>::to_ascii_lowercase);
+        let name = words.next().unwrap_or_default();
+        let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        drop(words);
+        request.role = match &*name {
+            // With arguments, it is refused and begins no transaction.
+            b"multi" if self::words(&request.bytes).nth(1).is_none() => Role::Multi,
+            b"exec" => Role::Exec,
+            b"once" if request.wraps_exec() => Role::Exec,
+            b"discard" => Role::Discard,
+            b"watch" => Role::Watch,
+            b"unwatch" => Role::Unwatch,
+            b"auth" => Role::Setting { is_login: true },
+            b"hello" => Role::Setting { is_login: request.has_word(b"auth") },
+            b"select" => Role::Setting { is_login: false },
+            b"client" if first == b"reply" => match &*second {
+                b"on" => Role::Silence { is_on: false, lasts: true },
+                b"off" => Role::Silence { is_on: true, lasts: true },
+                b"skip" => Role::Silence { is_on: true, lasts: false },
+                _ => Role::Ordinary,
+            },
+            b"client" if first == b"maint_notifications" => Role::Refused(NO_NOTIFICATIONS),
+            b"client" if CLIENT_SETTINGS.contains(&&*first) => Role::Setting { is_login: false },
+            b"subscribe" | b"psubscribe" | b"ssubscribe" | b"unsubscribe" | b"punsubscribe"
+            | b"sunsubscribe" | b"monitor" => Role::Listen,
+            b"session" if first == b"use" => Role::Listen,
+            b"session" if first == b"at" => Role::Refused(OWN_NUMBERS),
+            b"reset" => Role::Reset,
+            b"quit" => Role::Quit,
+            b"xread" if request.has_word(b"block") => Role::ReadNew,
+            _ => Role::Ordinary,
+        };
+        request
+    }
+
+    /// Whether it certainly changes nothing.
+    pub(crate) fn is_read(&self) -> bool {
+        let is_read = |name: &[u8]| READS.split(' ').any(|read| name.eq_ignore_ascii_case(read.as_bytes()));
+        self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
+    }
+
+    fn is_named(&self, name: &[u8]) -> bool {
+        words(&self.bytes).next().is_some_and(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether it runs in a session that the client has opened, and not in that of the relay.
+    pub(crate) fn is_once(&self) -> bool {
+        self.is_named(b"once")
+    }
+
+    /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay.
+    pub(crate) fn names_session(&self) -> bool {
+        sabotage!(names_session());
+        self.is_once() || self.is_named(b"session")
+    }
+
+    /// Whether the command in `ONCE <session> <sequence> <acknowledged> <command>` is `EXEC`.
+    fn wraps_exec(&self) -> bool {
+        sabotage!(wraps_exec());
+        words(&self.bytes).nth(4).is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
+    }
+
+    /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run.
+    pub(crate) fn selects_no_database(&self) -> bool {
+        let is_database = |word: &[u8]| (0..DATABASES).any(|number| word == number.to_string().as_bytes());
+        self.is_named(b"select") && !words(&self.bytes).nth(1).is_some_and(is_database)
+    }
+
+    /// Whether it changes how the commands after it run.
+    pub(crate) fn changes_settings(&self) -> bool {
+        matches!(self.role, Role::Setting { .. } | Role::Reset)
+    }
+
+    /// Whether it can wait for hours, so that servers crash meanwhile for other reasons.
+    pub(crate) fn waits(&self) -> bool {
+        let name = words(&self.bytes).next().unwrap_or_default().to_ascii_lowercase();
+        let has = |part: &[u8]| name.windows(part.len()).any(|some| some == part);
+        name.starts_with(b"b") && (has(b"pop") || has(b"move")) || has(b"wait") || self.has_word(b"block")
+    }
+
+    /// The transaction of this command was given up.
+    pub(crate) fn abort(&mut self) {
+        if self.role == Role::Exec {
+            self.role = Role::Refused("EXECABORT Transaction discarded because of previous errors.");
+        } else if self.role == Role::Discard {
+            self.role = Role::Status("OK");
+        } else if !matches!(self.role, Role::Reset | Role::Quit | Role::Silence { .. }) {
+            self.role = Role::Status("QUEUED");
+        }
+    }
+
+    /// Whether the relay answers it itself.
+    pub(crate) fn is_for_relay(&self) -> bool {
+        matches!(
+            self.role,
+            Role::Reset | Role::Quit | Role::Silence { .. } | Role::Status(_) | Role::Refused(_)
+        )
+    }
+
+    /// Whether a transaction ends with it.
+    pub(crate) fn ends_transaction(&self) -> bool {
+        matches!(self.role, Role::Exec | Role::Discard)
+    }
+
+    pub(crate) fn is_login(&self) -> bool {
+        self.role == Role::Setting { is_login: true }
+    }
+
+    fn has_word(&self, word: &[u8]) -> bool {
+        words(&self.bytes).any(|other| other.eq_ignore_ascii_case(word))
+    }
+
+    /// The name under which the setting is kept.
+    pub(crate) fn setting(&self) -> Vec<u8> {
+        let words: Vec<Vec<u8>> = words(&self.bytes).map(<[u8]>::to_ascii_lowercase).collect();
+        let length = match words.get(1).map(|word| &**word) {
+            Some(b"setinfo") if words[0] == b"client" => 3,
+            // Several of them can hold at once.
+            Some(b"tracking") if words[0] == b"client" => words.len(),
+            Some(_) if words[0] == b"client" => 2,
+            // Another protocol does not replace the login.
+            Some(_) if words[0] == b"hello" && self.is_login() => return b"hello auth".to_vec(),
+            _ => 1,
+        };
+        words[..length.min(words.len())].join(&b' ')
+    }
+
+    pub(crate) fn ends_subscription(&self) -> bool {
+        let ends = [&b"unsubscribe"[..], b"punsubscribe", b"sunsubscribe"];
+        words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
+    }
+
+    /// A stream that is read from `$` on, and the place of that word. A repeated command would miss what has come meanwhile.
+    pub(crate) fn unknown_start(&self) -> Option<(&[u8], usize)> {
+        let words: Vec<&[u8]> = words(&self.bytes).collect();
+        let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;
+        let ids = keys + (words.len() - keys) / 2;
+        (ids..words.len())
+            .find(|place| words[*place] == b"$" && !words[place + keys - ids].starts_with(FEED))
+            .map(|place| (words[place + keys - ids], place))
+    }
+
+    /// Replaces that word by the id of the last entry, which is in this answer to `XREAD … +`.
+    pub(crate) fn start_after(&mut self, last: &impl Reply) {
+        let Some((_, place)) = self.unknown_start().filter(|_| last.error().is_none()) else {
+            // The command gets the same error.
+            self.role = Role::Ordinary;
+            return;
+        };
+        let id = last.second_text().unwrap_or_else(|| Bytes::from_static(b"0-0"));
+        let mut words: Vec<&[u8]> = words(&self.bytes).collect();
+        words[place] = &id;
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, &words);
+        self.bytes = bytes.freeze();
+    }
+}
+
+/// The words of an encoded command.
+pub(crate) fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = bytes;
+    let count = take_number(&mut rest, b'*').unwrap_or(0);
+    (0..count).map_while(move |_| {
+        let length = take_number(&mut rest, b'$')?;
+        let (word, after) = rest.split_at_checked(length)?;
+        rest = after.strip_prefix(b"\r\n")?;
+        Some(word)
+    })
+}
+
+fn take_number(rest: &mut &[u8], kind: u8) -> Option<usize> {
+    let line = rest.strip_prefix(&[kind])?;
+    let end = line.iter().position(|byte| *byte == b'\r')?;
+    let number = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
+    *rest = line[end..].strip_prefix(b"\r\n")?;
+    Some(number)
+}

@@ -1,0 +1,224 @@
+//! What the commands for hashes, sets and sorted sets have in common.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::{integer, is_word, syntax};
+use crate::collection::{Collection, Kind};
+use crate::costs::SORTED_KEY_NS;
+use crate::edit::ITEM_WORK;
+use crate::error::{CommandError, ErrorText};
+use crate::glob::{matches, steps_max};
+use crate::reply::Reply;
+use crate::spec::{Args, CommandResult};
+use crate::view::{Context, View};
+
+/// Steps of [`matches`] that one unit of work allows.
+pub(super) const STEPS_PER_WORK: usize = 100;
+/// `COUNT` is only a hint. Nothing else runs meanwhile, so one call looks at this many keys or fields at most.
+pub(super) const SCANNED_MAX: usize = 10_000;
+
+/// The options of `SCAN` and its relatives.
+pub(super) struct ScanOptions<'a> {
+    pub(super) cursor: u64,
+    pub(super) pattern: Option<&'a [u8]>,
+    pub(super) count: usize,
+}
+
+impl<'a> ScanOptions<'a> {
+    /// `own` gets the options that are not common to all: the option and what follows it. It returns how many arguments it has
+    /// used, or 0 if the option is unknown.
+    pub(super) fn parse(
+        cursor: &[u8],
+        mut rest: &'a Args<'a>,
+        mut own: impl FnMut(&'a Args<'a>) -> usize,
+    ) -> Result<Self, CommandError> {
+        let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok());
+        let mut options = Self { cursor: cursor.ok_or(ErrorText::InvalidCursor)?, pattern: None, count: 10 };
+        while let Some(option) = rest.first() {
+            let used = match rest.get(1) {
+                Some(pattern) if is_word(option, "match") => {
+                    options.pattern = Some(pattern);
+                    2
+                }
+                Some(count) if is_word(option, "count") => {
+                    let count = usize::try_from(integer(count)?).ok().filter(|count| *count > 0);
+                    options.count = count.ok_or(ErrorText::Syntax)?.min(SCANNED_MAX);
+                    2
+                }
+                _ => own(rest),
+            };
+            if used == 0 {
+                return syntax();
+            }
+            rest = &rest[used..];
+        }
+        Ok(options)
+    }
+}
+
+/// `ZSCAN` returns a sorted set with up to this many members at once, in the order of the scores. Some libraries rely on it.
+const ORDERED_MAX: usize = 128;
+
+/// `HSCAN`, `SSCAN` and `ZSCAN`. `item` adds a name and its value to the reply.
+pub(super) fn scan(
+    view: &View<'_>,
+    args: &Args<'_>,
+    kind: Kind,
+    item: impl Fn(&mut Vec<Reply>, &[u8], &[u8]),
+) -> CommandResult {
+    let mut is_short = false;
+    let ScanOptions { cursor, pattern, count } = ScanOptions::parse(args[1], &args[2..], |rest| {
+        let has_level = view.context.is_released();
+        is_short |= kind == Kind::Hash && has_level && is_word(rest[0], "novalues");
+        is_short.into()
+    })?;
+    let (mut next, mut items) = (0, Vec::new());
+    let found = match kind {
+        Kind::Hash => view.hash(args[0])?,
+        Kind::Set | Kind::SortedSet | Kind::List | Kind::Stream => view.collection(args[0], kind)?,
+    };
+    if let Some(collection) = found {
+        let is_small =
+            kind == Kind::SortedSet && collection.len() <= ORDERED_MAX && view.context.is_released();
+        let places = if is_small && cursor == 0 {
+            0..collection.len()
+        } else {
+            let places;
+            (next, places) = collection.scan(cursor, count);
+            places
+        };
+        let bytes: usize =
+            collection.names(places.clone()).map(|(name, value)| name.len() + value.len()).sum();
+        view.context.charge(places.len() as u64)?;
+        view.context.charge_bytes(bytes)?;
+        let mut names: Vec<_> = collection.names(places).collect();
+        if is_small {
+            names.sort_unstable_by_key(|(name, score)| (*score, *name));
+        }
+        for (name, value) in names {
+            if let Some(pattern) = pattern {
+                let steps = steps_max(pattern, name.len());
+                view.context.compute(steps as u64, (steps / STEPS_PER_WORK) as u64)?;
+                if !matches(pattern, name) {
+                    continue;
+                }
+            }
+            item(&mut items, name, value);
+            if is_short {
+                // The value.
+                items.pop();
+            }
+        }
+    }
+    Ok(Reply::Array(vec![Reply::bytes(next.to_string().as_bytes()), Reply::Array(items)]))
+}
+
+/// How many items a command removes and returns.
+pub(super) fn not_negative(count: &[u8]) -> Result<usize, CommandError> {
+    let count = integer(count).ok().and_then(|count| usize::try_from(count).ok());
+    count.ok_or(ErrorText::NotPositive.into())
+}
+
+/// Divides `numkeys key [key ...]` and what follows.
+pub(super) fn counted_keys<'a>(args: &'a Args<'a>) -> Result<(&'a Args<'a>, &'a Args<'a>), CommandError> {
+    let [number, rest @ ..] = args else { return syntax() };
+    let number = integer(number).ok().and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
+    if number == 0 {
+        return Err(ErrorText::InvalidNumberOfKeys.into());
+    }
+    rest.split_at_checked(number).ok_or(ErrorText::TooManyKeys.into())
+}
+
+/// The names that all these collections have, at most `count_max`. Looks at those of the smallest collection.
+pub(super) fn common<'a>(
+    context: &Context,
+    collections: &[Option<&'a Collection>],
+    count_max: usize,
+) -> Result<Vec<&'a [u8]>, CommandError> {
+    let length = |at: &usize| collections[*at].map_or(0, Collection::len);
+    let smallest = (0..collections.len()).min_by_key(length).unwrap_or(0);
+    let Some(first) = collections.get(smallest).copied().flatten() else { return Ok(Vec::new()) };
+    let work = ITEM_WORK * collections.len() as u64;
+    let is_short = count_max < first.len();
+    if !is_short {
+        context.charge(first.len() as u64 * work)?;
+        charge_names(context, first, 0..first.len())?;
+    }
+    let is_other = |(at, _): &(usize, &Option<&Collection>)| *at != smallest;
+    let mut found = Vec::new();
+    for (name, _) in first.names(0..first.len()) {
+        if found.len() >= count_max {
+            break;
+        }
+        if is_short {
+            context.charge(work)?;
+            context.charge_bytes(name.len())?;
+        }
+        let mut others = collections.iter().enumerate().filter(is_other);
+        if others.all(|(_, other)| other.is_some_and(|other| other.contains(name))) {
+            found.push(name);
+        }
+    }
+    Ok(found)
+}
+
+/// Counts the work of reading these parts of a collection.
+pub(super) fn charge_names(
+    context: &Context,
+    collection: &Collection,
+    places: Range<usize>,
+) -> Result<(), CommandError> {
+    context.charge(places.len() as u64)?;
+    context.charge_bytes(collection.bytes_between(places))
+}
+
+/// A copy of these bytes as an answer.
+pub(super) fn copy(context: &Context, bytes: &[u8]) -> CommandResult {
+    context.charge_bytes(bytes.len())?;
+    Ok(Reply::bytes(bytes))
+}
+
+/// Converts a range of places, in which negative numbers count from the end, to `start..end`.
+pub(super) fn places(start: i64, last: i64, length: usize) -> Range<usize> {
+    let length = i64::try_from(length).unwrap_or(i64::MAX);
+    let from_end = |place: i64| if place < 0 { place.saturating_add(length) } else { place };
+    let (start, end) = (from_end(start).max(0), from_end(last).saturating_add(1).min(length));
+    if start >= end { 0..0 } else { start as usize..end as usize }
+}
+
+/// `key [count [word]]`: the count, and whether the word is there.
+pub(super) fn random_options(args: &Args<'_>, word: &str) -> Result<(Option<i64>, bool), CommandError> {
+    let [_, count, options @ ..] = args else { return Ok((None, false)) };
+    let count = integer(count)?;
+    match options {
+        [] => Ok((Some(count), false)),
+        [option] if is_word(option, word) => Ok((Some(count), true)),
+        _ => syntax(),
+    }
+}
+
+/// Random places below `length`. A positive `count` returns different ones; a negative one may return the same several times.
+pub(super) fn random_places(
+    context: &Context,
+    length: usize,
+    count: i64,
+) -> Result<Vec<usize>, CommandError> {
+    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    let number = if count < 0 { wanted } else { wanted.min(length) };
+    if length == 0 {
+        return Ok(Vec::new());
+    }
+    context.compute(number as u64 * SORTED_KEY_NS, number as u64)?;
+    let below = |limit: usize| (context.random() % limit as u64) as usize;
+    if count < 0 {
+        return Ok((0..number).map(|_| below(length)).collect());
+    }
+    // Each number below `length` is equally probable, and none occurs twice (Floyd's algorithm).
+    let mut chosen = BTreeSet::new();
+    for last in length - number..length {
+        let place = below(last + 1);
+        chosen.insert(if chosen.contains(&place) { last } else { place });
+    }
+    Ok(chosen.into_iter().collect())
+}

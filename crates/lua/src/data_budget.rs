@@ -1,0 +1,81 @@
+//! The second count of work. Library functions estimate their own steps, and one of them will forget something. Fuel is paid below them, by
+//! [`Strings`](crate::strings::Strings) and [`Table`](crate::table::Table), the only ways to their contents.
+
+use std::cell::Cell;
+
+use crate::machine::{Fail, Left, Stopped};
+
+/// What a script has left. Fuel that was not free costs steps, so that all of its work has one limit. See [`Budget`](crate::Budget).
+#[derive(Debug)]
+pub(crate) struct DataBudget {
+    steps: Cell<u64>,
+    free: Cell<u64>,
+}
+
+/// There is no fuel left, so the script ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spent;
+
+pub(crate) type Paid<T> = Result<T, Spent>;
+
+impl Default for DataBudget {
+    fn default() -> Self {
+        Self { steps: Cell::new(u64::MAX), free: Cell::new(u64::MAX) }
+    }
+}
+
+impl DataBudget {
+    /// Pays for work before it is done.
+    #[inline(always)]
+    pub(crate) fn burn(&self, data_budget: u64) -> Paid<()> {
+        if data_budget == 0 {
+            return Ok(());
+        }
+        let free = self.free.get();
+        if data_budget > free {
+            return self.burn_steps(data_budget);
+        }
+        self.free.set(free - data_budget);
+        Ok(())
+    }
+
+    #[cold]
+    fn burn_steps(&self, data_budget: u64) -> Paid<()> {
+        let free = self.free.get();
+        self.free.set(free.saturating_sub(data_budget));
+        if self.take_steps(data_budget.saturating_sub(free)) {
+            return Ok(());
+        }
+        self.steps.set(0);
+        Err(Spent)
+    }
+
+    /// Pays for an instruction. Returns whether there was a step left.
+    #[inline(always)]
+    pub(crate) fn step(&self) -> bool {
+        self.take_steps(1)
+    }
+
+    /// Changes nothing if there are too few.
+    #[inline(always)]
+    pub(crate) fn take_steps(&self, steps: u64) -> bool {
+        let left = self.steps.get();
+        self.steps.set(if steps <= left { left - steps } else { left });
+        steps <= left
+    }
+
+    pub(crate) fn left(&self) -> Left {
+        Left { steps: self.steps.get(), data_budget: self.free.get() }
+    }
+
+    pub(crate) fn set(&self, Left { steps, data_budget }: Left) {
+        self.steps.set(steps);
+        self.free.set(data_budget);
+    }
+}
+
+impl From<Spent> for Fail {
+    fn from(_: Spent) -> Self {
+        Self::Stopped(Stopped::DataBudget)
+    }
+}

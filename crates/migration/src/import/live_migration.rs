@@ -1,0 +1,317 @@
+//! `quorate import redis://…`: a running server and the cluster, and what users read about them. What happens in which order is in [`quorate_cutover`].
+
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use quorate_basis::address::Address;
+use quorate_basis::wording::utc;
+use quorate_cutover::{Command, Ending, Migration, Phase, Run};
+
+use super::compare::Comparison;
+use super::executor::Sides;
+use super::follow::{bit, databases_in};
+use super::migrate_back::Exporter;
+use super::record::RECORD;
+use super::sentinels::{NotWatched, Sentinels};
+use super::source::{Questions, Source};
+use super::source_control::{self, Closing};
+use super::steps::{Trouble, host_name};
+use super::transaction::OVERTAKEN;
+use super::writer::{OUTAGE_MAX, Writer};
+use crate::server_connection::{Info, ServerConnection};
+use crate::{Failed, Target, ask_info, complain, print};
+
+/// What to do with a running server.
+pub(super) struct Live<'a> {
+    pub(super) source: Source,
+    /// Each group of the cluster.
+    pub(super) groups: &'a [Target],
+    /// The folder for files.
+    pub(super) spool: PathBuf,
+    pub(super) copies_users: bool,
+    /// Keys of the cluster are deleted first, if no application can need them.
+    pub(super) replaces: bool,
+    /// The cluster may take over although keys differ.
+    pub(super) accepts_differences: bool,
+    /// Reads the keys and follows events, because the old server sends no stream.
+    pub(super) scans: bool,
+    /// The old server belongs to a cluster of Quorate.
+    pub(super) is_quorate: bool,
+    /// People have stopped the applications, because the old server cannot.
+    pub(super) is_stopped: bool,
+    /// Names the old server to applications.
+    pub(super) sentinel: Option<Source>,
+    /// On the way back, the old server gets the data there.
+    pub(super) exporter: Option<Exporter>,
+}
+
+impl Live<'_> {
+    /// The group whose log decides about the move.
+    pub(super) fn first(&self) -> &Target {
+        &self.groups[0]
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.first().timeout
+    }
+
+    /// Runs a command until it ends.
+    pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
+        // Writes of applications wait for the others.
+        let patience = match command {
+            Command::Import => self.timeout().max(OUTAGE_MAX),
+            Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.timeout(),
+        };
+        let writer = Writer::open(self.groups, patience)?;
+        let mut sides = Sides::new(self, &writer, command);
+        if let Some(one) = &self.sentinel {
+            let found = match command {
+                Command::GiveBack => Sentinels::find_back(one, &self.source, self.first()),
+                Command::Import | Command::Switch { .. } | Command::Abort { .. } => {
+                    Sentinels::find(one, &mut Questions::open(&self.source)?, self.first())
+                }
+            };
+            match found {
+                Ok(found) => sides.sentinels = Some(found),
+                // If this is a repeated command, they name the other side already.
+                Err(why) if why.is::<NotWatched>() => sides.unwatched = Some(why),
+                Err(why) => return Err(why.into()),
+            }
+        }
+        let mut run = Run::new(command, getrandom::u64().context("no random numbers")? >> 1);
+        let ending = loop {
+            match run.next_act() {
+                Err(ending) => break ending,
+                Ok(act) => match sides.perform(&run, act) {
+                    Ok(answer) => run.answered(answer),
+                    Err(Trouble { why, is_open }) => run.failed(format!("{why:#}"), is_open),
+                },
+            }
+        };
+        self.say(command, &ending, run.state(), &mut sides)
+    }
+
+    fn say(
+        &self,
+        command: Command,
+        ending: &Ending,
+        now: Option<&Migration>,
+        sides: &mut Sides<'_>,
+    ) -> Result<(), Failed> {
+        let source = &self.source;
+        let no = |text: String| Err(Failed::not_executed(text));
+        match ending {
+            Ending::TakenOver { is_new: true } => {
+                let pause = sides.paused.map_or(0, |paused| paused.elapsed().as_millis());
+                let then = match sides.closing() {
+                    Some(Closing::Refuses) => format!("{source} refuses them from now on"),
+                    Some(Closing::Waits) => format!("{source} lets them wait from now on, so stop it"),
+                    Some(Closing::IsStopped) => format!("{source} would still accept them, so stop it"),
+                    None => "It continues with the last copy".to_owned(),
+                };
+                print(format!(
+                    "the cluster has taken over; writes were impossible for {pause} ms. {then}\n"
+                ))?;
+                Ok(std::mem::replace(&mut sides.unled, Ok(()))?)
+            }
+            Ending::TakenOver { is_new: false } if command == Command::Import => {
+                let since = now.map_or_else(String::new, |now| utc(now.since_ms));
+                Ok(print(format!("the cluster has taken the place of {source} at {since}: nothing to do\n"))?)
+            }
+            Ending::TakenOver { is_new: false } => {
+                // Perhaps only the Sentinels are missing.
+                if let Some(sentinels) = &sides.sentinels {
+                    sentinels.switch(&mut Questions::open(source)?)?;
+                }
+                Ok(print("the cluster has taken over\n")?)
+            }
+            Ending::Aborted => Ok(print("the import has ended, and its databases are empty again\n")?),
+            Ending::GivenBack => {
+                let pause = sides.paused.map_or(0, |paused| paused.elapsed().as_millis());
+                if let Some(sentinels) = &sides.sentinels {
+                    sentinels.switch_back(self.first())?;
+                }
+                now.iter().for_each(|now| self.warn_of_open_databases(now));
+                Ok(print(format!(
+                    "{source} has taken over; writes were impossible for {pause} ms. The cluster refuses them from now on\n"
+                ))?)
+            }
+            Ending::Unknown if matches!(command, Command::Abort { .. }) => {
+                no("there is no import to abort".to_owned())
+            }
+            Ending::Unknown => no(format!("nothing of {source} was copied")),
+            Ending::Incomplete => no(format!(
+                "the copy of {source} was never complete, so the cluster cannot continue with it. To delete it, use --abort --source-lost"
+            )),
+            Ending::HasWrites => no(format!(
+                "the cluster has taken over, and applications have written there. To go back without a loss: `quorate export --switch {source}`. To delete \
+                 everything that was written since, add --discard-writes"
+            )),
+            Ending::Returns => no(format!(
+                "{source} is about to take over again. Continue with `quorate export --switch {source}`"
+            )),
+            Ending::NotReplaced => no(format!("the cluster has not taken the place of {source}")),
+            Ending::Overtaken => no("another command has taken the place of this one".to_owned()),
+            Ending::Failed(why) => {
+                let copy = now.filter(|_| !matches!(command, Command::Abort { .. }));
+                no(format!("{why}. {source} continues as before{}", self.left_closed(why, copy, sides.run)))
+            }
+            Ending::Closed(why) => Err(Failed::unknown(format!(
+                "{why}. Perhaps neither side accepts writes now: run the same command again"
+            ))),
+        }
+    }
+
+    /// Whether keys differ, and the switch goes on all the same.
+    pub(super) fn accepts(&self, comparison: &Comparison<'_>) -> anyhow::Result<bool> {
+        let Some(differences) = comparison.differences() else { return Ok(false) };
+        if !self.accepts_differences {
+            bail!(
+                "{differences}. Change or delete them in {}, and run the same command again. To take over without them, add \
+                 --accept-differences",
+                self.source
+            );
+        }
+        Ok(true)
+    }
+
+    /// To pause the writes of a replica does not pause those of its master.
+    pub(super) fn check_role(&self, info: &Info) -> anyhow::Result<()> {
+        source_control::check_role(&self.source, info)
+    }
+
+    /// What identifies the old server in the cluster, as far as it answers: the names of its history and of its process, and its address. A local one
+    /// is another one on each machine.
+    pub(super) fn names(&self) -> String {
+        let Source { address, .. } = &self.source;
+        let is_local =
+            address.host == "localhost" || address.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let place = if is_local { format!("@{}", host_name()) } else { String::new() };
+        let info = Questions::open_to_any(&self.source).and_then(|mut questions| questions.info("all"));
+        let ids = info.map_or_else(
+            |_| Vec::new(),
+            |info| {
+                ["master_replid", "master_replid2", "run_id", "quorate_cluster"]
+                    .map(|field| info.text(field).to_owned())
+                    .to_vec()
+            },
+        );
+        // Without a history before the current one, there are only zeros.
+        let ids = ids.into_iter().filter(|id| id.bytes().any(|byte| byte != b'0'));
+        ids.chain([format!("{address}{place}")]).collect::<Vec<_>>().join(" ")
+    }
+
+    /// That of the first group.
+    pub(super) fn info(&self) -> anyhow::Result<Info> {
+        ask_any(self.first(), |server| ask_info(server, self.timeout()))
+    }
+
+    /// The keys of all groups.
+    pub(super) fn keys(&self) -> anyhow::Result<u64> {
+        self.groups
+            .iter()
+            .map(|group| Ok(ask_any(group, |server| ask_info(server, self.timeout()))?.keys()))
+            .sum()
+    }
+
+    /// That of each group, from a server that has applied everything that was confirmed until now.
+    pub(super) fn current_infos(&self) -> anyhow::Result<Vec<Info>> {
+        let wait = self.timeout();
+        let ask = |server: &Address| {
+            let mut connection = ServerConnection::open(server, wait)?;
+            // A read waits for it.
+            connection.call(&["GET", RECORD], wait)?;
+            connection.info(wait)
+        };
+        self.groups.iter().map(|group| ask_any(group, ask)).collect()
+    }
+
+    /// Whether a move can probably begin in these databases. With several groups, keys in them are an error here: each group refuses the import too, but
+    /// by then, the first one could have closed the databases for applications.
+    pub(super) fn has_room(&self, databases: u16) -> anyhow::Result<bool> {
+        if self.replaces {
+            return Ok(true);
+        }
+        let infos = self.current_infos()?;
+        for database in databases_in(databases) {
+            match infos.iter().map(|info| sizes(info, database).0).sum::<u64>() {
+                0 => {}
+                _ if self.groups.len() == 1 => return Ok(false),
+                keys => bail!(
+                    "database {database} of the cluster has {keys} keys already. With --replace, they are deleted first"
+                ),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are none.
+    fn left_closed(&self, why: &str, now: Option<&Migration>, run: u64) -> String {
+        // Then another run has come between, and this one no longer knows the phase.
+        let is_overtaken = why.contains(OVERTAKEN) || why.contains("SESSIONEXPIRED");
+        let is_left = |now: &&Migration| now.run == run && now.phase < Phase::TakenOver && !is_overtaken;
+        let Some(now) = now.filter(is_left) else { return String::new() };
+        let scan = if self.scans && !self.is_quorate { " --scan" } else { "" };
+        format!(
+            ". The cluster refuses writes to {} until the import ends. To give it up, run `quorate import {source}{scan} --abort`",
+            named(now.databases),
+            source = self.source
+        )
+    }
+
+    /// Names the databases with keys that still accept writes after the way back, because they do not belong to the move.
+    fn warn_of_open_databases(&self, now: &Migration) {
+        let Ok(info) = self.info() else { return };
+        let open = databases_in(!now.databases).filter(|database| sizes(&info, *database).0 > 0);
+        if let open @ 1.. = open.fold(0, |all, database| all | bit(database)) {
+            complain(&format!(
+                "this move has not closed {} of the cluster. {} has a copy of the keys there, but gets no later change: let their applications use only one side",
+                named(open),
+                self.source
+            ));
+        }
+    }
+
+    /// Fails unless the old server with this `INFO` belongs to another cluster, which has one group.
+    pub(super) fn refuse_itself(&self, old: &Info) -> anyhow::Result<()> {
+        if old.number("quorate_groups") > 1 {
+            bail!(
+                "{} has several groups: export a file of each with --group, and import these with --replace",
+                self.source
+            );
+        }
+        if self.info()?.text("quorate_cluster") == old.text("quorate_cluster") {
+            bail!("{} belongs to the cluster of --servers: name the new cluster there", self.source);
+        }
+        Ok(())
+    }
+}
+
+/// "database 0" or "databases 0, 3".
+fn named(databases: u16) -> String {
+    let numbers: Vec<String> = databases_in(databases).map(|database| database.to_string()).collect();
+    format!("database{} {}", if numbers.len() == 1 { "" } else { "s" }, numbers.join(", "))
+}
+
+/// Asks one server of a group after the other until one answers.
+pub(super) fn ask_any(group: &Target, ask: impl Fn(&Address) -> io::Result<Info>) -> anyhow::Result<Info> {
+    let mut last = None;
+    for server in &group.access.servers {
+        match ask(server) {
+            Ok(info) => return Ok(info),
+            Err(error) => last = Some(anyhow::Error::from(error).context(server.to_string())),
+        }
+    }
+    Err(last.context("no server was given")?)
+}
+
+/// The number of keys in a database, and of those that expire.
+pub(super) fn sizes(info: &Info, database: u8) -> (u64, u64) {
+    let text = info.text(&format!("db{database}")).to_owned();
+    let number =
+        |name: &str| text.split(',').find_map(|part| part.strip_prefix(name)?.parse().ok()).unwrap_or(0);
+    (number("keys="), number("expires="))
+}

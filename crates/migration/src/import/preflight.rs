@@ -1,0 +1,404 @@
+//! `quorate import --check redis://…`: what will not come along from a running server, and what an import needs. It changes no data and no setting.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, anyhow, bail};
+use quorate_basis::clock::now_ms;
+use quorate_basis::progress::Progress;
+use quorate_basis::wording::Bytes;
+use quorate_keyspace::view::{Context, Limits, STRING_VALUES};
+use quorate_keyspace::{Command, DATABASES, Keyspace, Reply};
+use quorate_replica::machine::entry::StateLimits;
+use quorate_resp::Frame;
+
+use super::events::PROBE;
+use super::file_summary::{Found, plural};
+use super::live_migration::{Live, sizes};
+use super::source::{Questions, text, time_ms};
+use super::source_control::counted_as_replica;
+use crate::keys::{self, Name, Scan};
+use crate::server_connection::{Info, ask};
+use crate::{Failed, complain, print};
+
+/// The types that a cluster has.
+const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+/// These are sent by replicas and by this program.
+const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
+/// The setup of a Redis Cluster, which applications do not use.
+const OF_CLUSTERS: &str = "cluster|";
+/// The oldest version that can pause only its writes.
+const VERSION_OF_PAUSES: (u32, u32) = (6, 2);
+/// By how many milliseconds clocks may differ.
+const CLOCKS_MS: u64 = 1_000;
+/// For how long an import should be able to be interrupted.
+const INTERRUPTION_S: u64 = 60;
+/// Bytes of a name that is too long.
+const NAME_SHOWN: usize = 50;
+/// What an import asks, and then what the switch asks.
+const QUESTIONS: [&str; 14] = [
+    "REPLCONF capa eof",
+    "INFO replication",
+    "TIME",
+    "SELECT 0",
+    "DUMP any",
+    "PTTL any",
+    "SCAN 0",
+    "EXISTS any",
+    "COMMAND GETKEYS GET any",
+    "CLIENT PAUSE 1 WRITE",
+    "CLIENT UNPAUSE",
+    "CONFIG GET min-replicas-to-write",
+    "CONFIG SET min-replicas-to-write 0",
+    "CONFIG REWRITE",
+];
+
+/// Of these, an import with --scan needs none.
+const OF_STREAMS: [&str; 2] = ["REPLCONF", "CONFIG"];
+/// Events of all kinds of changes, unless `A` stands for them.
+const EVENTS: &str = "g$lshzt";
+
+/// What a cluster knows about the commands of Redis. Their names are in lower case.
+#[derive(Clone, Copy, Debug)]
+pub struct KnownCommands {
+    /// Whether it has this command.
+    pub exist: fn(&str) -> bool,
+    /// What to use instead of a missing one.
+    pub instead: fn(&str) -> Option<&'static str>,
+    /// In what it differs: the names of commands, and the difference.
+    pub differences: fn(&str) -> Vec<(&'static str, &'static str)>,
+}
+
+struct Examination<'a> {
+    live: &'a Live<'a>,
+    old: Questions,
+    info: Info,
+    /// `None` if there is no cluster yet.
+    cluster: Option<Info>,
+    commands: &'a KnownCommands,
+}
+
+type Check = fn(&mut Examination<'_>) -> anyhow::Result<String>;
+
+/// Prints a line for each check. Fails if one of them does.
+pub(super) fn examine(live: &Live<'_>, known: &KnownCommands) -> Result<(), Failed> {
+    let mut old = Questions::open_to_any(&live.source)?;
+    let info = old.info("all")?;
+    let mut examination = Examination { live, old, info, cluster: live.info().ok(), commands: known };
+    let checks: [(&str, Check); 12] = [
+        ("server", server),
+        ("permissions", permissions),
+        ("settings file", settings_file),
+        ("keys", keys),
+        ("databases", databases),
+        ("commands", commands),
+        ("functions", functions),
+        ("users", users),
+        ("memory", memory),
+        ("clocks", clocks),
+        ("interruptions", interruptions),
+        ("disk space", space),
+    ];
+    let mut failed = 0;
+    for (name, check) in checks {
+        let (word, text) = match check(&mut examination) {
+            Ok(text) => ("ok", text),
+            Err(problem) => ("FAILED", format!("{problem:#}")),
+        };
+        failed += usize::from(word == "FAILED");
+        print(format!("{name:14} {word}: {text}\n"))?;
+    }
+    if let Some(warning) = counted_as_replica(&mut examination.old).filter(|_| !live.scans) {
+        print(format!("{:14} warning: {warning}\n", "replicas"))?;
+    }
+    if failed > 0 { Err(Failed::not_executed(format!("{failed} of the checks failed"))) } else { Ok(()) }
+}
+
+fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let [valkey, redis] = ["valkey_version", "redis_version"].map(|field| it.info.text(field));
+    let name = if valkey.is_empty() { format!("Redis {redis}") } else { format!("Valkey {valkey}") };
+    let mut parts = redis.split('.').map(|part| part.parse().unwrap_or(0));
+    let version = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
+    it.live.check_role(&it.info)?;
+    it.old.check_supported()?;
+    if version < VERSION_OF_PAUSES {
+        bail!(
+            "{name} can be copied, but --switch needs Redis 6.2: stop the applications instead, and then the import"
+        );
+    }
+    Ok(name)
+}
+
+/// Nothing of this runs: a transaction is thrown away, and `PSYNC` is refused behind another command.
+fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let words = |line: &&str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let scans = it.live.scans;
+    let is_needed = |line: &&str| !scans || !OF_STREAMS.iter().any(|name| line.starts_with(name));
+    let mut lines = vec!["MULTI"];
+    lines.extend(QUESTIONS.into_iter().filter(is_needed));
+    let probe = format!("SET {PROBE} 1");
+    lines.extend(scans.then_some(&*probe));
+    lines.push("DISCARD");
+    let answers = it.old.try_all(&lines.iter().map(words).collect::<Vec<_>>())?;
+    let (copies, copy) = if scans { ("PSUBSCRIBE", "PSUBSCRIBE any") } else { ("PSYNC", "PSYNC ? -1") };
+    let answer = it.old.try_all(&["PING", copy].iter().map(words).collect::<Vec<_>>());
+    it.old = Questions::open_to_any(&it.live.source)?;
+    let is_refusal =
+        |text: &str| ["NOPERM", "ERR unknown", "ERR Unknown"].iter().any(|begin| text.starts_with(begin));
+    let answers = lines
+        .into_iter()
+        .zip(answers)
+        .chain(answer.into_iter().flatten().skip(1).map(|answer| (copies, answer)));
+    let refused = answers.filter_map(|(line, answer)| {
+        let Frame::Error(text) = answer else { return None };
+        let text = String::from_utf8_lossy(&text).into_owned();
+        is_refusal(&text).then(|| format!("{line}: {text}"))
+    });
+    match &refused.collect::<Vec<_>>()[..] {
+        [] if !scans && it.info.text("config_file").is_empty() => bail!(
+            "the server runs without a configuration file, so it would accept writes again if it restarts after the switch. Start it with one, \
+             even an empty one"
+        ),
+        [] => Ok("all that an import and its switch need".to_owned()),
+        refused => {
+            let is_managed = refused.iter().any(|line| line.starts_with("PSYNC"));
+            bail!(
+                "{}{}",
+                refused.join("; "),
+                if is_managed { ". For a managed service, add --scan" } else { "" }
+            )
+        }
+    }
+}
+
+/// The switch stores in the configuration file of the old server that it refuses writes. Redis has no way to ask whether it could write that file, so this
+/// lets it store the settings that it has now.
+fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
+        return Ok("the switch does not need one".to_owned());
+    }
+    it.old.ask(&["CONFIG", "REWRITE"]).map_err(|why| {
+        anyhow!(
+            "{why:#}. The switch would fail, because the server would accept writes again after a restart. Give it a configuration file that it can \
+             replace, in a folder that it can write; or stop the applications, and add --writes-stopped to the switch"
+        )
+    })?;
+    Ok(format!(
+        "the server can write {}, and has stored its current settings there",
+        it.info.text("config_file")
+    ))
+}
+
+/// Looks at the type and size of every key.
+fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let mut found = Found::default();
+    let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
+    let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
+    for database in (0..DATABASES as u8).filter(|database| sizes(&it.info, *database).0 > 0) {
+        let mut scan = Scan::new(database);
+        while let Some(question) = scan.question() {
+            let names = scan.names(it.old.ask_all(&question)?)?;
+            look_at(&mut it.old, &names, &mut found)?;
+            progress.at(found.keys, all);
+        }
+    }
+    match found.reasons() {
+        reasons if reasons.is_empty() => Ok(plural(found.keys, "key")),
+        reasons => {
+            bail!("{}, and these cannot come along: {}", plural(found.keys, "key"), reasons.join("; "))
+        }
+    }
+}
+
+fn look_at(old: &mut Questions, names: &[Name], found: &mut Found) -> anyhow::Result<()> {
+    let limits = StateLimits::default();
+    let string_bytes_max = limits.value_bytes_max * STRING_VALUES;
+    let questions = keys::about(names, &["TYPE", "MEMORY USAGE"]);
+    let answers = keys::answers(&questions, old.ask_all(&questions)?)?;
+    for ((_, name), answers) in names.iter().zip(answers.chunks(2)) {
+        let (kind, length) = (text(&answers[0]), name.len() as u64);
+        let is_large = kind == "string"
+            && matches!(answers[1], Frame::Integer(bytes) if bytes as u64 > string_bytes_max)
+            && matches!(old.ask(&[b"STRLEN", &name[..]])?, Frame::Integer(length) if length as u64 > string_bytes_max);
+        match &*kind {
+            // It has just disappeared.
+            "none" => {}
+            kind if !TYPES.contains(&kind) => found.leave_out(name, format_args!("the type {kind}")),
+            _ if length > limits.key_bytes_max => {
+                let begin = &name[..NAME_SHOWN];
+                found.leave_out(begin, format_args!("a name of more than {}", Bytes(limits.key_bytes_max)));
+            }
+            _ if is_large => {
+                found.leave_out(name, format_args!("a value of more than {}", Bytes(string_bytes_max)));
+            }
+            _ => found.keys += 1,
+        }
+    }
+    Ok(())
+}
+
+fn databases(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let fields = it.info.fields_after("db").filter_map(|(number, _)| number.parse::<usize>().ok());
+    let (above, below): (Vec<usize>, Vec<usize>) = fields.partition(|number| *number >= DATABASES);
+    let list = |numbers: &[usize]| numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if !above.is_empty() {
+        bail!(
+            "a cluster has the databases 0 to {}, and {} have keys: move them with MOVE before",
+            DATABASES - 1,
+            list(&above)
+        );
+    }
+    Ok(if below.is_empty() { "none has keys".to_owned() } else { list(&below) })
+}
+
+/// Compares what the applications have used with what a cluster has.
+fn commands(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let (mut missing, mut different, mut count) = (Vec::new(), BTreeMap::new(), 0);
+    for (name, statistics) in it.info.fields_after("cmdstat_") {
+        let calls = statistics.strip_prefix("calls=").and_then(|text| text.split(',').next()).unwrap_or("0");
+        if calls == "0" || OF_REPLICAS.contains(&name) || name.starts_with(OF_CLUSTERS) {
+            continue;
+        }
+        count += 1;
+        let shown = name.replace('|', " ").to_uppercase();
+        if !(it.commands.exist)(name) {
+            let instead =
+                (it.commands.instead)(name).map_or_else(String::new, |instead| format!(": {instead}"));
+            missing.push(format!("{shown} ({calls} calls{instead})"));
+        }
+        different.extend((it.commands.differences)(&shown));
+    }
+    let details: String =
+        different.iter().map(|(names, what)| format!("\n{:15}{names}: {what}", "")).collect();
+    match &missing[..] {
+        [] if details.is_empty() => Ok(format!("the cluster has all {count} that were used")),
+        [] => Ok(format!("the cluster has all {count} that were used. Some differ in details:{details}")),
+        missing => bail!("the cluster does not have {}{details}", missing.join(", ")),
+    }
+}
+
+/// Compiles all libraries.
+fn functions(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let libraries = it.old.libraries()?;
+    let limits = StateLimits::default();
+    let (key_bytes_max, value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
+    let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
+    let mut keyspace = Keyspace::new(0);
+    for (name, code) in &libraries {
+        let command = Command::of(&[b"FUNCTION", b"LOAD", code]).map_err(|error| anyhow!("{error}"))?;
+        if let Reply::Error(error) = keyspace.write(&command, &Context::new(limits, now_ms(), 0)) {
+            bail!("the library {name} does not work here: {error}");
+        }
+    }
+    Ok(if libraries.is_empty() { "none".to_owned() } else { format!("{} can be loaded", libraries.len()) })
+}
+
+fn users(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let Frame::Array(users) = it.old.ask(&["ACL", "LIST"])? else { bail!("no answer to ACL LIST") };
+    let count = users.iter().filter(|user| !text(user).starts_with("user default ")).count();
+    Ok(match count {
+        0 => "only the default one".to_owned(),
+        _ => format!("{}: to copy them, add --users", plural(count as u64, "user")),
+    })
+}
+
+fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let needed = it.info.number("used_memory_dataset");
+    let Some(cluster) = &it.cluster else {
+        return Ok(format!("{} of data; there is no cluster yet", Bytes(needed)));
+    };
+    let (most, used) = (cluster.number("maxmemory"), cluster.number("used_memory"));
+    // Only a guess for several groups: a whole database is in one of them.
+    let free = most.saturating_sub(used) * it.live.groups.len() as u64;
+    if most > 0 && needed > free {
+        bail!(
+            "{} of data, and the cluster has {} free: raise --memory-max of its servers",
+            Bytes(needed),
+            Bytes(free)
+        );
+    }
+    Ok(format!("{} of data", Bytes(needed)))
+}
+
+/// Deadlines are times of the old server's clock.
+fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let old_ms = time_ms(&it.old.ask(&["TIME"])?).context("no answer to TIME")?;
+    let target = it.live.first();
+    let answers = target.access.servers.iter().find_map(|server| ask(server, &["TIME"], target.timeout).ok());
+    let (whose, own_ms) = match answers.as_ref().and_then(time_ms) {
+        Some(time_ms) => ("the cluster", time_ms),
+        None => ("this machine", now_ms()),
+    };
+    let difference_ms = old_ms.abs_diff(own_ms);
+    if difference_ms > CLOCKS_MS {
+        let early = if own_ms > old_ms { "early" } else { "late" };
+        bail!(
+            "that of the old server differs from that of {whose} by {} s: keys would expire that much too {early}. Set the clocks",
+            difference_ms / 1_000
+        );
+    }
+    Ok(format!("that of the old server and that of {whose} agree"))
+}
+
+/// The old server keeps the last changes for replicas that come back.
+fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    if it.live.is_quorate {
+        return Ok("after one, the import compares all keys".to_owned());
+    }
+    if it.live.scans {
+        return events(it);
+    }
+    let limits = it.old.setting("client-output-buffer-limit")?;
+    let bytes = it.info.number("repl_backlog_size");
+    let per_second = it.info.number("master_repl_offset") / it.info.number("uptime_in_seconds").max(1);
+    let seconds = bytes / per_second.max(1);
+    let of_replicas = ["slave ", "replica "].iter().find_map(|name| Some(limits.split_once(name)?.1));
+    let most = of_replicas.and_then(|text| text.split(' ').next()?.parse::<u64>().ok()).unwrap_or(0);
+    if most > 0 && most < bytes {
+        bail!(
+            "client-output-buffer-limit lets replicas wait for less than repl-backlog-size: raise it to 256mb 64mb 60"
+        );
+    }
+    if seconds < INTERRUPTION_S {
+        bail!(
+            "repl-backlog-size is {}, enough for {seconds} s: after a longer interruption, the import copies everything again. Raise it with \
+             CONFIG SET repl-backlog-size {}",
+            Bytes(bytes),
+            10 * INTERRUPTION_S * per_second
+        );
+    }
+    Ok(format!("repl-backlog-size is {}, enough for {}", Bytes(bytes), time(seconds)))
+}
+
+/// An import with --scan learns from events what has changed.
+fn events(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let Ok(kinds) = it.old.setting("notify-keyspace-events") else {
+        return Ok(
+            "the import will find out whether changes are reported (notify-keyspace-events AE)".to_owned()
+        );
+    };
+    let has_all = kinds.contains('A') || EVENTS.chars().all(|kind| kinds.contains(kind));
+    if !has_all || !kinds.contains('E') {
+        bail!("changes are not reported: set notify-keyspace-events to AE");
+    }
+    Ok("changes are reported; after one, the import compares all keys".to_owned())
+}
+
+fn time(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        _ => "hours".to_owned(),
+    }
+}
+
+/// The snapshot of the old server is in a file until it is in the cluster.
+fn space(it: &mut Examination<'_>) -> anyhow::Result<String> {
+    let folder = &it.live.spool;
+    let disk = rustix::fs::statvfs(folder).with_context(|| format!("--spool {}", folder.display()))?;
+    let (free, needed) = (disk.f_bavail * disk.f_frsize, it.info.number("used_memory_dataset"));
+    let text = format!("{} are free in {}", Bytes(free), folder.display());
+    if free < needed {
+        bail!("{text}, and the snapshot can need {}: choose another folder with --spool", Bytes(needed));
+    }
+    Ok(text)
+}

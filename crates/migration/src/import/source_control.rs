@@ -1,0 +1,451 @@
+//! The connection over which a run changes the old server: nothing else lets it accept or refuse writes. It is opened once. If it ends, so does the run,
+//! because the next one ends the connections of those before it.
+
+mod cluster;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use quorate_basis::address::Address;
+use quorate_resp::Frame;
+use serde::{Deserialize, Serialize};
+
+use super::source::{Questions, SCHEME, Source, text};
+use crate::complain;
+use crate::server_connection::{Info, ServerConnection};
+use cluster::Exit;
+
+/// Clients wait for so long at most, and get errors after that.
+pub(super) const PAUSE: Duration = Duration::from_secs(20);
+/// For how long they wait if the old server cannot refuse all writes.
+const LONG_PAUSE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// It refuses writes while it has fewer replicas.
+const REPLICAS_NEVER: &str = "99";
+/// With 0, the number of replicas would not count.
+const LAG: &str = "10";
+/// From this version of Redis on, that concerns scripts, too.
+const VERSION_OF_REFUSED_SCRIPTS: u32 = 7;
+/// An idle connection can be ended.
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
+/// A server that does not answer a write for so long lets it wait.
+const OPEN_WAIT: Duration = Duration::from_secs(1);
+/// A key that does not exist.
+const MISSING: &str = "quorate:import:missing";
+/// Replicas of replicas, and so on.
+const DEPTH_MAX: usize = 4;
+
+/// What an old server needs to accept writes again. The cluster keeps it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) min_replicas_to_write: String,
+    pub(super) min_replicas_max_lag: String,
+    /// The same for its replicas.
+    #[serde(default)]
+    pub(super) replicas: Vec<OfReplica>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OfReplica {
+    host: String,
+    port: u16,
+    settings: Settings,
+    priority: String,
+}
+
+/// How an old server can be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Closing {
+    /// It refuses writes because of a setting, also after a restart.
+    Refuses,
+    /// All writes wait until it ends, because it has no such setting, or lets scripts write all the same.
+    Waits,
+    /// People have stopped the applications.
+    IsStopped,
+}
+
+/// See the module.
+pub(super) struct SourceControl {
+    source: Source,
+    wait: Duration,
+    connection: Arc<Mutex<Option<ServerConnection>>>,
+    run_id: String,
+    pub(super) closing: Closing,
+    /// A managed service may refuse `CONFIG`.
+    has_settings: bool,
+    /// If it belongs to a cluster of Quorate.
+    exit: Option<Exit>,
+}
+
+fn lock(connection: &Mutex<Option<ServerConnection>>) -> MutexGuard<'_, Option<ServerConnection>> {
+    connection.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl SourceControl {
+    /// `name` begins with what all runs of this cluster share.
+    pub(super) fn connect(
+        source: &Source,
+        wait: Duration,
+        name: &str,
+        (scans, is_stopped): (bool, bool),
+    ) -> anyhow::Result<Self> {
+        let connection =
+            ServerConnection::open_to(&source.address, source.login.as_ref(), source.tls.as_ref(), wait);
+        let connection = Arc::new(Mutex::new(Some(connection.with_context(|| source.to_string())?)));
+        let mut old = Self {
+            source: source.clone(),
+            wait,
+            connection,
+            run_id: String::new(),
+            closing: Closing::Refuses,
+            has_settings: true,
+            exit: None,
+        };
+        old.ask(&["CLIENT", "SETNAME", name])?;
+        let info = old.info("server")?;
+        info.text("run_id").clone_into(&mut old.run_id);
+        let version = info.text("redis_version").split('.').next().and_then(|number| number.parse().ok());
+        let refuses_scripts = version.is_none_or(|version: u32| version >= VERSION_OF_REFUSED_SCRIPTS);
+        old.closing = match () {
+            () if is_stopped => Closing::IsStopped,
+            () if scans || !refuses_scripts => Closing::Waits,
+            () => Closing::Refuses,
+        };
+        old.has_settings = !scans || old.settings_of().is_ok();
+        old.stay();
+        Ok(old)
+    }
+
+    /// Keeps the connection while nothing is asked.
+    fn stay(&self) {
+        let (connection, wait) = (Arc::downgrade(&self.connection), self.wait);
+        thread::spawn(move || {
+            while let Some(connection) = connection.upgrade() {
+                let mut open = lock(&connection);
+                let has_ended = open.as_mut().is_none_or(|open| open.call(&["PING"], wait).is_err());
+                if has_ended {
+                    *open = None;
+                    return;
+                }
+                drop(open);
+                drop(connection);
+                thread::park_timeout(KEEPALIVE_EVERY);
+            }
+        });
+    }
+
+    /// An error of the server is an error here.
+    pub(super) fn ask(&self, command: &[&str]) -> anyhow::Result<Frame> {
+        let answer = self.call(command)?;
+        let Frame::Error(why) = &answer else { return Ok(answer) };
+        // The rest is perhaps a password.
+        let command = command.iter().take(3).copied().collect::<Vec<_>>().join(" ");
+        bail!("{} refuses {command}: {}", self.source, String::from_utf8_lossy(why))
+    }
+
+    fn call(&self, command: &[&str]) -> anyhow::Result<Frame> {
+        let mut connection = lock(&self.connection);
+        let Some(open) = connection.as_mut() else {
+            bail!(
+                "the connection to {} has ended. Perhaps another command has taken the place of this one",
+                self.source
+            )
+        };
+        match open.call(command, self.wait) {
+            Ok(answer) => Ok(answer),
+            Err(error) => {
+                *connection = None;
+                Err(error).with_context(|| self.source.to_string())
+            }
+        }
+    }
+
+    pub(super) fn info(&self, section: &str) -> anyhow::Result<Info> {
+        Ok(Info::parse(&self.ask(&["INFO", section])?)?)
+    }
+
+    /// Ends the connections of all other runs of this cluster.
+    pub(super) fn end_others(&self, prefix: &str, name: &str) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.claim(self);
+        }
+        let list = match self.ask(&["CLIENT", "LIST"]) {
+            Ok(list) => text(&list),
+            Err(why) => {
+                complain(&format!("{why:#}. Make sure that no other import of it runs"));
+                return Ok(());
+            }
+        };
+        for line in list.lines() {
+            let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
+            let is_other = field("name=").is_some_and(|it| it.starts_with(prefix) && it != name);
+            if let (true, Some(id)) = (is_other, field("id=")) {
+                // It may have ended just now.
+                self.ask(&["CLIENT", "KILL", "ID", id])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if applications cannot write there: perhaps another cluster has taken its place. A separate connection asks, because this one
+    /// must not wait.
+    pub(super) fn check_open(&self) -> anyhow::Result<()> {
+        let Source { address, login, tls, .. } = &self.source;
+        let mut probe = ServerConnection::open_to(address, login.as_ref(), tls.as_ref(), self.wait)
+            .with_context(|| self.source.to_string())?;
+        match probe.call(&["DEL", MISSING], OPEN_WAIT) {
+            Err(_) => bail!(
+                "{} lets writes wait, so applications do not use it. Has it been moved already?",
+                self.source
+            ),
+            Ok(Frame::Error(why)) if is_closed(&why) => bail!(
+                "{} refuses writes, so applications do not use it. Has it been moved already? {}",
+                self.source,
+                String::from_utf8_lossy(&why)
+            ),
+            Ok(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn setting(&self, name: &str) -> anyhow::Result<String> {
+        let answer = self.ask(&["CONFIG", "GET", name])?;
+        let pair = if let Frame::Array(pair) = &answer { &pair[..] } else { &[] };
+        pair.get(1).map(text).with_context(|| format!("{} has no setting {name}", self.source))
+    }
+
+    fn settings_of(&self) -> anyhow::Result<Settings> {
+        Ok(Settings {
+            min_replicas_to_write: self.setting("min-replicas-to-write")?,
+            min_replicas_max_lag: self.setting("min-replicas-max-lag")?,
+            replicas: Vec::new(),
+        })
+    }
+
+    /// What [`Self::open`] needs later. `must_answer`: all replicas must be there, because Sentinels could promote them.
+    pub(super) fn settings(&self, must_answer: bool) -> anyhow::Result<Settings> {
+        if !self.has_settings {
+            return Ok(Settings::default());
+        }
+        let mut settings = self.settings_of()?;
+        let mut found = replicas(&self.info("replication")?);
+        for _ in 0..DEPTH_MAX {
+            let mut next = Vec::new();
+            for address in found {
+                match self.of_replica(&address) {
+                    Ok((one, others)) => {
+                        settings.replicas.push(one);
+                        next.extend(others);
+                    }
+                    Err(why) if must_answer => {
+                        return Err(why.context(format!(
+                            "a Sentinel could promote the replica {address}, and it must refuse writes then. Start it, or remove it with SENTINEL RESET"
+                        )));
+                    }
+                    Err(why) => complain(&format!(
+                        "the replica {address} of the old server does not answer, so it would accept writes if someone promoted it: {why:#}"
+                    )),
+                }
+            }
+            found = next;
+        }
+        Ok(settings)
+    }
+
+    fn replica(&self, address: &Address) -> anyhow::Result<Self> {
+        let source = Source { address: address.clone(), ..self.source.clone() };
+        let connection =
+            ServerConnection::open_to(address, source.login.as_ref(), source.tls.as_ref(), self.wait);
+        let connection = Arc::new(Mutex::new(Some(connection.with_context(|| source.to_string())?)));
+        let (wait, run_id, closing) = (self.wait, String::new(), self.closing);
+        Ok(Self { source, wait, connection, run_id, closing, has_settings: true, exit: None })
+    }
+
+    fn of_replica(&self, address: &Address) -> anyhow::Result<(OfReplica, Vec<Address>)> {
+        let replica = self.replica(address)?;
+        let (settings, priority) = (replica.settings_of()?, replica.setting("replica-priority")?);
+        let (host, port) = (address.host.clone(), address.port);
+        Ok((OfReplica { host, port, settings, priority }, replicas(&replica.info("replication")?)))
+    }
+
+    /// From now on, it accepts no writes, also after a restart if that can be stored.
+    pub(super) fn close(&self, pause: Duration) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.set(self, true);
+        }
+        let pause = match self.closing {
+            Closing::IsStopped => return Ok(()),
+            Closing::Refuses => pause,
+            Closing::Waits => LONG_PAUSE,
+        };
+        self.ask(&["CLIENT", "PAUSE", &pause.as_millis().to_string(), "WRITE"]).context(
+            "its writes cannot be paused. Stop the applications, and run the same command with --writes-stopped",
+        )?;
+        if self.has_settings {
+            self.refuse_writes()?;
+            self.ask(&["CONFIG", "REWRITE"])
+                .context("the old server would accept writes again after a restart")?;
+        }
+        Ok(())
+    }
+
+    fn refuse_writes(&self) -> anyhow::Result<()> {
+        self.ask(&["CONFIG", "SET", "min-replicas-max-lag", LAG])?;
+        self.ask(&["CONFIG", "SET", "min-replicas-to-write", REPLICAS_NEVER]).map(drop)
+    }
+
+    /// One of them could take its place. They get no pause, because then they would apply nothing.
+    pub(super) fn close_replicas(&self, settings: &Settings) -> anyhow::Result<()> {
+        if self.closing == Closing::IsStopped {
+            return Ok(());
+        }
+        for OfReplica { host, port, .. } in &settings.replicas {
+            let replica = self.replica(&Address { host: host.clone(), port: *port })?;
+            replica.refuse_writes()?;
+            if self.closing == Closing::Waits {
+                // Its scripts could write.
+                replica.ask(&["CONFIG", "SET", "replica-priority", "0"])?;
+            }
+            replica.rewrite()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if it may have accepted writes since it was closed.
+    pub(super) fn check_closed(&self) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.check_closed(self);
+        }
+        let info = self.info("all")?;
+        if info.text("run_id") != self.run_id {
+            bail!("{} has restarted meanwhile", self.source);
+        }
+        let is_open = self.closing != Closing::IsStopped
+            && self.has_settings
+            && self.setting("min-replicas-to-write")? != REPLICAS_NEVER;
+        if is_open || info.text("role") == "slave" {
+            bail!("something has changed the role or the settings of {} meanwhile", self.source);
+        }
+        Ok(())
+    }
+
+    /// The writes that wait get an error now, unless they must wait until the server ends.
+    pub(super) fn end_pause(&self) -> anyhow::Result<()> {
+        if self.closing == Closing::Refuses && self.exit.is_none() { self.unpause() } else { Ok(()) }
+    }
+
+    pub(super) fn unpause(&self) -> anyhow::Result<()> {
+        self.ask(&["CLIENT", "UNPAUSE"]).map(drop)
+    }
+
+    /// It accepts writes again, and so would its replicas.
+    pub(super) fn open(&self, settings: &Settings) -> anyhow::Result<()> {
+        if let Some(exit) = &self.exit {
+            return exit.set(self, false);
+        }
+        if self.closing == Closing::IsStopped {
+            return Ok(());
+        }
+        if self.has_settings && !settings.min_replicas_to_write.is_empty() {
+            self.restore(settings)?;
+        }
+        // If it refuses this, it has not paused anything either.
+        self.call(&["CLIENT", "UNPAUSE"])?;
+        // Another server is perhaps the master since then, and has the others as replicas.
+        let own = Settings { replicas: Vec::new(), ..settings.clone() };
+        for address in replicas(&self.info("replication")?) {
+            let is_known =
+                settings.replicas.iter().any(|it| (&it.host, it.port) == (&address.host, address.port));
+            if !is_known
+                && let Ok(replica) = self.replica(&address)
+                && replica.is_left_closed()
+            {
+                replica.restore(&own)?;
+            }
+        }
+        for OfReplica { host, port, settings, priority } in &settings.replicas {
+            let address = Address { host: host.clone(), port: *port };
+            let restored = self.replica(&address).and_then(|replica| {
+                replica.ask(&["CONFIG", "SET", "replica-priority", priority])?;
+                replica.restore(settings)
+            });
+            if let Err(why) = restored {
+                complain(&format!(
+                    "if the replica {address} is promoted, it refuses writes until you run CONFIG SET min-replicas-to-write {} there: {why:#}",
+                    settings.min_replicas_to_write
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn restore(&self, settings: &Settings) -> anyhow::Result<()> {
+        self.ask(&["CONFIG", "SET", "min-replicas-to-write", &settings.min_replicas_to_write])?;
+        self.ask(&["CONFIG", "SET", "min-replicas-max-lag", &settings.min_replicas_max_lag])?;
+        if let Err(why) = self.rewrite() {
+            complain(&format!("after a restart, {} would perhaps refuse writes: {why:#}", self.source));
+        }
+        Ok(())
+    }
+
+    fn rewrite(&self) -> anyhow::Result<()> {
+        match self.ask(&["CONFIG", "REWRITE"]) {
+            // Then there is none with other settings.
+            Err(error) if error.to_string().contains("without a config file") => Ok(()),
+            done => done.map(drop),
+        }
+    }
+
+    /// It is no replica any more, but still refuses writes.
+    pub(super) fn promote(&self) -> anyhow::Result<()> {
+        match self.info("replication")?.text("role") {
+            "slave" => self.ask(&["REPLICAOF", "NO", "ONE"]).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// It refuses writes because of a switch of which no settings are known.
+    pub(super) fn is_left_closed(&self) -> bool {
+        self.has_settings && self.setting("min-replicas-to-write").is_ok_and(|value| value == REPLICAS_NEVER)
+    }
+}
+
+/// Whether this error says that it accepts no writes.
+fn is_closed(why: &[u8]) -> bool {
+    ["NOREPLICAS", "READONLY", "MISCONF"].iter().any(|class| why.starts_with(class.as_bytes()))
+}
+
+/// The addresses of its replicas. This program has none.
+fn replicas(info: &Info) -> Vec<Address> {
+    let field = |text: &str, name: &str| {
+        text.split(',').find_map(|part| part.strip_prefix(name).map(str::to_owned)).unwrap_or_default()
+    };
+    let all = info.fields_after("slave").filter(|(rest, _)| rest.parse::<u32>().is_ok());
+    let address = |(_, text): (&str, &str)| {
+        let port = field(text, "port=").parse::<u16>().ok().filter(|port| *port > 0)?;
+        Some(Address { host: field(text, "ip="), port })
+    };
+    all.filter_map(address).collect()
+}
+
+/// A warning if the old server accepts writes only while it has replicas, because it counts an import as one of them.
+pub(super) fn counted_as_replica(old: &mut Questions) -> Option<String> {
+    let needed = old.setting("min-replicas-to-write").ok()?;
+    if ["0", REPLICAS_NEVER].contains(&&*needed) || old.setting("min-replicas-max-lag").ok()? == "0" {
+        return None;
+    }
+    let more = needed.parse::<u32>().ok()?.saturating_add(1);
+    Some(format!(
+        "the old server has min-replicas-to-write {needed}, and counts the import as a replica, so it accepts writes with one real replica fewer. To keep \
+         the protection, set it to {more} while the import runs, and back to {needed} before the import ends"
+    ))
+}
+
+/// To pause the writes of a replica does not pause those of its master.
+pub(super) fn check_role(source: &Source, info: &Info) -> anyhow::Result<()> {
+    if info.text("role") != "slave" {
+        return Ok(());
+    }
+    let (host, port) = (info.text("master_host"), info.text("master_port"));
+    bail!("{source} is a replica, and applications write to {SCHEME}{host}:{port}: use that one")
+}

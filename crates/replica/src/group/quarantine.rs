@@ -1,0 +1,353 @@
+//! Writes that have ended or blocked servers: the last resort if a command has a bug that no limit stops.
+//!
+//! A write that has ended this process twice does not run a third time. This server stops before its entry, but still votes
+//! and stores the log. Once a second, it asks all members about the write:
+//!
+//! - **One has run it.** Its clients may have seen the result, so the write counts. This server continues with a snapshot of
+//!   that member.
+//! - **All have promised** that no one has seen an effect of that entry from them, and that they do not apply it before there is
+//!   a verdict. Then no one ever will, and that is the verdict: the write is skipped. A server that has all
+//!   promises knows it, so it does not matter which ones die in between.
+//! - **One cannot be asked, or does not know.** Then no server skips it.
+//!
+//! Promises and verdicts are on disk before they count. No member can be missed: a server that has stopped adds none, and a
+//! promise counts only if the members have not changed since that entry.
+//!
+//! A skipped write is replaced when its entry is applied, and before the entry is sent to a server that may not know the
+//! verdict. So all servers apply the same.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::{Body, Entry, Fetch, Index, Input, LogSlice, Message, NodeId};
+use quorate_storage::quarantine::HELD_WRITES_MAX;
+use quorate_storage::{QuarantinedWrites, WritePlace};
+
+use super::Group;
+use crate::command::ReplyError;
+use crate::config::Config;
+use crate::event::Outbox;
+use crate::machine::entry::{self, describe_write};
+use crate::wire::{HeldAnswer, ServiceMessage, VERSION_WITH_HELD_WRITES};
+
+/// Milliseconds between two questions.
+const ASK_EVERY_MS: u64 = 1_000;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Quarantine {
+    writes: QuarantinedWrites,
+    /// The same as on disk, …
+    stored: QuarantinedWrites,
+    /// … and on its way there.
+    storing: Option<QuarantinedWrites>,
+    /// No one has seen an effect of a later entry from an earlier process of this server. `None` if that is not known.
+    seen: Option<Index>,
+    /// This process has applied an entry that was made after its start. All entries that earlier ones have applied come before.
+    is_current: bool,
+    answers: BTreeMap<(WritePlace, NodeId), HeldAnswer>,
+    asked_ms: Option<u64>,
+    /// Servers that have stopped before a write which has run here, and when they asked last.
+    stopped: BTreeMap<NodeId, u64>,
+    /// The data folder, for the operator.
+    folder: Box<str>,
+}
+
+impl Quarantine {
+    /// For a server whose state is that at `applied`, and whose log begins after `base`.
+    pub(super) fn new(config: &Config, applied: Index, base: Index) -> Self {
+        let stored = config.held.clone();
+        let mut held = Self {
+            writes: stored.clone(),
+            stored,
+            storing: None,
+            seen: config.past.seen,
+            is_current: false,
+            answers: BTreeMap::new(),
+            asked_ms: None,
+            stopped: BTreeMap::new(),
+            folder: config.folder.clone(),
+        };
+        held.writes.promised.retain(|place, _| place.index > applied);
+        if !config.past.is_recorded {
+            held.writes.promised.values_mut().for_each(|is_unseen| *is_unseen = false);
+        }
+        held.writes.skipped.retain(|place| place.index > base);
+        let suspicious = config.past.suspicious.filter(|place| place.index > applied);
+        if let Some(place) = suspicious.filter(|place| !held.writes.skipped.contains(place)) {
+            let is_unseen = held.is_unseen(place.index);
+            held.writes.promised.entry(place).or_insert(is_unseen);
+        }
+        held
+    }
+
+    /// Whether no one has seen an effect of this entry, or of a later one, from this server. The entry is not applied.
+    fn is_unseen(&self, index: Index) -> bool {
+        self.is_current || self.seen.is_some_and(|seen| seen < index)
+    }
+
+    /// Whether there is nothing to do.
+    fn is_settled(&self) -> bool {
+        self.writes.promised.is_empty() && self.writes == self.stored
+    }
+
+    /// The last entry that may be applied. A promise ends only when the verdict is on disk.
+    fn apply_until(&self, applied: Index) -> Option<Index> {
+        let promised = self.writes.promised.keys().chain(self.stored.promised.keys());
+        let open = promised.chain(self.writes.skipped.difference(&self.stored.skipped));
+        open.map(|place| place.index).filter(|index| *index > applied).min().map(Index::previous)
+    }
+
+    /// The entry as all servers apply it, without its skipped writes, if it has any.
+    pub(super) fn amended(&self, entry: &Entry) -> Option<Entry> {
+        entry::amended(entry, &self.writes.skipped)
+    }
+
+    /// Replaces the skipped writes in a message to another server.
+    pub(super) fn amend(&self, message: &mut Message) {
+        let Body::Append { run, .. } = &mut message.body else { return };
+        if self.writes.skipped.is_empty() || !run.entries().iter().any(|entry| self.amended(entry).is_some())
+        {
+            return;
+        }
+        let entries = run.entries().iter().map(|entry| self.amended(entry).unwrap_or_else(|| entry.clone()));
+        *run = LogSlice::parse(run.base(), entries.collect()).expect("the positions are the same");
+    }
+}
+
+impl Group {
+    /// Whether this server has stopped before a write.
+    pub(crate) fn is_holding(&self) -> bool {
+        self.node.apply_until().is_some()
+    }
+
+    #[cfg(feature = "sabotage")]
+    pub(crate) fn skips(&self, place: WritePlace) -> bool {
+        self.held.writes.skipped.contains(&place)
+    }
+
+    /// A deliberate bug.
+    #[cfg(feature = "sabotage")]
+    pub(crate) fn assume_promises(&mut self, out: &Outbox) {
+        let promised = HeldAnswer::Promised { members: self.node.membership_index() };
+        for id in self.node.membership().others(out.id) {
+            if out.protocols.get(&id).is_some_and(|version| *version < VERSION_WITH_HELD_WRITES) {
+                let places = self.held.writes.promised.keys();
+                self.held.answers.extend(places.map(|place| ((*place, id), promised)));
+            }
+        }
+    }
+
+    /// An entry was applied.
+    pub(super) fn note_current(&mut self) {
+        self.held.is_current |= self.gateway.session().is_some();
+    }
+
+    /// Called at the beginning of each step, and after each change: stops the state machine, or lets it go on, and stores what
+    /// has changed.
+    pub(crate) fn hold(&mut self, out: &mut Outbox) {
+        if self.held.is_settled() && !self.is_holding() {
+            return;
+        }
+        let applied = self.machine.applied();
+        self.held.writes.promised.retain(|place, _| place.index > applied);
+        let until = self.held.apply_until(applied);
+        if until != self.node.apply_until() {
+            let was_holding = self.is_holding();
+            self.step(Input::ApplyUntil { index: until }, out);
+            if self.is_holding() && !was_holding {
+                let why = self.not_serving();
+                self.answer_all(&why, out);
+                self.held_text().into_iter().for_each(|why| out.warn(format!("NOT SERVING: {why}")));
+            } else if was_holding && !self.is_holding() {
+                out.inform("this server applies its log again".to_owned());
+            }
+        }
+        if self.held.storing.is_none() && self.held.writes != self.held.stored {
+            self.held.storing = Some(self.held.writes.clone());
+            out.actions.store_held.clone_from(&self.held.storing);
+        }
+    }
+
+    pub(crate) fn held_stored(&mut self, out: &mut Outbox) {
+        if let Some(stored) = self.held.storing.take() {
+            self.held.stored = stored;
+        }
+        self.judge_held(out);
+        self.hold(out);
+    }
+
+    /// Called at every tick.
+    pub(super) fn tick_held(&mut self, out: &mut Outbox) {
+        let is_due = self.held.asked_ms.is_none_or(|asked_ms| self.uptime_ms - asked_ms >= ASK_EVERY_MS);
+        if !is_due || self.held.writes.promised.is_empty() {
+            return;
+        }
+        self.held.asked_ms = Some(self.uptime_ms);
+        sabotage!(tick_held(self, out));
+        // This server leads only because it had the longest log.
+        let has_run = |answer: &HeldAnswer| matches!(answer, HeldAnswer::HasRun { .. });
+        let better = self.held.answers.iter().find(|(_, answer)| has_run(answer)).map(|((_, id), _)| *id);
+        if let (true, Some(to)) = (self.is_leader(), better) {
+            self.step(Input::Transfer { to: Some(to) }, out);
+        }
+        for to in self.node.membership().others(out.id) {
+            if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
+                for place in self.held.writes.promised.keys() {
+                    out.send(to, ServiceMessage::AskHeld { place: *place });
+                }
+            }
+        }
+        self.judge_held(out);
+    }
+
+    /// Another server has stopped before this write.
+    pub(super) fn asked_about_held(&mut self, from: NodeId, place: WritePlace, out: &mut Outbox) {
+        sabotage!(asked_about_held(self, from, place, out));
+        let answer = if self.held.writes.skipped.contains(&place) {
+            HeldAnswer::Skipped
+        } else if self.machine.applied() >= place.index {
+            let snapshot = self.node.snapshot();
+            self.held.stopped.insert(from, self.uptime_ms);
+            if snapshot.index < place.index {
+                self.transfers.ask();
+            }
+            HeldAnswer::HasRun { snapshot }
+        } else if self.held.stored.promised.get(&place) == Some(&true) {
+            HeldAnswer::Promised { members: self.node.membership_index() }
+        } else if self.held.writes.promised.get(&place) == Some(&true) {
+            // On its way to the disk. The other server asks again.
+            return;
+        } else if self.held.is_unseen(place.index) && self.held.writes.promised.len() < HELD_WRITES_MAX {
+            self.held.writes.promised.insert(place, true);
+            return self.hold(out);
+        } else {
+            HeldAnswer::Unknown
+        };
+        out.send(from, ServiceMessage::Held { place, answer });
+    }
+
+    pub(super) fn told_about_held(
+        &mut self,
+        from: NodeId,
+        place: WritePlace,
+        answer: HeldAnswer,
+        out: &mut Outbox,
+    ) {
+        let is_news = self.machine.applied() < place.index && !self.held.writes.skipped.contains(&place);
+        if answer == HeldAnswer::Skipped && is_news && self.held.writes.skipped.len() < HELD_WRITES_MAX {
+            self.skip(place, out);
+        }
+        if !self.held.writes.promised.contains_key(&place) {
+            return;
+        }
+        self.held.answers.insert((place, from), answer);
+        match answer {
+            // A snapshot of a later term can be installed once a leader of that term has been heard.
+            HeldAnswer::HasRun { snapshot }
+                if snapshot.index >= place.index && snapshot.term <= self.node.term() =>
+            {
+                self.transfers.fetch(Fetch { from, last: snapshot }, self.uptime_ms, out);
+            }
+            HeldAnswer::HasRun { .. }
+            | HeldAnswer::Promised { .. }
+            | HeldAnswer::Skipped
+            | HeldAnswer::Unknown => {}
+        }
+        self.judge_held(out);
+    }
+
+    /// The connection to this server works again. If the operator has decided without it, it may not know of skipped writes.
+    pub(super) fn tell_skipped(&mut self, to: NodeId, out: &mut Outbox) {
+        if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
+            for place in &self.held.writes.skipped {
+                out.send(to, ServiceMessage::Held { place: *place, answer: HeldAnswer::Skipped });
+            }
+        }
+    }
+
+    /// See [`Event::SkipWrite`](crate::Event::SkipWrite).
+    pub(crate) fn skip_write(&mut self, place: WritePlace, out: &mut Outbox) {
+        if self.held.writes.promised.contains_key(&place) {
+            self.skip(place, out);
+        }
+    }
+
+    /// Whether this server has stopped before a write which has run here. It needs a snapshot, but no entries after it: its log has them.
+    pub(super) fn has_stopped(&self, id: NodeId) -> bool {
+        self.held.stopped.get(&id).is_some_and(|asked_ms| self.uptime_ms - asked_ms <= 3 * ASK_EVERY_MS)
+    }
+
+    /// The first write before which this server has stopped.
+    pub(crate) fn held_write(&self) -> Option<WritePlace> {
+        self.held.writes.promised.keys().next().copied().filter(|_| self.is_holding())
+    }
+
+    /// Skips the writes that all members have promised not to run.
+    fn judge_held(&mut self, out: &mut Outbox) {
+        let places: Vec<WritePlace> = self.held.writes.promised.keys().copied().collect();
+        for place in places {
+            let is_own = self.held.stored.promised.get(&place) == Some(&true);
+            if is_own && self.has_known_members(place) && self.without_promise(place).is_empty() {
+                self.skip(place, out);
+            }
+        }
+    }
+
+    /// Whether the members are still those that could have applied this entry.
+    fn has_known_members(&self, place: WritePlace) -> bool {
+        self.node.membership_index() < place.index && !self.node.membership().is_joint()
+    }
+
+    /// The other members that have not promised to leave this write out.
+    fn without_promise(&self, place: WritePlace) -> Vec<NodeId> {
+        let promised = HeldAnswer::Promised { members: self.node.membership_index() };
+        let mut others = self.node.membership().others(self.node.id());
+        others.retain(|id| self.held.answers.get(&(place, *id)) != Some(&promised));
+        others
+    }
+
+    fn skip(&mut self, place: WritePlace, out: &mut Outbox) {
+        let text = self.describe(place);
+        out.warn(format!("no server runs {text}: it has ended servers. Its client gets an error"));
+        self.held.writes.promised.remove(&place);
+        self.held.writes.skipped.insert(place);
+        self.hold(out);
+    }
+
+    fn describe(&self, place: WritePlace) -> String {
+        describe_write(self.node.entry(place.index), place)
+    }
+
+    /// Why this server has stopped, and what it waits for.
+    pub(crate) fn held_text(&self) -> Option<String> {
+        let place = self.held_write()?;
+        let write = self.describe(place);
+        let others = self.without_promise(place);
+        let names =
+            |ids: Vec<NodeId>| ids.iter().map(|id| id.get().to_string()).collect::<Vec<_>>().join(", ");
+        let told = |id: &NodeId| self.held.answers.get(&(place, *id));
+        let has_run = others.iter().copied().find(|id| matches!(told(id), Some(HeldAnswer::HasRun { .. })));
+        if let Some(id) = has_run {
+            let next = format!("server {} has run it, so this one waits for its snapshot", id.get());
+            return Some(format!("{write} has ended this server. {next}"));
+        }
+        let next = if !self.has_known_members(place) {
+            "the members have changed since, so the servers cannot decide to skip it".to_owned()
+        } else if self.held.writes.promised.get(&place) != Some(&true) {
+            "this server may have run it before, so the servers cannot decide to skip it".to_owned()
+        } else {
+            format!("all servers skip it as soon as these have promised not to run it: {}", names(others))
+        };
+        let data = &self.held.folder;
+        Some(format!(
+            "{write} has ended or blocked servers, so this one does not run it. Now {next}. If that is not possible, decide with \
+             `quorate skip --data {data}`"
+        ))
+    }
+
+    pub(super) fn holding_error(&self) -> Option<ReplyError> {
+        // Without a text, it waits until its disk holds the verdict.
+        let why = || self.held_text().unwrap_or_else(|| "it is about to apply its log".to_owned());
+        self.is_holding().then(|| ReplyError::NotServing(why()))
+    }
+}

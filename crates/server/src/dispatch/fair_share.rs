@@ -1,0 +1,335 @@
+//! Runs the commands of clients: at once if possible, otherwise in turns.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use quorate_frontend::{self as clients, Client as State, Input, SentCommand, Then, bytes_of, up_to_date};
+use quorate_replica::Event as ReplicaEvent;
+use quorate_replica::machine::users::Caller;
+use quorate_replica::replica::ConnectionId;
+use quorate_sockets::{Closed, Pace, Reading, Receiver};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::effects::{note_error, take_answered, tell, warn_of_unread};
+use crate::clients::client::Client;
+use crate::clients::connection::{Connection, Known};
+use crate::commands::{self, Call, CommandError, Outcome, Wait, identity};
+use crate::figures::counters::Counters;
+use crate::server::Server;
+
+/// Commands that one client has waited with and that run before others have their turn.
+const COMMANDS_PER_TURN: usize = 16;
+/// How long answers may be written to sockets. The tasks of the sockets write the rest.
+const FLUSH_MAX: Duration = Duration::from_millis(10);
+/// Sockets that are written to between two looks at the clock.
+const FLUSHES_PER_LOOK: usize = 8;
+
+const TOO_MANY_LOGINS: &str =
+    "TRYAGAIN too many wrong passwords for this user came from your address; wait a few seconds";
+
+/// Hears what one client does.
+pub(super) struct ServedClient {
+    pub(super) server: Rc<Server>,
+    pub(super) connection: Rc<Connection>,
+}
+
+impl Receiver for ServedClient {
+    fn command(&self, command: SentCommand) {
+        let Self { server, connection } = self;
+        if connection.is_killed() {
+            return;
+        }
+        let mut states = server.clients.states();
+        if !can_run(server) {
+            return states.keep(connection.id, command);
+        }
+        let now = states.arrive(connection.id, command);
+        drop(states);
+        if let Some(command) = now {
+            run_command(server, connection, command);
+        }
+    }
+
+    fn turn_ends(&self) {
+        let Self { server, connection } = self;
+        end_turn(server, connection);
+        send(server, connection);
+    }
+
+    fn ended(&self) {
+        if self.server.clients.states().end(self.connection.id) {
+            self.connection.socket.end();
+        }
+    }
+
+    fn reads(&self, pace: Pace) {
+        reads(&self.server, &self.connection, pace);
+        serve_waiting(&self.server);
+    }
+
+    fn grows(&self) {
+        limit_memory(&self.server);
+    }
+}
+
+/// Whether clients may have their turn.
+fn can_run(server: &Server) -> bool {
+    server.inbox.takes_requests() && !server.clients.sockets.must_wait()
+}
+
+fn end_turn(server: &Server, connection: &Connection) {
+    let backlog = {
+        let mut states = server.clients.states();
+        connection.measure(&states);
+        states.end_turn(connection.id)
+    };
+    connection.limit_reading(backlog, |client| reading(server, client));
+}
+
+/// Until a client has logged in, it sends one small command at a time.
+pub(super) fn reading(server: &Server, client: &mut Client) -> Reading {
+    if identity::is_known(server, client) { Reading::All } else { Reading::One }
+}
+
+/// Gives a client what it can get now.
+fn send(server: &Server, connection: &Connection) {
+    if connection.is_killed() {
+        return;
+    }
+    let is_last = server.clients.states().send(connection.id, |part| connection.socket.give(part));
+    if is_last {
+        connection.socket.end();
+    }
+    let states = server.clients.states();
+    server.clients.connections.note_growth(
+        connection.take_growth(&states),
+        &states,
+        &server.figures.counters,
+    );
+}
+
+fn reads(server: &Server, connection: &Connection, pace: Pace) {
+    let leaves_answers = match pace {
+        Pace::Fast => false,
+        Pace::Slow => true,
+        // A protected client is never disconnected, so nothing else would limit its answers.
+        Pace::Never => connection.is_protected(),
+    };
+    server.clients.states().leaves_answers(connection.id, leaves_answers);
+}
+
+/// Counts the memory that sockets have gained.
+pub(crate) fn limit_memory(server: &Server) {
+    let (growth, states) = (server.clients.sockets.take_growth(), server.clients.states());
+    server.clients.connections.note_growth(growth, &states, &server.figures.counters);
+}
+
+/// The connection of a client has ended.
+pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
+    match why {
+        Closed::Regularly => {}
+        Closed::IsBrowser => warn_of_browser(server, connection),
+        Closed::LeavesMessages(bytes) => warn_of_unread(server, connection, bytes),
+    }
+    // Without a leader, the sessions that it waits for are not opened, so they do not count.
+    let awaited = server.clients.states().get(connection.id).map_or(0, State::awaited_sessions);
+    if server.replica.status().leader.is_none() {
+        (0..awaited).for_each(|_| connection.end_session(&server.clients.session_shares));
+    }
+    tell(server, Input::Disconnected(connection.id));
+    server.clients.connections.remove(connection.id);
+    if server.replica.loading().is_none() {
+        server.inbox.event(ReplicaEvent::Disconnected(connection.id));
+    }
+}
+
+/// Runs the commands that had to wait and can run now. Returns whether there are more.
+pub(crate) fn serve_waiting(server: &Rc<Server>) -> bool {
+    if !server.clients.states().has_turns() {
+        return false;
+    }
+    while can_run(server) {
+        let Some(id) = server.clients.states().begin_turn() else { break };
+        let Some(connection) = server.clients.connections.get(id) else { continue };
+        for _ in 0..COMMANDS_PER_TURN {
+            if connection.is_killed() {
+                server.clients.states().ignore(id);
+            }
+            let Some(command) = server.clients.states().next_command(id) else { break };
+            run_command(server, &connection, command);
+            if !can_run(server) {
+                break;
+            }
+        }
+        end_turn(server, &connection);
+    }
+    send_answers(server, Instant::now());
+    server.inbox.takes_requests() && server.clients.states().has_turns()
+}
+
+fn run_command(server: &Rc<Server>, connection: &Connection, command: SentCommand) {
+    let id = connection.id;
+    let (arguments, arrived) = match &command.words {
+        Ok(words) => (words, command.arrived),
+        Err(why) => {
+            note_error(server, why);
+            tell(server, Input::Refused(id, why));
+            return;
+        }
+    };
+    let known = connection.known.borrow();
+    let mut client = connection.client_mut();
+    client.is_active(server.process.started, arrived);
+    let mut answer = server.clients.answer_buffer();
+    let call = &mut Call { server, client: &mut client, arguments, known: &known, out: &mut answer };
+    let outcome = commands::run(call);
+    if let Err(CommandError::Wait(wait)) = outcome {
+        drop((client, known, answer));
+        server.clients.states().hold(id, Some(command));
+        return look_up(server, id, wait);
+    }
+    let was_held = !known.is_empty();
+    drop(known);
+    if was_held {
+        *connection.known.borrow_mut() = Known::default();
+    }
+    Counters::count(&server.figures.counters.commands);
+    let (caller, name) = (&client.identity.caller(), client.last);
+    drop(client);
+    let took = || server.process.started.elapsed().saturating_sub(arrived);
+    match outcome {
+        Ok(Outcome::Ask(order)) => {
+            let bytes = bytes_of(arguments);
+            let call = clients::ClientCommand { from: id, order, name, arguments, bytes, caller, arrived };
+            if tell(server, Input::Command(call)) {
+                return;
+            }
+            server.figures.latencies.note_own(name, took());
+        }
+        Ok(Outcome::Answered) => {
+            server.figures.latencies.note_own(name, took());
+            tell(server, Input::Answered(id, &answer));
+        }
+        Ok(Outcome::Goodbye) => {
+            tell(server, Input::Answered(id, &answer));
+            server.clients.states().ignore(id);
+        }
+        Ok(Outcome::HangUp) => {
+            warn_of_browser(server, connection);
+            connection.kill();
+        }
+        Err(error) => {
+            let text = error.to_string();
+            note_error(server, &text);
+            if let Some((name, is_rejected)) = commands::failed(arguments, &error, &text) {
+                server.figures.failures.ends(name, is_rejected);
+                if !is_rejected {
+                    server.figures.latencies.note_own(name, took());
+                }
+            }
+            tell(server, Input::Refused(id, &text));
+            if matches!(error, CommandError::LoginLost | CommandError::LoginTooEarly(_)) {
+                server.clients.states().ignore(id);
+            }
+        }
+    }
+    server.clients.sockets.look_at_clock();
+}
+
+fn warn_of_browser(server: &Server, connection: &Connection) {
+    server.clients.log.warn(format_args!(
+        "closed the connection of client {}: it sent an HTTP request; a web page may be trying to write to this database",
+        connection.client().address
+    ));
+}
+
+/// Finds out what the held command of this client needs.
+fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
+    match wait {
+        Wait::Hash { job, guesser } => {
+            let hash = server.users.passwords.hash(job.clone(), guesser);
+            let server = Rc::clone(server);
+            spawn_local(async move {
+                let hash = hash.await;
+                let Some(connection) = server.clients.connections.get(id) else { return };
+                if let Ok(hash) = hash {
+                    connection.known.borrow_mut().hashes.push((job, hash));
+                } else {
+                    note_error(&server, TOO_MANY_LOGINS);
+                    tell(&server, Input::Refused(id, TOO_MANY_LOGINS));
+                    server.clients.states().ignore(id);
+                }
+                release(&server, id);
+            });
+        }
+        Wait::Users => {
+            tell(
+                server,
+                Input::Command(clients::ClientCommand {
+                    from: id,
+                    order: clients::ClientRequest::Ask(Box::new((up_to_date(), Then::Tell))),
+                    name: "",
+                    arguments: &[],
+                    bytes: 0,
+                    caller: &Caller::owner(),
+                    arrived: Duration::ZERO,
+                }),
+            );
+        }
+    }
+}
+
+/// Lets a client go on that was held.
+fn release(server: &Rc<Server>, id: ConnectionId) {
+    server.clients.states().release(id);
+    serve_waiting(server);
+    // Perhaps only its last answer or the end of its connection has waited.
+    if let Some(connection) = server.clients.connections.get(id) {
+        send_now(server, &connection);
+    }
+}
+
+/// A write of this client has kept all servers busy for this time. If others have written since the one before, they have as much time
+/// before its next command.
+pub(crate) fn has_run_long(server: &Rc<Server>, id: ConnectionId, lasted: Duration, number: u64) {
+    let Some(connection) = server.clients.connections.get(id) else { return };
+    let before = connection.last_long.replace(Some(number));
+    if before.is_some_and(|before| number > before + 1) {
+        server.clients.states().hold(id, None);
+        let server = Rc::clone(server);
+        spawn_local(async move {
+            sleep(lasted).await;
+            release(&server, id);
+        });
+    }
+}
+
+/// Sends answers to their clients.
+pub(crate) fn send_answers(server: &Server, now: Instant) {
+    let answered = &mut *server.clients.answered.borrow_mut();
+    take_answered(server, answered, now);
+    if answered.is_empty() {
+        return;
+    }
+    // Answers to one client usually follow each other.
+    answered.dedup();
+    let (begun, mut is_over) = (Instant::now(), false);
+    for (number, id) in answered.drain(..).enumerate() {
+        let Some(connection) = server.clients.connections.get(id) else { continue };
+        is_over |= number % FLUSHES_PER_LOOK == FLUSHES_PER_LOOK - 1 && begun.elapsed() >= FLUSH_MAX;
+        if is_over {
+            send(server, &connection);
+            connection.socket.wake();
+        } else {
+            send_now(server, &connection);
+        }
+    }
+}
+
+fn send_now(server: &Server, connection: &Connection) {
+    send(server, connection);
+    if let Some(pace) = connection.socket.flush() {
+        reads(server, connection, pace);
+    }
+}

@@ -1,0 +1,71 @@
+//! Signs of life while the main thread works on one write for long. Without them, the other servers would take this one for dead.
+//!
+//! They end soon, so that a write that never ends does not keep a leader in office. If the whole process or machine is paused, there are none.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quorate_raft::{Keepalive, Node};
+use quorate_replica::Replica;
+use quorate_replica::keepalive::KeepaliveMessages;
+use quorate_replica::wire::PeerEnvelope;
+
+use super::running_write::{RunningWrite, processor_ticks};
+
+/// Time between two looks at the running write, and between two signs of life.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The last sign of life comes after this time, or when the write has used so much time of the processor, in ticks of 10 ms.
+const LASTS: Duration = Duration::from_secs(2);
+const TICKS_MAX: u64 = 100;
+
+/// What the thread needs to know.
+#[derive(Debug, Default)]
+pub(crate) struct KeepaliveSlot(Mutex<Option<KeepaliveMessages>>);
+
+impl KeepaliveSlot {
+    /// Starts the thread. `say` sends a message at once.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        running: Arc<RunningWrite>,
+        say: impl Fn(&PeerEnvelope) + Send + 'static,
+    ) -> std::io::Result<()> {
+        let keepalive = Arc::clone(self);
+        let speak = move || {
+            let mut seen = None;
+            loop {
+                std::thread::park_timeout(LOOK_EVERY);
+                let Some(place) = running.place() else {
+                    seen = None;
+                    continue;
+                };
+                let (since, ticks) = match seen {
+                    Some((other, since, ticks)) if other == place => (since, ticks),
+                    _ => {
+                        seen = processor_ticks().map(|ticks| (place, Instant::now(), ticks));
+                        continue;
+                    }
+                };
+                let used = processor_ticks().unwrap_or(u64::MAX).saturating_sub(ticks);
+                if since.elapsed() < LASTS
+                    && used < TICKS_MAX
+                    && let Some(position) = running.position(place)
+                {
+                    let signs = keepalive.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                    for envelope in signs.iter().flat_map(|signs| signs.while_applying(position)) {
+                        say(&envelope);
+                    }
+                }
+            }
+        };
+        std::thread::Builder::new().name("signs of life".to_owned()).spawn(speak).map(drop)
+    }
+
+    /// After each step: `known` is what the thread knows already.
+    pub(crate) fn follow(&self, known: &mut Keepalive, replica: &Replica) {
+        let current = replica.raft().map(Node::keepalive).unwrap_or_default();
+        if *known != current {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(replica.signs());
+            *known = current;
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The cluster: its real state machine, to which every write goes at once.
+
+use quorate_cutover::{Migration, Phase};
+use quorate_keyspace::view::{Context, Limits};
+use quorate_keyspace::{Call, Command, Reply as Data, Transaction, commands};
+use quorate_raft::{Entry, Index, NodeId, Payload, Position, Term};
+use quorate_replica::Machine;
+use quorate_replica::cluster::versions::LEVEL_MAX;
+use quorate_replica::command::{Reply, Seq, SessionKey};
+use quorate_replica::machine::ApplyObserver;
+use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite, StateLimits};
+use quorate_replica::machine::migrations::{MigrationStep, RECORD};
+use quorate_storage::ClusterId;
+
+/// The list with all numbers.
+const NUMBERS: &str = "numbers";
+
+pub(crate) struct Cluster {
+    machine: Machine,
+    gateway: Option<SessionKey>,
+    openings: u64,
+    next: Seq,
+}
+
+/// Catches the answer to the only write.
+#[derive(Default)]
+struct Answer {
+    opened: Option<SessionKey>,
+    reply: Option<Reply>,
+}
+
+impl ApplyObserver for Answer {
+    fn opened(&mut self, _: NodeId, _: u64, _: u64, session: SessionKey) {
+        self.opened = Some(session);
+    }
+    fn before(&mut self, _: SessionKey, _: Seq, _: &Machine) {}
+    fn after(&mut self, _: SessionKey, _: Seq, reply: &Reply, _: &Machine) {
+        self.reply = Some(reply.clone());
+    }
+    fn gap(&mut self, _: SessionKey, _: u64) {}
+}
+
+/// Adds a number to the list.
+pub(crate) fn push(number: u64) -> Call {
+    call(&["rpush", NUMBERS, &number.to_string()])
+}
+
+fn call(words: &[&str]) -> Call {
+    call_in(0, words)
+}
+
+pub(super) fn call_in(database: u8, words: &[&str]) -> Call {
+    let spec = commands::by_name(words[0].as_bytes()).expect("a command");
+    Call::new(database, spec, &words[1..])
+}
+
+impl Cluster {
+    pub(crate) fn new(now_ms: u64) -> Self {
+        let machine = Machine::new(ClusterId::new(1).expect("not 0"));
+        let mut cluster = Self { machine, gateway: None, openings: 0, next: Seq(1) };
+        cluster.apply(entry::founding(&FoundingEntry::new(1, StateLimits::default())));
+        cluster.apply(entry::level(LEVEL_MAX));
+        cluster.apply(entry::batch(now_ms, 0, &[]));
+        cluster
+    }
+
+    fn apply(&mut self, payload: bytes::Bytes) -> Answer {
+        let position = Position::new(Term(1), Index(self.machine.applied().0 + 1));
+        let mut answer = Answer::default();
+        let entry = Entry { position, payload: Payload::Data(payload) };
+        self.machine.apply(&entry, &mut answer).expect("a valid entry");
+        answer
+    }
+
+    /// Time passes for everything that depends on it.
+    pub(crate) fn advance(&mut self, now_ms: u64) {
+        self.apply(entry::batch(now_ms, 0, &[]));
+    }
+
+    pub(crate) fn write(&mut self, now_ms: u64, write: &LoggedWrite) -> Reply {
+        loop {
+            if let Some(session) = self.gateway {
+                let head =
+                    BundleHead { session, attempt: 1, acknowledged: Seq(self.next.0 - 1), first: self.next };
+                let bytes = entry::encode_write(write);
+                let bundle = entry::bundle(head, [&bytes].into_iter());
+                if let Some(reply) = self.apply(entry::batch(now_ms, 0, &[bundle])).reply {
+                    self.next.0 += 1;
+                    return reply;
+                }
+            }
+            // The first one, or it has expired.
+            self.openings += 1;
+            let node = NodeId::new(1).expect("not 0");
+            let open = entry::open_gateway(node, 1, self.openings);
+            self.gateway = self.apply(entry::batch(now_ms, 0, &[open])).opened;
+            self.next = Seq(1);
+        }
+    }
+
+    pub(crate) fn open_session(&mut self, now_ms: u64) -> SessionKey {
+        let reply = self.write(now_ms, &LoggedWrite::OpenSession { ttl_ms: None });
+        let Reply::Session(session) = reply else { panic!("no session: {reply:?}") };
+        session.key
+    }
+
+    pub(crate) fn step(&mut self, now_ms: u64, step: MigrationStep) -> Reply {
+        self.write(now_ms, &LoggedWrite::Migration(Box::new(step)))
+    }
+
+    /// The only move.
+    pub(crate) fn state(&self) -> Option<Migration> {
+        self.machine.moves().last().cloned()
+    }
+
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    pub(crate) fn has_taken_over(&self) -> bool {
+        self.machine.moves().last().is_some_and(|it| it.phase == Phase::TakenOver)
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.machine.now_ms()
+    }
+
+    fn read(&self, call: Call) -> Data {
+        let limits = StateLimits::default();
+        let (key_bytes_max, value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
+        let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
+        self.machine.keyspace().read(&Command::Single(call), &Context::new(limits, 0, 0))
+    }
+
+    pub(crate) fn numbers(&self) -> Vec<u64> {
+        self.list(0, NUMBERS)
+    }
+
+    /// The numbers in the list with this key.
+    pub(super) fn list(&self, database: u8, key: &str) -> Vec<u64> {
+        let Data::Array(numbers) = self.read(call_in(database, &["lrange", key, "0", "-1"])) else {
+            return Vec::new();
+        };
+        let number = |reply: &Data| {
+            let Data::Value(value) = reply else { return None };
+            String::from_utf8_lossy(&value.to_bytes()).parse().ok()
+        };
+        numbers.iter().filter_map(number).collect()
+    }
+
+    /// The record of the import.
+    pub(crate) fn record(&self) -> Option<(u64, usize)> {
+        let Data::Value(value) = self.read(call(&["get", RECORD])) else { return None };
+        let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
+        let (history, position) = text.split_once(' ')?;
+        Some((history.parse().ok()?, position.parse().ok()?))
+    }
+
+    /// An application writes a number. Returns whether that is confirmed.
+    pub(crate) fn push(&mut self, now_ms: u64, number: u64) -> bool {
+        matches!(
+            self.write(now_ms, &LoggedWrite::Plain(Command::Single(push(number)))),
+            Reply::Data(Data::Integer(_))
+        )
+    }
+
+    /// A run writes numbers and its position in one transaction. `replaces`: instead of all numbers before. Returns whether it still may.
+    pub(crate) fn copy(
+        &mut self,
+        now_ms: u64,
+        (session, seq): (SessionKey, u64),
+        (replaces, numbers): (bool, &[u64]),
+        record: Option<(u64, usize)>,
+    ) -> bool {
+        let mut commands = Vec::new();
+        commands.extend(replaces.then(|| call(&["del", NUMBERS])));
+        commands.extend(numbers.iter().copied().map(push));
+        commands.extend(
+            record.map(|(history, position)| call(&["set", RECORD, &format!("{history} {position}")])),
+        );
+        let command = Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }));
+        let (seq, acknowledged) = (Seq(seq), Seq(seq - 1));
+        let write = LoggedWrite::Once { session, seq, acknowledged, is_counted: true, command };
+        let Reply::Data(Data::Array(replies)) = self.write(now_ms, &write) else { return false };
+        !replies.iter().any(|reply| matches!(reply, Data::Error(_)))
+    }
+}

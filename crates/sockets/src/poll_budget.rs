@@ -1,0 +1,64 @@
+//! Keeps sockets from delaying the main loop, which runs only after all tasks that are ready. If they keep it waiting too long, its messages
+//! to other servers are late.
+
+use std::cell::{Cell, RefCell};
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
+
+/// If the last turn of the main loop is older than this, sockets wait for the next one.
+const OVERDUE_AFTER: Duration = Duration::from_millis(20);
+/// Turns of sockets between two looks at the clock. A look each time would slow down small commands by some percent.
+const TURNS_PER_LOOK: u32 = 8;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct PollBudget {
+    /// When the last turn of the main loop ended; `None` before the first.
+    ended: Cell<Option<Instant>>,
+    is_overdue: Cell<bool>,
+    /// Turns of sockets so far.
+    count: Cell<u32>,
+    waiting: RefCell<Vec<Waker>>,
+}
+
+impl PollBudget {
+    /// Whether this socket must wait. Then, its task is woken after the next turn of the main loop.
+    pub(crate) fn must_wait(&self, context: &Context<'_>) -> bool {
+        self.count.set(self.count.get().wrapping_add(1));
+        if self.count.get().is_multiple_of(TURNS_PER_LOOK) {
+            self.look();
+        }
+        if self.is_overdue.get() {
+            self.waiting.borrow_mut().push(context.waker().clone());
+        }
+        self.is_overdue.get()
+    }
+
+    /// Whether the main loop should have had its turn, when the clock was last looked at.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.is_overdue.get()
+    }
+
+    /// Looks at the clock.
+    pub(crate) fn look(&self) {
+        if !self.is_overdue.get() {
+            self.is_overdue.set(self.ended.get().is_some_and(|ended| ended.elapsed() >= OVERDUE_AFTER));
+        }
+    }
+
+    /// A turn of the main loop has ended.
+    pub(crate) fn ended(&self, now: Instant) {
+        self.ended.set(Some(now));
+        self.go_on();
+    }
+
+    /// All sockets wait until [`PollBudget::go_on`].
+    pub(crate) fn pause(&self) {
+        self.is_overdue.set(true);
+    }
+
+    pub(crate) fn go_on(&self) {
+        self.is_overdue.set(false);
+        self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
+    }
+}
