@@ -1,6 +1,12 @@
 //! Starts real servers on free ports and talks to them over raw sockets. Tests wait for conditions, never for
 //! time.
 
+pub(crate) mod disguised_redis;
+pub(crate) mod greetings;
+pub(crate) mod peer_tls;
+pub(crate) mod ports;
+pub(crate) mod scripted_source;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -13,7 +19,7 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::ports::free_port;
+use crate::support::ports::free_port;
 
 /// The longest wait for a condition. The machine may be busy with other tests.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
@@ -105,7 +111,7 @@ impl Plan {
     /// The same with a library of this folder, which reads the variable.
     pub(crate) fn start_with_library(&self, source: &str, variable: (&str, &Path)) -> Server {
         let library = variable.1.with_extension("so");
-        let source = format!("{}/tests/server/{source}", env!("CARGO_MANIFEST_DIR"));
+        let source = format!("{}/tests/server/support/{source}", env!("CARGO_MANIFEST_DIR"));
         // A C compiler is there, because Rust needs its linker.
         let built =
             Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();

@@ -15,7 +15,7 @@ mod clients;
 mod cluster;
 mod faults;
 mod plan;
-#[path = "../../../quorate/tests/server/ports.rs"]
+#[path = "../../../quorate/tests/server/support/ports.rs"]
 mod ports;
 mod recorder;
 mod relay;

@@ -11,7 +11,7 @@ use quorate_tool::Access;
 use super::*;
 use crate::pause;
 
-#[path = "../../../../quorate/tests/server/ports.rs"]
+#[path = "../../../../quorate/tests/server/support/ports.rs"]
 mod ports;
 
 /// `redis-server`, which can also be a Sentinel.

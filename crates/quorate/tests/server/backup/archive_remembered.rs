@@ -1,0 +1,148 @@
+//! An archive that ends, or a restore that leaves something out, does not go unnoticed.
+
+use std::fs;
+use std::path::Path;
+
+use quorate_resp::Frame;
+
+use crate::backup::archive::{Keeper, folder, history};
+use crate::operation::http::ask;
+use crate::support::ports::free_port;
+use crate::support::{Cluster, Plan, Server, ok, run, run_suggested, wait_for};
+
+fn address(plan: &Plan) -> String {
+    format!("127.0.0.1:{}", plan.port)
+}
+
+#[track_caller]
+fn succeeds(arguments: &[&str]) -> String {
+    let (status, out, err) = run(arguments, b"");
+    assert_eq!(status, 0, "{out}{err}");
+    out
+}
+
+/// Starts a server, and makes it a member of the cluster of `member`.
+fn add(member: &Plan, id: u64, folder: &Path) -> (Plan, Server) {
+    let (port, peer_port) = (free_port(), free_port());
+    let (known, own) = (format!("127.0.0.1:{}", member.peer_port), format!("127.0.0.1:{peer_port}"));
+    let flags = ["--join", &known, "--peer-listen", &own].map(String::from).to_vec();
+    let plan = Plan { id, port, peer_port, peers: String::new(), data: folder.join(id.to_string()), flags };
+    let mut server = plan.spawn();
+    server.ready_line();
+    succeeds(&["members", "add", &id.to_string(), &own, "--servers", &address(member), "--timeout", "30s"]);
+    (plan, server)
+}
+
+/// Removes a member of a cluster of two, and ends it.
+fn remove(id: &str, server: Server, other: &Plan) {
+    succeeds(&["members", "remove", id, "--force", "--servers", &address(other), "--timeout", "30s"]);
+    server.kill();
+}
+
+/// Waits until the archive has its first snapshot.
+fn has_snapshot(archive: &str) {
+    let is_snapshot = |file: fs::DirEntry| file.path().extension().is_some_and(|end| end == "snap");
+    wait_for("a snapshot", || fs::read_dir(archive).unwrap().flatten().any(is_snapshot).then_some(()));
+}
+
+/// Waits until `quorate status` begins with this word, and returns all that it says.
+#[track_caller]
+fn status_becomes(plan: &Plan, word: &str) -> String {
+    wait_for(word, || {
+        Some(run(&["status", "--servers", &address(plan)], b"").1).filter(|said| said.starts_with(word))
+    })
+}
+
+/// The last command between back quotes.
+fn last_suggested(text: &str) -> &str {
+    text.rsplit('`').nth(1).unwrap()
+}
+
+#[test]
+fn the_archive_follows_replaced_servers_and_its_end_is_noticed_until_it_is_forgotten() {
+    let (folder, archive) = folder();
+    let first = Plan::alone(&folder.path().join("1"));
+    let one = first.start();
+    one.serving();
+    let (second, two) = add(&first, 2, folder.path());
+    let keeper = Keeper::start(folder.path(), &address(&first));
+    has_snapshot(&archive);
+
+    // The archiver was given only the first server.
+    remove("1", one, &second);
+    two.serving();
+    assert_eq!(two.client().call(&["SET", "later", "1"]), ok());
+    history(&archive, &["--key", "later"]);
+    let said = fs::read_to_string(folder.path().join("said")).unwrap();
+    assert!(said.contains(&format!("the log is read from {}", address(&second))), "{said}");
+
+    // The third server never sees the archiver. It starts from its snapshot, an hour later.
+    let (mut third, three) = add(&second, 3, folder.path());
+    wait_for("the archive in the state", || (three.info("quorate_archive_expected") == "1").then_some(()));
+    drop(keeper);
+    remove("2", two, &third);
+    succeeds(&["snapshot", "--servers", &address(&third)]);
+    three.kill();
+    let (clock, http) = (folder.path().join("ahead"), free_port());
+    fs::write(&clock, "3600").unwrap();
+    third.flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http}")]);
+    let three = third.start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock));
+    let late = status_becomes(&third, "Degraded");
+    assert!(late.contains("archive-late: the newest copy in the archive is 6"), "{late}");
+    let metrics = ask(http, "/metrics").1;
+    for line in ["quorate_problem{kind=\"archive-late\"} 1", "quorate_archive_expected 1"] {
+        assert!(metrics.lines().any(|found| found == line), "{metrics}");
+    }
+
+    // The archive cannot follow a restored cluster, which must not forget that it needs one.
+    let (backup, copy) = (folder.path().join("backup"), Plan::alone(&folder.path().join("copy")));
+    let backup = backup.to_str().unwrap();
+    succeeds(&["backup", "--out", backup, "--servers", &address(&third)]);
+    succeeds(&["restore", "--from", backup, "--data", copy.data.to_str().unwrap(), "--id", "1"]);
+    let _restored = copy.start();
+    let inherited = status_becomes(&copy, "Degraded");
+    assert!(inherited.contains("archive-late: this cluster was restored"), "{inherited}");
+    run_suggested(last_suggested(&inherited));
+    status_becomes(&copy, "Healthy");
+
+    run_suggested(last_suggested(&late));
+    status_becomes(&third, "Healthy");
+    three.kill();
+    let three = third.start_with_library("skewed_clock.c", ("QUORATE_TEST_CLOCK", &clock));
+    three.serving();
+    assert_eq!(three.info("quorate_archive_expected"), "0");
+    assert_eq!(three.client().call(&["BACKUP", "FORGET"]), Frame::Integer(0));
+}
+
+#[test]
+fn a_restore_of_missing_keys_names_the_collections_that_were_larger() {
+    let (folder, archive) = folder();
+    let cluster = Cluster::start(1);
+    let mut client = cluster.server(0).client();
+    let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
+    for line in ["ZADD board 1 a 2 b 3 c 4 d", "RPUSH all a b", "SADD grown a", "SET text long", "SET gone 1"]
+    {
+        call(line);
+    }
+    let keeper = Keeper::start(folder.path(), &cluster.addresses());
+    has_snapshot(&archive);
+    drop(keeper);
+    for line in ["FLUSHALL", "ZADD board 9 z", "RPUSH all z", "SADD grown a b", "SET text x"] {
+        call(line);
+    }
+    let said = succeeds(&[
+        "restore",
+        "--from",
+        &archive,
+        "--only",
+        "*",
+        "--missing",
+        "--yes",
+        "--servers",
+        &cluster.addresses(),
+    ]);
+    let line = "2 of the changed keys were larger collections then, and --missing does not bring their elements back: \
+                board (4 elements then, 1 now), all (2 elements then, 1 now)\n";
+    assert!(said.contains(line), "{said}");
+    assert_eq!([call("ZCARD board"), call("EXISTS gone")], [Frame::Integer(1), Frame::Integer(1)]);
+}

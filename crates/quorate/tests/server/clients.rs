@@ -1,0 +1,13 @@
+//! Client libraries, the proxy, and the ports on which clients find a server.
+
+pub(crate) mod cluster_port;
+pub(crate) mod javascript_library;
+pub(crate) mod load_balancer;
+pub(crate) mod maintenance_notices;
+pub(crate) mod outages;
+pub(crate) mod proxy;
+pub(crate) mod python_library;
+pub(crate) mod redis_clients;
+pub(crate) mod relays;
+pub(crate) mod rust_client;
+pub(crate) mod sentinel;

@@ -1,0 +1,449 @@
+//! `quorate proxy`: ordinary clients see one server that is always there, while the servers behind it are killed, hang, and lose their
+//! connections.
+
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use quorate_client::Config;
+use quorate_client::pipeline::{Pipeline, Unanswered};
+use quorate_resp::{Frame, encode_command};
+use rustix::process::Signal;
+
+use crate::clients::redis_clients::{
+    IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
+    cluster_for_applications, node_packages, python_packages, run_application, script,
+};
+use crate::support::ports::free_port;
+use crate::support::{Client, Cluster, Plan, SOON, Server, bulk, ok, pause, quorate, run, text, wait_for};
+
+/// A proxy of a cluster.
+pub(crate) fn start(servers: &str, flags: &[&str]) -> Server {
+    let port = free_port();
+    let mut command = quorate();
+    command
+        .args(["proxy", "--servers", servers, "--listen", &format!("127.0.0.1:{port}")])
+        .args(flags)
+        .stdin(Stdio::null())
+        .stderr(Stdio::piped());
+    let plan = Plan { port, ..Plan::alone(std::path::Path::new("")) };
+    let proxy = plan.spawn_as(&mut command);
+    wait_for("the proxy", || Client::try_connect(port));
+    proxy
+}
+
+/// Kills each server once, stops it for a while once, and cuts all connections, until the condition holds.
+fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
+    for round in 0.. {
+        let server = round % cluster.plans.len();
+        if (round / cluster.plans.len()).is_multiple_of(2) {
+            cluster.take(server).kill();
+            cluster.restart(server);
+        } else {
+            // Longer than the proxy is patient.
+            cluster.server(server).signal(Signal::STOP);
+            wait_until(Instant::now() + Duration::from_secs(3));
+            cluster.server(server).signal(Signal::CONT);
+        }
+        for plan in &cluster.plans {
+            if let Some(mut client) = Client::try_connect(plan.port) {
+                client.try_call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+            }
+        }
+        if is_over() && round >= 2 * cluster.plans.len() {
+            return;
+        }
+    }
+}
+
+pub(crate) fn wait_until(time: Instant) {
+    while Instant::now() < time {
+        pause();
+    }
+}
+
+/// The programs of a shop, each with the plain library of its language.
+fn shops(port: u16, payments: &str) -> Vec<(&'static str, Child)> {
+    let python = python("redis-py", &[REDIS_PY], "shop/shop.py");
+    let node = node(IOREDIS, &[IOREDIS], "shop/shop.cjs");
+    let mut shops = vec![("python", python), ("javascript", node)];
+    for (name, program, file) in
+        [("php", "php", "shop.php"), ("ruby", "ruby", "shop.rb"), ("shell", "sh", "shop.sh")]
+    {
+        let mut command = Command::new(program);
+        command.arg(script(&format!("shop/{file}")));
+        shops.push((name, command));
+    }
+    let start = |(name, mut command): (&'static str, Command)| {
+        (
+            name,
+            command
+                .args([&port.to_string(), payments])
+                .spawn()
+                .unwrap_or_else(|error| panic!("{name}: {error}")),
+        )
+    };
+    shops.into_iter().map(start).collect()
+}
+
+#[test]
+fn each_payment_counts_once_in_every_language() {
+    let payments = std::env::var("QUORATE_PAYMENTS").unwrap_or_else(|_| "1000".to_owned());
+    let mut cluster = Cluster::start(3);
+    let proxy = start(&cluster.addresses(), &[]);
+    let mut shops = shops(proxy.port, &payments);
+    trouble(&mut cluster, || shops.iter_mut().all(|(_, shop)| shop.try_wait().unwrap().is_some()));
+    let mut db = proxy.client();
+    for (name, mut shop) in shops {
+        assert!(shop.wait().unwrap().success(), "{name}");
+        assert_eq!(db.call(&["GET", &format!("{name}:paid")]), bulk(&payments), "{name}");
+        let Frame::Array(log) = db.call(&["LRANGE", &format!("{name}:log"), "0", "-1"]) else {
+            panic!("no log")
+        };
+        let expected: Vec<Frame> =
+            (0..payments.parse().unwrap()).map(|payment: u32| bulk(&payment.to_string())).collect();
+        assert_eq!(log, expected, "{name}");
+    }
+}
+
+/// Runs a program that knows nothing of the proxy, while all servers die one after the other.
+#[track_caller]
+fn run_unchanged(mut program: Command) {
+    let mut cluster = cluster_for_applications();
+    let proxy = start(&cluster.addresses(), &[]);
+    run_application(program.arg(proxy.port.to_string()), || {
+        // The proxy refuses a command if two of its servers crash within a second. It begins with the first server, but can move to any other
+        // during an election. So only one server dies before that one: the leader, if that is another one.
+        for server in [cluster.leader().max(1), 0] {
+            cluster.take(server).kill();
+            cluster.restart(server);
+        }
+    });
+}
+
+pub(crate) fn python(name: &str, packages: &[&str], file: &str) -> Command {
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", python_packages(name, packages)).arg(script(file));
+    python
+}
+
+pub(crate) fn node(name: &str, packages: &[&str], file: &str) -> Command {
+    let mut node = Command::new("node");
+    node.env("NODE_PATH", node_packages(name, packages)).arg(script(file));
+    node
+}
+
+/// Tools that rotate logs send this signal.
+#[test]
+fn a_proxy_survives_the_signal_to_open_its_log_again() {
+    let cluster = Cluster::start(1);
+    let proxy = start(&cluster.addresses(), &[]);
+    let mut client = proxy.client();
+    assert_eq!(client.call(&["SET", "k", "v"]), ok());
+    proxy.signal(Signal::HUP);
+    proxy.signal(Signal::TERM);
+    assert_eq!(proxy.ended().0, Some(0), "it ends in order");
+}
+
+#[test]
+fn django_and_flask_run_unchanged() {
+    run_unchanged(python("python-applications", &PYTHON_APPLICATIONS, "applications.py"));
+}
+
+#[test]
+fn celery_dramatiq_and_locks_run_unchanged() {
+    run_unchanged(python("python-scripts", &PYTHON_SCRIPTS, "scripted.py"));
+}
+
+#[test]
+fn bull_and_redlock_run_unchanged() {
+    run_unchanged(node("node-scripts", &NODE_SCRIPTS, "scripted.cjs"));
+}
+
+#[test]
+fn rq_runs_unchanged() {
+    run_unchanged(python("python-streams", &PYTHON_STREAMS, "streamed.py"));
+}
+
+#[test]
+fn bullmq_runs_unchanged() {
+    run_unchanged(node("node-streams", &NODE_STREAMS, "streamed.cjs"));
+}
+
+#[test]
+fn sidekiq_runs_each_job_once() {
+    let mut sidekiq = Command::new("ruby");
+    sidekiq.arg(script("sidekiq.rb"));
+    run_unchanged(sidekiq);
+}
+
+#[test]
+fn a_waiting_command_leaves_a_server_that_hangs() {
+    let cluster = Cluster::start(3);
+    // Only one server at first, so the test knows which one.
+    let proxy = start(&cluster.addresses(), &[]);
+    let mut worker = proxy.client();
+    assert_eq!(worker.call(&["SET", "a", "1"]), ok());
+    worker.send(&["BLPOP", "jobs", "0"]);
+    let address = wait_for("the server in use", || {
+        let text = proxy.log();
+        (0..3).find(|at| text.contains(&format!("cluster behind 127.0.0.1:{}", cluster.plans[*at].port)))
+    });
+    wait_for("the worker", || (cluster.server(address).info("blocked_clients") == "1").then_some(()));
+    cluster.server(address).signal(Signal::STOP);
+    wait_for("another server", || proxy.log().contains("continuing on").then_some(()));
+    let other = cluster.server(cluster.other(address));
+    assert_eq!(other.client().call(&["RPUSH", "jobs", "first"]), Frame::Integer(1));
+    assert_eq!(worker.receive(), Some(Frame::Array(vec![bulk("jobs"), bulk("first")])));
+    cluster.server(address).signal(Signal::CONT);
+    assert_eq!(worker.call(&["GET", "a"]), bulk("1"));
+}
+
+/// It took the proxy's refusal of its `SELECT` for an answer, and went on in database 0.
+#[test]
+fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
+    let mut cluster = Cluster::start(1);
+    let proxy = start(&cluster.addresses(), &["--wait", "200ms"]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let _inside = runtime.enter();
+    let db = Pipeline::new(Config::new([format!("127.0.0.1:{}", proxy.port)])).unwrap();
+    let call = |words: &[&str], patience: Duration| {
+        let mut bytes = BytesMut::new();
+        encode_command(&mut bytes, words);
+        runtime.block_on(db.clone().retry_for(patience).request(bytes)).map(|mut answers| answers.remove(0))
+    };
+    assert_eq!(call(&["SELECT", "1"], SOON), Ok(ok()));
+    assert_eq!(call(&["INCR", "n"], SOON), Ok(Frame::Integer(1)));
+    cluster.take(0).kill();
+    let answer = call(&["GET", "n"], Duration::from_secs(2));
+    cluster.restart(0);
+    proxy.has_logged("answers again");
+    assert_eq!(call(&["INCR", "n"], SOON), Ok(Frame::Integer(2)));
+    assert!(matches!(answer, Err(Unanswered::Late { .. })), "{answer:?}");
+}
+
+/// The proxy took the error for one about its own session. The client never heard of it, and so opened no other one.
+#[test]
+fn a_client_hears_that_the_session_of_its_command_has_ended() {
+    let cluster = Cluster::start(1);
+    let proxy = start(&cluster.addresses(), &["--wait", "1s"]);
+    let mut client = proxy.client();
+    let session = text(&client.call(&["SESSION", "OPEN"]));
+    assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
+    let refusal = text(&client.call(&["ONCE", &session, "1", "0", "INCR", "n"]));
+    assert!(refusal.starts_with("SESSIONEXPIRED"), "{refusal}");
+    assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
+}
+
+#[test]
+fn without_a_majority_a_write_is_in_doubt_and_the_connection_stays() {
+    let mut cluster = Cluster::start(3);
+    let proxy = start(&cluster.addresses(), &["--wait", "1s"]);
+    let mut client = proxy.client();
+    assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
+    (0..3).for_each(|server| cluster.take(server).kill());
+    let refusal = text(&client.call(&["INCR", "n"]));
+    assert!(
+        refusal.starts_with("INDOUBT ") || refusal.starts_with("ERR the command was not sent"),
+        "{refusal}"
+    );
+    (0..3).for_each(|server| cluster.servers[server] = Some(cluster.plans[server].spawn()));
+    let next = wait_for("the next answer", || {
+        let answer = client.call(&["INCR", "n"]);
+        if let Frame::Integer(number) = answer { Some(number) } else { None }
+    });
+    assert!(next >= 2);
+}
+
+#[test]
+fn a_long_pipeline_and_transactions_pass() {
+    let cluster = Cluster::start(3);
+    let proxy = start(&cluster.addresses(), &[]);
+    let mut client = proxy.client();
+    let mut sender = client.sender();
+    let count = 50_000;
+    let writer = std::thread::spawn(move || {
+        std::io::Write::write_all(&mut sender, "INCR n\r\n".repeat(count).as_bytes()).unwrap();
+    });
+    for number in 1..=count {
+        assert_eq!(client.receive(), Some(Frame::Integer(number as i64)));
+    }
+    writer.join().unwrap();
+    for (command, answer) in [("WATCH n", ok()), ("MULTI", ok()), ("INCR n", Frame::simple("QUEUED"))] {
+        assert_eq!(client.call(&command.split(' ').collect::<Vec<_>>()), answer);
+    }
+    assert_eq!(client.call(&["EXEC"]), Frame::Array(vec![Frame::Integer(count as i64 + 1)]));
+    // A program that writes and ends.
+    let mut last = proxy.client();
+    last.send(&["INCR", "n"]);
+    drop(last);
+    wait_for("the last command", || {
+        (client.call(&["GET", "n"]) == bulk(&(count + 2).to_string())).then_some(())
+    });
+}
+
+/// What this port of the proxy answers.
+fn get(http: &str, path: &str) -> String {
+    let mut answer = String::new();
+    let mut stream = std::net::TcpStream::connect(http).unwrap();
+    std::io::Write::write_all(&mut stream, format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())
+        .unwrap();
+    std::io::Read::read_to_string(&mut stream, &mut answer).unwrap();
+    answer
+}
+
+/// The proxy is ready, or says why not with this text.
+#[track_caller]
+fn wait_for_health(http: &str, trouble: Option<&str>) {
+    wait_for("the page about the health of the proxy", || {
+        let answer = get(http, "/readyz");
+        trouble.map_or(answer.starts_with("HTTP/1.1 200"), |text| answer.contains(text)).then_some(())
+    });
+    assert!(get(http, "/livez").starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn a_new_password_needs_no_restart_of_the_proxy() {
+    let cluster = Cluster::start(1);
+    let mut admin = cluster.server(0).client();
+    let mut set_user = |rules: &str| {
+        let command = format!("ACL SETUSER app on {rules} ~* +@all");
+        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
+    };
+    set_user(">old");
+    let folder = tempfile::tempdir().unwrap();
+    let password = folder.path().join("password");
+    std::fs::write(&password, "old\n").unwrap();
+    let http = format!("127.0.0.1:{}", free_port());
+    let flags = ["--user", "app", "--password-file", password.to_str().unwrap(), "--http-listen", &http];
+    let proxy = start(&cluster.addresses(), &flags);
+    let mut client = proxy.client();
+    assert_eq!(client.call(&["INCR", "n"]), Frame::Integer(1));
+    set_user(">new <old");
+    client.send(&["INCR", "n"]);
+    std::fs::write(&password, "new\n").unwrap();
+    assert_eq!(client.receive(), Some(Frame::Integer(2)));
+    set_user(">newest <new");
+    wait_for_health(&http, Some("refuses the login of the proxy"));
+    client.send(&["INCR", "n"]);
+    std::fs::write(&password, "newest\n").unwrap();
+    assert_eq!(client.receive(), Some(Frame::Integer(3)));
+    wait_for_health(&http, None);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(4));
+}
+
+#[test]
+fn a_new_key_of_the_cluster_needs_no_restart_of_the_proxy() {
+    let folder = tempfile::tempdir().unwrap();
+    let [old, new, key, ca] =
+        ["old", "new", "key", "ca"].map(|name| folder.path().join(name).display().to_string());
+    let authority = |key: &str| {
+        assert_eq!(run(&["certs", "init", key], b"").0, 0);
+        run(&["certs", "ca", "--cluster-key", key], b"").1
+    };
+    let (old_ca, new_ca) = (authority(&old), authority(&new));
+    std::fs::copy(&old, &key).unwrap();
+    std::fs::write(&ca, old_ca).unwrap();
+    let mut plan = Plan::alone(&folder.path().join("data"));
+    plan.flags = vec!["--cluster-key".to_owned(), key.clone()];
+    let server = plan.start();
+    let http = format!("127.0.0.1:{}", free_port());
+    let proxy = start(&format!("localhost:{}", server.port), &["--ca", &ca, "--http-listen", &http]);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(1));
+    std::fs::write(&key, std::fs::read(&new).unwrap()).unwrap();
+    wait_for_health(&http, Some("no server of the cluster answers"));
+    std::fs::write(&ca, new_ca).unwrap();
+    wait_for_health(&http, None);
+    assert_eq!(proxy.client().call(&["INCR", "n"]), Frame::Integer(2));
+}
+
+#[test]
+fn the_proxy_checks_its_settings() {
+    let cluster = Cluster::start(1);
+    let mut admin = cluster.server(0).client();
+    for command in ["ACL SETUSER admin on >secret ~* &* +@all", "ACL SETUSER default off"] {
+        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let [right, wrong, socket] =
+        ["right", "wrong", "socket"].map(|name| folder.path().join(name).display().to_string());
+    std::fs::write(&right, "secret\n").unwrap();
+    std::fs::write(&wrong, "secrets\n").unwrap();
+    let servers = cluster.addresses();
+    let refused = |listen: &str, password: &str| {
+        let flags = [
+            "proxy",
+            "--servers",
+            &servers,
+            "--user",
+            "admin",
+            "--listen",
+            listen,
+            "--password-file",
+            password,
+        ];
+        let (status, _, log) = run(&flags, b"");
+        assert_eq!(status, 1, "{log}");
+        log
+    };
+    assert!(refused(&servers, &right).contains(&format!("--listen {servers}")));
+    assert!(refused("0.0.0.0:6379", &right).contains("rights of user admin"));
+    assert!(refused(&socket, &wrong).contains("Check --user and --password-file"));
+    let http = format!("127.0.0.1:{}", free_port());
+    let proxy = start(
+        &servers,
+        &["--user", "admin", "--password-file", &right, "--http-listen", &http, "--listen", &socket],
+    );
+    let out =
+        crate::clients::redis_clients::run(Command::new("redis-cli").args(["-s", &socket, "SET", "a", "1"]));
+    assert_eq!(out, "OK\n");
+    wait_for("the log", || proxy.log().contains("serving on").then_some(()));
+    for (path, expected) in
+        [("/livez", "alive"), ("/readyz", "answers"), ("/metrics", "quorate_proxy_commands_total")]
+    {
+        let answer = get(&http, path);
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(expected), "{path}: {answer}");
+    }
+}
+
+#[test]
+fn clients_get_their_last_answers_and_learn_what_they_have_missed() {
+    let cluster = Cluster::start(3);
+    let proxy = start(&cluster.addresses(), &[]);
+    // A client that closes its side of the connection, as a shell script does.
+    let mut script = proxy.client();
+    script.send(&["INCR", "n"]);
+    script.sender().shutdown(std::net::Shutdown::Write).unwrap();
+    assert_eq!(script.receive(), Some(Frame::Integer(1)));
+    // A client with a cache, and one with a subscription.
+    let (mut caching, mut subscriber) = (proxy.client(), proxy.client());
+    caching.call(&["HELLO", "3"]);
+    assert_eq!(caching.call(&["CLIENT", "TRACKING", "ON"]), ok());
+    assert_eq!(caching.call(&["GET", "n"]), bulk("1"));
+    subscriber.call(&["SUBSCRIBE", "news"]);
+    for plan in &cluster.plans {
+        Client::connect(plan.port).call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        Client::connect(plan.port).call(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+    }
+    assert_eq!(caching.receive(), Some(Frame::Push(vec![bulk("invalidate"), Frame::Null])));
+    assert_eq!(caching.call(&["GET", "n"]), bulk("1"));
+    assert_eq!(subscriber.receive(), None);
+    // When the proxy ends, clients without commands are disconnected.
+    assert!(proxy.stop().success());
+    assert_eq!(caching.receive(), None);
+}
+
+#[test]
+fn the_next_client_can_be_another_user() {
+    let cluster = Cluster::start(3);
+    let user = ["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all"];
+    assert_eq!(cluster.server(0).client().call(&user), ok());
+    let proxy = start(&cluster.addresses(), &[]);
+    for _ in 0..3 {
+        assert_eq!(proxy.client().call(&["SET", "a", "1"]), ok());
+        // It gets the connection of the client that has left, but not its session.
+        let mut other = proxy.client();
+        assert_eq!(other.call(&["AUTH", "app", "secret"]), ok());
+        assert_eq!(other.call(&["SET", "a", "2"]), ok());
+    }
+}

@@ -1,0 +1,10 @@
+//! Servers that join, leave, restart and are upgraded, and the connections between them.
+
+pub(crate) mod compatibility;
+pub(crate) mod joining;
+pub(crate) mod leaving;
+pub(crate) mod members;
+pub(crate) mod peer_connections;
+pub(crate) mod rolling_restart;
+pub(crate) mod snapshots;
+pub(crate) mod upgrade;

@@ -1,0 +1,293 @@
+//! Data of every released version opens in this one. `tests/data/make.sh` wrote it.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_resp::Frame;
+use tempfile::TempDir;
+
+use crate::commands::differential::Redis;
+use crate::support::ports::free_ports;
+use crate::support::{Client, Plan, bulk, ok, run, text, wait_for};
+
+fn unpacked(version: &str) -> (TempDir, PathBuf) {
+    let folder = TempDir::new().unwrap();
+    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(format!("{version}.tar.gz"));
+    let status = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(folder.path()).status();
+    assert!(status.unwrap().success());
+    let path = folder.path().to_owned();
+    (folder, path)
+}
+
+fn check(client: &mut Client, text_value: &str) {
+    assert_eq!(client.call(&["GET", "text"]), bulk(text_value));
+    let replies = [
+        (&["HGET", "hash", "b"][..], "2"),
+        (&["LINDEX", "list", "-1"], "3"),
+        (&["ZSCORE", "sorted", "two"], "inf"),
+        (&["GETRANGE", "bits", "0", "0"], "\u{1}"),
+    ];
+    for (command, reply) in replies {
+        assert_eq!(client.call(command), bulk(reply), "{command:?}");
+    }
+    assert_eq!(client.call(&["SISMEMBER", "set", "x"]), Frame::Integer(1));
+    assert!(has_user(client, "alice"));
+    client.call(&["SELECT", "5"]);
+    assert_eq!(client.call(&["GET", "other"]), bulk("5"));
+    client.call(&["SELECT", "0"]);
+}
+
+fn has_user(client: &mut Client, name: &str) -> bool {
+    let Frame::Array(users) = client.call(&["ACL", "USERS"]) else { return false };
+    users.iter().any(|user| text(user) == name)
+}
+
+#[test]
+fn a_folder_and_a_backup_of_766b211_open() {
+    let (_folder, path) = unpacked("766b211");
+    let plan = Plan::alone(&path.join("data"));
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    assert_eq!(server.info("quorate_level"), "1", "the older program can still come back");
+    // An old program could not read a script in the log.
+    let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
+    assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
+    let address = format!("127.0.0.1:{}", plan.port);
+    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
+    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    let name = text(&server.client().call(&["SCRIPT", "LOAD", "return 1"]));
+    server.kill();
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    assert_eq!(server.client().call(&["EVALSHA", &name, "0"]), Frame::Integer(1));
+
+    let backup = path.join("backup.snap").display().to_string();
+    let (status, out, err) = run(&["verify", &backup], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let restored = Plan::alone(&path.join("restored"));
+    let data = restored.data.display().to_string();
+    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let server = restored.start();
+    server.serving();
+    check(&mut server.client(), "hello");
+}
+
+fn check_newer_types(client: &mut Client) {
+    assert_eq!(client.call(&["XLEN", "stream"]), Frame::Integer(1));
+    let pending = client.call(&["XPENDING", "stream", "workers"]);
+    assert!(matches!(&pending, Frame::Array(fields) if fields[0] == Frame::Integer(1)), "{pending:?}");
+    assert_eq!(client.call(&["PFCOUNT", "visitors"]), Frame::Integer(3));
+    assert_eq!(client.call(&["HTTL", "fields", "FIELDS", "1", "b"]), Frame::Array(vec![Frame::Integer(-1)]));
+    assert_eq!(client.call(&["FCALL", "double", "1", "counter"]), Frame::Integer(2));
+}
+
+/// The last entry of its log is a script that no server of that commit could finish: `#t`, with numbers up to 2^63 in `t`.
+#[test]
+fn a_folder_and_a_backup_of_186eaae_open() {
+    let (_folder, path) = unpacked("186eaae");
+    let plan = Plan::alone(&path.join("data"));
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    check_newer_types(&mut server.client());
+    assert_eq!(server.info("quorate_level"), "9", "the older program can still come back");
+    let address = format!("127.0.0.1:{}", plan.port);
+    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
+    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    assert_eq!(server.client().call(&["INCR", "counter"]), Frame::Integer(2));
+    server.kill();
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    assert_eq!(server.client().call(&["FCALL", "double", "1", "counter"]), Frame::Integer(4));
+
+    let backup = path.join("backup.snap").display().to_string();
+    let restored = Plan::alone(&path.join("restored"));
+    let data = restored.data.display().to_string();
+    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let server = restored.start();
+    server.serving();
+    check(&mut server.client(), "hello");
+    check_newer_types(&mut server.client());
+}
+
+#[test]
+fn a_folder_and_a_backup_of_bcc8f6d5_open() {
+    opens_with_its_archive("bcc8f6d5", "10");
+}
+
+#[test]
+fn a_folder_and_a_backup_of_4d840e8c_open() {
+    opens_with_its_archive("4d840e8c", "11");
+}
+
+/// Opens the folder, the backup and the archive that the program of this commit wrote at this level.
+fn opens_with_its_archive(commit: &str, level: &str) {
+    let (_folder, path) = unpacked(commit);
+    let plan = Plan::alone(&path.join("data"));
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    check_newer_types(&mut server.client());
+    assert_eq!(server.info("quorate_level"), level, "the older program can still come back");
+    let address = format!("127.0.0.1:{}", plan.port);
+    let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    let newest = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
+    wait_for("the new level", || (server.info("quorate_level") == newest).then_some(()));
+    server.kill();
+    let server = plan.start();
+    server.serving();
+    check(&mut server.client(), "hello after the snapshot");
+    let [archive, last] = ["archive", "last.snap"].map(|name| path.join(name).display().to_string());
+    let (status, out, err) = run(&["restore", "--from", &archive, "--out", &last], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    for (source, text_value) in [("backup.snap", "hello"), ("last.snap", "hello after the snapshot")] {
+        let restored = Plan::alone(&path.join(format!("restored-{source}")));
+        let (from, data) = (path.join(source).display().to_string(), restored.data.display().to_string());
+        let (status, out, err) = run(&["restore", "--from", &from, "--id", "1", "--data", &data], b"");
+        assert_eq!(status, 0, "{out}{err}");
+        let server = restored.start();
+        server.serving();
+        check(&mut server.client(), text_value);
+        check_newer_types(&mut server.client());
+    }
+}
+
+/// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each log is a script without keys
+/// that appends the result of `DBSIZE` to that key, which level 12 refuses.
+#[test]
+fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
+    let (_folder, path) = unpacked("4d840e8c-groups");
+    let [backup, restored] = ["backup.snap", "restored"].map(|name| path.join(name).display().to_string());
+    let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &restored], b"");
+    assert_eq!(status, 0, "{out}{err}");
+    for (folder, value) in [("data", "size 1"), ("restored", "size ")] {
+        for (group, key) in [(1, "b"), (2, "a")] {
+            let [port, peer_port] = [(); 2].map(|()| free_ports([0, 10 * group]));
+            let flags = ["--groups", "2", "--group", &group.to_string()].map(str::to_owned).to_vec();
+            let plan = Plan {
+                id: 1,
+                port,
+                peer_port,
+                peers: format!("1=127.0.0.1:{peer_port}"),
+                data: path.join(folder),
+                flags,
+            };
+            let mut server = plan.spawn();
+            server.port += 10 * group;
+            server.ready(1);
+            server.serving();
+            assert_eq!(server.client().call(&["GET", key]), bulk(value), "group {group} in {folder}");
+        }
+    }
+}
+
+/// That program copied a Redis into it, and guessed how far it was. The Redis still has everything.
+#[test]
+fn an_import_that_bcc8f6d5_has_begun_starts_again() {
+    let redis = Redis::start();
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    ["copied", "followed"].iter().for_each(|key| drop(theirs.call(&["SET", key, "1"])));
+    theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "99"]);
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    for command in ["--switch", "--abort"] {
+        let (_folder, path) = unpacked("bcc8f6d5-import");
+        let plan = Plan::alone(&path.join("data"));
+        let server = plan.start();
+        server.serving();
+        let mut ours = server.client();
+        assert!(text(&ours.call(&["SET", "a", "b"])).starts_with("READONLY "));
+        let address = format!("127.0.0.1:{}", plan.port);
+        let import = ["import", command, &source, "--servers", &address];
+        let (status, _, err) = run(&import, b"");
+        assert!(status == 1 && err.contains("quorate upgrade finish"), "{err}");
+        let (status, out, err) = run(&["upgrade", "finish", "--servers", &address], b"");
+        assert_eq!(status, 0, "{out}{err}");
+        wait_for("the move", || (server.info("quorate_moves") == "another server=given-back").then_some(()));
+        assert_eq!(ours.call(&["GET", "followed"]), bulk("1"));
+        let (status, out, err) = run(&import, b"");
+        assert_eq!(status, 0, "{out}{err}");
+        assert_eq!(ours.call(&["SET", "a", "b"]), ok());
+        let (copied, is_open) = (ours.call(&["GET", "copied"]), theirs.call(&["SET", "a", "1"]) == ok());
+        assert_eq!((copied == bulk("1"), is_open), (command == "--switch", command == "--abort"));
+    }
+}
+
+/// A server of that commit wrote the backup after `SET greeting hello`, `SET empty ""`, three times `APPEND list "item N;"`, and
+/// `quorate put clerk wrote`.
+#[test]
+fn a_backup_of_8ad3ecf_is_restored() {
+    let folder = TempDir::new().unwrap();
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/8ad3ecf.snap");
+    let plan = Plan::alone(&folder.path().join("data"));
+    let data = folder.path().join("data").display().to_string();
+    let (status, out, err) = run(&["restore", "--from", backup, "--data", &data, "--id", "1"], b"");
+    assert!(status == 0 && out.contains("4 keys"), "{out}{err}");
+    let server = plan.start();
+    server.serving();
+    let mut client = server.client();
+    for (key, value) in
+        [("greeting", "hello"), ("empty", ""), ("list", "item 1;item 2;item 3;"), ("clerk", "wrote")]
+    {
+        assert_eq!(client.call(&["GET", key]), bulk(value), "{key}");
+    }
+}
+
+/// What `make.sh` has done, without times and positions.
+const HISTORY: [&str; 16] = [
+    "default SET set text",
+    "default HSET hset hash",
+    "default SADD sadd set",
+    "default ZADD zadd sorted",
+    "default RPUSH rpush list",
+    "default SETBIT setbit bits",
+    "default SET set lock",
+    "default SET set 5:other",
+    "default XADD xadd stream",
+    "default XGROUP CREATE xgroup-create stream",
+    "default XREADGROUP change stream",
+    "default PFADD pfadd visitors",
+    "default HSET hset fields",
+    "default HPEXPIRE hexpire fields",
+    "default EVAL incrby counter",
+    "default APPEND append text",
+];
+
+#[test]
+fn an_archive_of_format_1_opens() {
+    let (_folder, path) = unpacked("archive-format-1");
+    let archive = path.join("archive").display().to_string();
+    let (status, out, err) = run(&["verify", &archive], b"");
+    assert!(status == 0 && out.contains(": every moment from ") && !out.contains("missing"), "{out}{err}");
+    let (status, history, err) = run(&["history", &archive], b"");
+    assert_eq!(status, 0, "{err}");
+    let rest_of = |line: &str| line.split("  ").skip(2).collect::<Vec<_>>().join(" ");
+    assert_eq!(history.lines().map(rest_of).collect::<Vec<_>>(), HISTORY);
+
+    let append = history.lines().last().unwrap().split("  ").nth(1).unwrap();
+    let backup = path.join("restored.snap").display().to_string();
+    for (moment, text) in [(&["--before", append][..], "hello"), (&[], "hello after the snapshot")] {
+        let (status, out, err) =
+            run(&[&["restore", "--from", &archive, "--out", &backup], moment].concat(), b"");
+        assert!(status == 0 && out.contains(": 12 keys"), "{out}{err}");
+        let folder = TempDir::new().unwrap();
+        let plan = Plan::alone(&folder.path().join("data"));
+        let data = plan.data.display().to_string();
+        let (status, out, err) = run(&["restore", "--from", &backup, "--id", "1", "--data", &data], b"");
+        assert_eq!(status, 0, "{out}{err}");
+        let server = plan.start();
+        server.serving();
+        check(&mut server.client(), text);
+        check_newer_types(&mut server.client());
+    }
+}

@@ -1,0 +1,119 @@
+//! One command replaces a dead server of a cluster with many keys, and shows its progress on a terminal.
+//!
+//! `QUORATE_TEST_KEYS=1000000 cargo test --release -p quorate --test server -- --nocapture
+//! replaced_on_a_terminal` is the full size.
+
+use std::fs::File;
+use std::io::Read;
+use std::process::Stdio;
+use std::time::Instant;
+
+use quorate_resp::{Frame, encode_command};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+
+use super::cases::{VOTE, column, join};
+use crate::limits::capacity::{Mounted, NOT_TRIED};
+use crate::support::{Cluster, ok, quorate, run, wait_for};
+
+/// Keys, unless `QUORATE_TEST_KEYS` says otherwise.
+const KEYS_DEFAULT: usize = 50_000;
+/// Bytes of a value.
+const VALUE_BYTES: usize = 100;
+/// Commands sent before their replies are read.
+const PIPELINE: usize = 1_000;
+
+#[test]
+fn a_dead_server_is_replaced_on_a_terminal() {
+    let keys = std::env::var("QUORATE_TEST_KEYS").map_or(KEYS_DEFAULT, |keys| keys.parse().unwrap());
+    // With a short log, the new server needs a snapshot.
+    let mut cluster = Cluster::start_with(3, &["--log-tail", "0"]);
+    let leader = cluster.leader();
+    fill(&cluster, leader, keys);
+    let (status, _, said) = run(&["snapshot", "--servers", &cluster.addresses(), "--timeout", "60s"], b"");
+    assert_eq!(status, 0, "{said}");
+    let dead = cluster.other(leader);
+    cluster.take(dead).kill();
+    let new = join(&mut cluster, 4);
+    let begun = Instant::now();
+    let (old, address) = ((dead + 1).to_string(), cluster.plans[new].peer_address());
+    let servers = cluster.addresses();
+    let (status, shown) = on_a_terminal(&["members", "replace", &old, "4", &address, "--servers", &servers]);
+    println!("{keys} keys: replaced in {} ms", begun.elapsed().as_millis());
+    println!("{}", shown.escape_debug());
+    assert_eq!(status, 0, "{shown}");
+    assert!(shown.contains("server 4 receives the snapshot (MiB): "), "{shown}");
+    assert!(shown.contains(" %, "), "{shown}");
+    assert!(shown.ends_with("done\r\n"), "{shown}");
+    assert_eq!(column(&cluster, VOTE).get(&4).map(String::as_str), Some("voter"));
+    let (status, shown, _) = run(&["status", "--servers", &servers], b"");
+    let (gone, new_client) = (&cluster.plans[dead].port, &cluster.plans[new].port);
+    assert!(status == 0 && shown.contains(&format!("\n127.0.0.1:{new_client} ")), "{shown}");
+    let note = shown.lines().find(|line| line.starts_with(&format!("127.0.0.1:{gone}: ")));
+    assert!(note.is_some_and(|note| note.contains("leave this one out of --servers")), "{shown}");
+    wait_for("all keys", || {
+        let size = cluster.server(new).client().call(&["DBSIZE"]);
+        (size == Frame::Integer(i64::try_from(keys).unwrap())).then_some(())
+    });
+}
+
+fn fill(cluster: &Cluster, at: usize, keys: usize) {
+    let mut client = cluster.server(at).client();
+    let value = "v".repeat(VALUE_BYTES);
+    for first in (0..keys).step_by(PIPELINE) {
+        let last = keys.min(first + PIPELINE);
+        let mut bytes = bytes::BytesMut::new();
+        for key in first..last {
+            encode_command(&mut bytes, &["SET", &format!("key:{key}"), &value]);
+        }
+        client.send_raw(&bytes);
+        for _ in first..last {
+            assert_eq!(client.receive(), Some(ok()));
+        }
+    }
+}
+
+/// Runs the binary on a terminal. Returns its exit code and output.
+fn on_a_terminal(arguments: &[&str]) -> (i32, String) {
+    let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    grantpt(&terminal).unwrap();
+    unlockpt(&terminal).unwrap();
+    let name = ptsname(&terminal, Vec::new()).unwrap();
+    let other_end = File::options().read(true).write(true).open(name.to_str().unwrap()).unwrap();
+    let mut command = quorate();
+    command.args(arguments).stdin(Stdio::null());
+    command.stdout(other_end.try_clone().unwrap()).stderr(other_end);
+    let mut child = command.spawn().unwrap();
+    // The terminal ends once all its other ends are closed, this one too.
+    drop(command);
+    let mut shown = Vec::new();
+    // A read at the end of a terminal is an error.
+    let _ = File::from(terminal).read_to_end(&mut shown);
+    let status = child.wait().unwrap().code().unwrap();
+    (status, String::from_utf8_lossy(&shown).into_owned())
+}
+
+#[test]
+fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause() {
+    let flags = ["--log-tail", "0", "--disk-reserve", "1MiB", "--log-max", "4MiB"];
+    let mut cluster = Cluster::start_with(3, &flags);
+    let leader = cluster.leader();
+    let mut client = cluster.server(leader).client();
+    let value = "x".repeat(1 << 20);
+    for key in 0..24 {
+        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
+    }
+    let servers = cluster.addresses();
+    assert_eq!(run(&["snapshot", "--servers", &servers, "--timeout", "60s"], b"").0, 0);
+    // The folder of the new server.
+    let folder = cluster.plans[0].data.with_file_name("joined-4");
+    let Some(disk) = Mounted::new(&folder, 16 << 20) else {
+        return println!("{NOT_TRIED}");
+    };
+    let new = join(&mut cluster, 4);
+    let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
+    let (code, out, err) = run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
+    cluster.take(new).kill();
+    drop(disk);
+    assert!(code == 3 && err.contains("server 4 cannot store the data: "), "{code} {out}{err}");
+    assert!(err.contains("No space left on device"), "{err}");
+}

@@ -1,0 +1,11 @@
+//! What commands do, compared with Redis.
+
+pub(crate) mod basics;
+pub(crate) mod blocking;
+pub(crate) mod differential;
+pub(crate) mod dumps;
+pub(crate) mod golden_scripts;
+pub(crate) mod introspection;
+pub(crate) mod small_differences;
+pub(crate) mod stream_reads;
+pub(crate) mod subscribers;

@@ -1,0 +1,574 @@
+//! `quorate import` with a Redis that runs and is used meanwhile.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use quorate_resp::Frame;
+use tempfile::TempDir;
+
+use crate::commands::differential::Redis;
+use crate::commands::dumps::assert_equal;
+use crate::support::ports::free_port;
+use crate::support::scripted_source::{OldServer, list, string};
+use crate::support::{Client, Cluster, bulk, ok, pause, quorate, run, text, wait_for};
+
+/// The payload of a value that belongs to a module.
+const FOREIGN: [u8; 12] = [7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// What applications do. `K` is one of a few keys, `N` a number.
+const CHANGES: &str = "SET sK N|SET sK N PX 1|SET sK N EX 5000|PEXPIRE sK 2|PEXPIRE sK 5000000|PERSIST sK|APPEND sK N|INCRBYFLOAT fK 0.1|SETBIT bK K 1|\
+    HSET hK fN N|HDEL hK fN|HINCRBY hK n 3|PEXPIRE hK 1|RPUSH lK N N|LPOP lK|RPOPLPUSH lK lK|SADD SK N|SPOP SK|ZADD zK N mN|ZINCRBY zK 0.5 mN|\
+    ZPOPMIN zK|XADD xK MAXLEN 5 * f N|DEL sK hK|GETDEL sK|RENAME sK s0|SINTERSTORE SK SK SK|LINSERT lK BEFORE N q|\
+    EVAL redis.call('SET',KEYS[1],ARGV[1])redis.call('INCR',KEYS[1]) 1 eK N|MULTI|EXEC|SELECT 3|SELECT 0";
+
+/// Writes until it is told to stop, or refused, or disconnected. Returns how often `INCR sum` was acknowledged.
+pub(crate) fn write(port: u16, seed: u64, stops: &AtomicBool) -> i64 {
+    let changes: Vec<&str> = CHANGES.split('|').collect();
+    let mut client = Client::connect(port);
+    let (mut random, mut sum) = (seed, 0);
+    while !stops.load(Ordering::Relaxed) {
+        for _ in 0..5 {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let change = changes[(random >> 40) as usize % changes.len()];
+            let (key, number) = ((random >> 33) % 20, (random >> 20) % 1_000);
+            let words = change.split(' ').map(|word| {
+                if word.starts_with("redis.call") {
+                    return word.to_owned();
+                }
+                let is_command = word.len() > 2 && word.chars().all(|letter| letter.is_ascii_uppercase());
+                if is_command {
+                    word.to_owned()
+                } else {
+                    word.replace('K', &key.to_string()).replace('N', &number.to_string())
+                }
+            });
+            if client.try_call(&words.collect::<Vec<_>>()).is_none() {
+                return sum;
+            }
+        }
+        pause();
+        // Whatever is open ends here.
+        client.try_call(&["EXEC"]);
+        client.try_call(&["SELECT", "0"]);
+        match client.try_call(&["INCR", &format!("sum{seed}")]) {
+            Some(Frame::Integer(number)) => sum = number,
+            _ => break,
+        }
+    }
+    sum
+}
+
+/// The databases that [`write`] uses have more than 20 keys then, whatever it chooses.
+pub(crate) fn fill(client: &mut Client) {
+    for database in ["3", "0"] {
+        assert_eq!(client.call(&["SELECT", database]), ok());
+        (0..=20).for_each(|number| assert_eq!(client.call(&["SET", &format!("fixed{number}"), "x"]), ok()));
+    }
+}
+
+/// Both sides have the same keys and values.
+#[track_caller]
+pub(crate) fn assert_same(theirs: &mut Client, ours: &mut Client) {
+    for database in ["3", "0"] {
+        [&mut *theirs, &mut *ours].into_iter().for_each(|client| drop(client.call(&["SELECT", database])));
+        let Frame::Array(keys) = theirs.call(&["KEYS", "*"]) else { panic!("no keys") };
+        assert!(keys.len() > 20);
+        keys.iter().filter_map(Frame::as_text).for_each(|key| assert_equal(key, theirs, ours));
+        assert_eq!(ours.call(&["DBSIZE"]), theirs.call(&["DBSIZE"]));
+    }
+}
+
+/// A `quorate import` that runs until it is killed.
+pub(crate) struct Import(Child);
+
+impl Import {
+    /// Returns when everything is copied.
+    pub(crate) fn start(arguments: &[&str]) -> Self {
+        let mut child = quorate()
+            .arg("import")
+            .args(arguments)
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
+        let mut lines = Vec::new();
+        let read = said.by_ref().map_while(Result::ok);
+        let has_copied =
+            read.inspect(|line| lines.push(line.clone())).any(|line| line.contains("changes follow"));
+        assert!(has_copied, "the copy has ended early: {lines:#?}");
+        thread::spawn(move || said.for_each(drop));
+        Self(child)
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn a_redis_moves_while_it_is_used() {
+    let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let stops = Arc::new(AtomicBool::new(false));
+    let writers: Vec<_> = (1..=3)
+        .map(|seed| {
+            let (port, stops) = (redis.port, Arc::clone(&stops));
+            (seed, thread::spawn(move || write(port, seed, &stops)))
+        })
+        .collect();
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    fill(&mut theirs);
+    let first = Import::start(&arguments);
+    // No one else changes the copy.
+    let mut ours = cluster.server(0).client();
+    assert!(text(&ours.call(&["SET", "intruder", "x"])).starts_with("READONLY "));
+    drop(first);
+    // It goes on where it was, also when the connection breaks and the leader dies.
+    let second = Import::start(&arguments);
+    let leader = cluster.leader();
+    cluster.take(leader).kill();
+    cluster.restart(leader);
+    theirs.call(&["CLIENT", "KILL", "TYPE", "replica"]);
+    drop(second);
+    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    assert!(text(&theirs.call(&["SET", "a", "b"])).starts_with("NOREPLICAS "));
+    stops.store(true, Ordering::Relaxed);
+    let mut ours = cluster.server(cluster.leader()).client();
+    for (seed, writer) in writers {
+        // Its last write may have been refused.
+        let sum = writer.join().unwrap();
+        assert_eq!(ours.call(&["GET", &format!("sum{seed}")]), theirs.call(&["GET", &format!("sum{seed}")]));
+        assert_eq!(text(&ours.call(&["GET", &format!("sum{seed}")])), sum.to_string());
+    }
+    // Some of the questions are writes for it.
+    theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_same(&mut theirs, &mut ours);
+    assert_eq!(ours.call(&["SET", "a", "b"]), ok());
+}
+
+#[test]
+fn an_import_that_is_aborted_leaves_both_sides_as_they_were() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    theirs.call(&["SET", "a", "1"]);
+    ours.call(&["SET", "mine", "x"]);
+    let (status, _, err) = run(&[&["import"], &arguments[..]].concat(), b"");
+    assert!(status == 1 && err.contains("database 0 of the cluster has 1 keys already"), "{err}");
+    ours.call(&["FLUSHALL"]);
+    let import = Import::start(&arguments);
+    let problem = |server: &crate::support::Server| server.info("quorate_problem_import-open");
+    wait_for("the problem", || problem(cluster.server(0)).contains("into database 0,").then_some(()));
+    let (status, out, err) = run(&[&["import", "--abort"], &arguments[..]].concat(), b"");
+    assert!(status == 0, "{out}{err}");
+    drop(import);
+    assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(0));
+    assert_eq!(ours.call(&["SET", "a", "b"]), ok());
+    assert_eq!(theirs.call(&["SET", "a", "b"]), ok());
+}
+
+/// After a restart, it would accept writes that the cluster never gets.
+#[test]
+fn a_redis_that_cannot_keep_its_settings_is_not_switched_off() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    theirs.call(&["SET", "a", "1"]);
+    let Frame::Array(folder) = theirs.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    let file = std::path::Path::new(&text(&folder[1])).join("redis.conf");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    let (status, _, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
+    assert!(status == 1 && err.contains("accept writes again after a restart"), "{err}");
+    assert!(err.contains("continues as before"), "{err}");
+    assert_eq!(theirs.call(&["SET", "a", "b"]), ok());
+    let abort = ["import", "--abort", &source, "--servers", &servers];
+    let (status, out, err) = run(&abort, b"");
+    assert!(status == 0, "{out}{err}");
+    assert_eq!(cluster.server(0).client().call(&["SET", "a", "b"]), ok());
+}
+
+#[test]
+fn a_source_that_does_not_answer_is_named() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let servers = cluster.addresses();
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "requirepass", "secret"]);
+    for (login, error) in [("", "NOAUTH"), (":wrong@", "WRONGPASS")] {
+        let source = format!("redis://{login}127.0.0.1:{}", redis.port);
+        let (status, _, err) = run(&["import", &source, "--servers", &servers], b"");
+        assert!(status == 1 && err.contains(error) && !err.contains("wrong"), "{err}");
+    }
+    let port = redis.port;
+    drop(redis);
+    let (status, _, err) = run(&["import", &format!("redis://127.0.0.1:{port}"), "--servers", &servers], b"");
+    assert!(status == 1 && err.contains(&format!("redis://127.0.0.1:{port}: ")), "{err}");
+}
+
+/// Waits until everything that has happened to the old server has reached the cluster.
+#[track_caller]
+fn catch_up(old: &OldServer, ours: &mut Client) {
+    let end = format!("end{}", old.heard("").len());
+    old.set("end", &end);
+    let position = format!("\"to\":{},", old.position());
+    wait_for("the last change", || {
+        let record = ours.call(&["GET", "quorate:import"]);
+        (record != Frame::Null && text(&record).contains(&position)).then_some(())
+    });
+}
+
+/// Keys that were read again contain later changes, which must not run once more.
+#[test]
+fn an_import_that_dies_between_two_steps_applies_each_change_once() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    old.set("n000", "1");
+    let first = Import::start(&arguments);
+    // More keys than are read at once, in a command that the cluster does not know.
+    let names: Vec<String> = (0..150).map(|number| format!("n{number:03}")).collect();
+    let keys: Vec<_> = names.iter().map(|name| (&**name, Some(string("10")))).collect();
+    old.hold("COMMAND GETKEYS", 0);
+    old.change(0, &keys, &[&format!("FUTURE {}", names.join(" "))]);
+    old.is_held();
+    old.change(0, &[("n000", Some(string("11"))), ("n149", Some(string("11")))], &["INCR n000", "INCR n149"]);
+    old.hold("EXEC", 1);
+    old.release();
+    old.is_held();
+    let mut ours = cluster.server(0).client();
+    assert_eq!(ours.call(&["GET", "n000"]), bulk("11"));
+    assert_eq!(ours.call(&["EXISTS", "n149"]), Frame::Integer(0));
+    drop(first);
+    old.release();
+    let _second = Import::start(&arguments);
+    catch_up(&old, &mut ours);
+    for (key, value) in [("n000", "11"), ("n001", "10"), ("n149", "11")] {
+        assert_eq!(ours.call(&["GET", key]), bulk(value), "{key}");
+    }
+}
+
+/// Otherwise, an import that is far behind would never catch up.
+#[test]
+fn a_key_is_read_again_only_once() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let mut ours = cluster.server(0).client();
+    let _import = Import::start(&[&source, "--servers", &servers]);
+    old.hold("COMMAND GETKEYS", 0);
+    old.change(0, &[("a", Some(string("0")))], &["FUTURE a"]);
+    old.is_held();
+    for number in 1..=100 {
+        old.change(0, &[("a", Some(string(&number.to_string())))], &["INCR a"]);
+    }
+    old.release();
+    catch_up(&old, &mut ours);
+    assert_eq!(ours.call(&["GET", "a"]), bulk("100"));
+    assert_eq!(old.heard("DUMP a").len(), 1);
+}
+
+/// Until the old server refuses writes, it can accept some more.
+#[test]
+fn writes_after_an_early_end_of_the_pause_come_along() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    old.set("a", "1");
+    old.hold("CONFIG SET min-replicas-to-write", 0);
+    let switch = thread::spawn(move || run(&["import", "--switch", &source, "--servers", &servers], b""));
+    old.is_held();
+    old.set("late", "x");
+    old.release();
+    let (status, out, err) = switch.join().unwrap();
+    assert!(status == 0, "{out}{err}");
+    assert_eq!(old.setting("min-replicas-to-write"), "99");
+    assert_eq!(cluster.server(0).client().call(&["GET", "late"]), bulk("x"));
+}
+
+#[test]
+fn an_import_goes_on_with_the_server_that_takes_over() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let mut ours = cluster.server(0).client();
+    old.set("lost", "x");
+    old.change(3, &[("b", Some(string("1")))], &["SET b 1"]);
+    let first = Import::start(&arguments);
+    old.fail_over(true);
+    drop(first);
+    // Its history has another name from then on, and the database is still selected.
+    old.change(3, &[("b", Some(string("2")))], &["INCR b"]);
+    drop(Import::start(&arguments));
+    let _third = Import::start(&arguments);
+    catch_up(&old, &mut ours);
+    ours.call(&["SELECT", "3"]);
+    assert_eq!(ours.call(&["GET", "b"]), bulk("2"));
+    ours.call(&["SELECT", "0"]);
+    let asked = old.heard("PSYNC");
+    let histories: Vec<&str> = asked.iter().filter_map(|line| line.split(' ').nth(1)).collect();
+    assert_eq!(histories, ["?", &"a".repeat(40), &"b".repeat(40)]);
+    // The next one has fewer changes, so everything is copied again.
+    old.alter("lost", None);
+    old.fail_over(false);
+    let _fourth = Import::start(&arguments);
+    catch_up(&old, &mut ours);
+    assert_eq!(ours.call(&["EXISTS", "lost"]), Frame::Integer(0));
+}
+
+/// It has never had the last change, but goes on with the stream.
+#[test]
+fn changes_that_a_new_source_has_never_had_disappear() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let mut ours = cluster.server(0).client();
+    old.set("kept", "x");
+    let first = Import::start(&arguments);
+    catch_up(&old, &mut ours);
+    old.set("lost", "x");
+    wait_for("the change", || (ours.call(&["EXISTS", "lost"]) == Frame::Integer(1)).then_some(()));
+    old.fail_over_without("lost");
+    drop(first);
+    old.set("other", &"x".repeat(1_000));
+    let _second = Import::start(&arguments);
+    catch_up(&old, &mut ours);
+    assert_eq!(ours.call(&["MGET", "kept", "lost"]), Frame::Array(vec![bulk("x"), Frame::Null]));
+}
+
+/// Some keys of them are ahead at that moment.
+#[test]
+fn databases_can_be_exchanged_during_an_import() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let mut ours = cluster.server(0).client();
+    old.set("a", "0");
+    old.change(1, &[("a", Some(string("1")))], &["SET a 1"]);
+    let first = Import::start(&arguments);
+    old.hold("COMMAND GETKEYS", 0);
+    old.change(0, &[("a", Some(string("00")))], &["FUTURE a"]);
+    old.is_held();
+    old.swap(0, 1);
+    old.release();
+    catch_up(&old, &mut ours);
+    let mut check = |database: &str, value: &str, keys: i64| {
+        ours.call(&["SELECT", database]);
+        assert_eq!(ours.call(&["GET", "a"]), bulk(value), "{database}");
+        assert_eq!(ours.call(&["DBSIZE"]), Frame::Integer(keys), "{database}");
+    };
+    check("1", "00", 1);
+    // With the last change and the record of the import.
+    check("0", "1", 3);
+    // The same if the import ends before it gets there.
+    old.hold("EXEC", 0);
+    old.change(0, &[("a", Some(string("11")))], &["FUTURE a"]);
+    old.is_held();
+    old.swap(0, 1);
+    old.hold("COMMAND GETKEYS", 0);
+    old.change(0, &[("a", Some(string("000")))], &["FUTURE a"]);
+    old.release();
+    old.is_held();
+    drop(first);
+    old.release();
+    let _second = Import::start(&arguments);
+    let mut ours = cluster.server(0).client();
+    catch_up(&old, &mut ours);
+    assert_eq!(ours.call(&["GET", "a"]), bulk("000"));
+    ours.call(&["SELECT", "1"]);
+    assert_eq!(ours.call(&["GET", "a"]), bulk("11"));
+}
+
+/// One command could not contain it.
+#[test]
+fn a_large_value_is_read_again_in_pieces() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let mut ours = cluster.server(0).client();
+    let _import = Import::start(&[&source, "--servers", &servers]);
+    let element = "x".repeat(1 << 20);
+    let large = list(&[&*element; 12]);
+    for database in [0, 3] {
+        let keys = [
+            ("large", Some(large.clone())),
+            ("foreign", Some(FOREIGN.to_vec())),
+            ("small", Some(string("x"))),
+        ];
+        old.change(database, &keys, &["FUTURE large foreign small"]);
+    }
+    catch_up(&old, &mut ours);
+    for database in ["0", "3"] {
+        ours.call(&["SELECT", database]);
+        assert_eq!(ours.call(&["LLEN", "large"]), Frame::Integer(12));
+        assert_eq!(ours.call(&["LINDEX", "large", "11"]), bulk(&element));
+        assert_eq!(ours.call(&["EXISTS", "small", "foreign"]), Frame::Integer(1));
+        assert_eq!(ours.call(&["KEYS", "quorate:import:"]), Frame::Array(Vec::new()));
+    }
+}
+
+/// As if the stream had lost changes.
+#[test]
+fn both_sides_are_equal_after_the_switch() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let arguments = ["import", "--switch", &*source, "--servers", &servers];
+    for name in ["same", "other", "lost", "large"] {
+        old.set(name, "x");
+    }
+    let mut ours = cluster.server(0).client();
+    let import = Import::start(&arguments[2..]);
+    catch_up(&old, &mut ours);
+    drop(import);
+    old.alter("other", Some(string("y")));
+    old.alter("lost", None);
+    old.alter("new", Some(string("z")));
+    let elements = [&*"x".repeat(2 << 20), "y"];
+    old.alter("large", Some(list(&elements)));
+    old.set("module", "x");
+    old.alter("module", Some(FOREIGN.to_vec()));
+    let (status, out, err) = run(&arguments, b"");
+    assert!(
+        status == 1 && err.contains("1 key differs: module (database 0). Change or delete"),
+        "{out}{err}"
+    );
+    assert_eq!(old.heard("CLIENT PAUSE").len(), 0, "applications had to wait");
+    let (status, out, err) = run(&[&arguments[..], &["--accept-differences"]].concat(), b"");
+    assert!(status == 0 && err.contains("without them"), "{out}{err}");
+    let values = ["x", "y", "z"].map(bulk).into_iter().chain([Frame::Null, Frame::Null]);
+    assert_eq!(
+        ours.call(&["MGET", "same", "other", "new", "lost", "module"]),
+        Frame::Array(values.collect())
+    );
+    assert_eq!(ours.call(&["LRANGE", "large", "0", "-1"]), Frame::Array(elements.map(bulk).to_vec()));
+}
+
+/// It has changes that the old server may have forgotten.
+#[test]
+fn the_switch_waits_for_an_import_that_is_behind() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    let _import = Import::start(&[&source, "--servers", &servers]);
+    old.hold("COMMAND GETKEYS", 0);
+    old.change(0, &[("a", Some(string("1")))], &["FUTURE a"]);
+    old.is_held();
+    old.set("b", &"x".repeat(1_000));
+    let asked = old.heard("INFO replication").len();
+    let switch = thread::spawn(move || run(&["import", "--switch", &source, "--servers", &servers], b""));
+    wait_for("several looks", || (old.heard("INFO replication").len() > asked + 3).then_some(()));
+    assert_eq!(old.heard("PSYNC").len(), 1);
+    old.release();
+    let (status, out, err) = switch.join().unwrap();
+    assert!(status == 0 && err.contains("waiting for the import that runs"), "{out}{err}");
+    assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("1"));
+}
+
+#[test]
+fn the_check_says_what_does_not_come_along() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    let (address, servers) = (format!("127.0.0.1:{}", redis.port), cluster.addresses());
+    let check = |login: &str| {
+        let source = format!("redis://{login}{address}");
+        let (status, out, err) = run(&["import", "--check", &source, "--servers", &servers], b"");
+        assert!(err.is_empty() || status == 1, "{err}");
+        (status, out + &err)
+    };
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["SET", "a", "1"]);
+    theirs.call(&["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 7 end)"]);
+    let (status, said) = check("");
+    for line in
+        ["server         ok: Redis ", "keys           ok: 1 key\n", "functions      ok: 1 can be loaded\n"]
+    {
+        assert!(status == 0 && said.contains(line), "{line} is not in: {said}");
+    }
+    theirs.call(&["SETRANGE", "large", "17000000", "x"]);
+    theirs.call(&["SAVE"]);
+    theirs.call(&["ACL", "SETUSER", "reader", "on", ">x", "~*", "+@all", "-psync", "-config|set"]);
+    let (status, said) = check("reader:x@");
+    for text in [
+        "permissions    FAILED: CONFIG SET min-replicas-to-write 0: NOPERM",
+        "; PSYNC: NOPERM",
+        "keys           FAILED: 1 key, and these cannot come along: 1 key with a value of more than 16.00M: large",
+        "commands       FAILED: the cluster does not have SAVE (1 calls: every write is on disk already",
+        "users          ok: 1 user: to copy them, add --users",
+    ] {
+        assert!(status == 1 && said.contains(text), "{text} is not in: {said}");
+    }
+    assert_eq!(cluster.server(0).client().call(&["DBSIZE"]), Frame::Integer(0));
+    assert_eq!(theirs.info("sync_full"), "0");
+}
+
+/// Its master would still accept writes.
+#[test]
+fn a_replica_is_not_switched_off() {
+    let (master, replica, cluster) = (Redis::start(), Redis::start(), Cluster::start(1));
+    Client::connect(replica.port).call(&["REPLICAOF", "127.0.0.1", &master.port.to_string()]);
+    let source = format!("redis://127.0.0.1:{}", replica.port);
+    let (status, _, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
+    let master = format!("applications write to redis://127.0.0.1:{}", master.port);
+    assert!(status == 1 && err.contains("is a replica") && err.contains(&master), "{err}");
+}
+
+#[test]
+fn an_encrypted_redis_comes_with_its_users() {
+    let folder = TempDir::new().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let mut authority = rcgen::CertificateParams::default();
+    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+    let key = rcgen::KeyPair::generate().unwrap();
+    std::fs::write(path("ca.crt"), authority.self_signed(&key).unwrap().pem()).unwrap();
+    let (issuer, key) = (rcgen::Issuer::new(authority, key), rcgen::KeyPair::generate().unwrap());
+    let own =
+        rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
+    std::fs::write(path("tls.crt"), own.pem()).unwrap();
+    std::fs::write(path("tls.key"), key.serialize_pem()).unwrap();
+    let (port, cluster) = (free_port(), Cluster::start(1));
+    let (crt, key, ca) = (path("tls.crt"), path("tls.key"), path("ca.crt"));
+    let settings = format!(
+        "tls-port {port}\ntls-cert-file {crt}\ntls-key-file {key}\ntls-ca-cert-file {ca}\nrepl-diskless-sync-delay 0\n"
+    );
+    let redis = Redis::start_as(&settings);
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["SET", "a", "1"]);
+    theirs.call(&["ACL", "SETUSER", "bob", "on", ">secret", "~b*", "+@read", "(~c* +@write)"]);
+    let (source, servers) = (format!("rediss://127.0.0.1:{port}"), cluster.addresses());
+    let arguments = ["import", "--switch", "--users", &*source, "--servers", &servers];
+    // The system does not trust it.
+    assert_eq!(run(&arguments, b"").0, 1);
+    let folder = folder.path().to_str().unwrap();
+    let all = [&arguments[..], &["--source-ca", &ca, "--source-cert", folder]].concat();
+    let (status, out, err) = run(&all, b"");
+    assert!(status == 0 && out.contains("copied 1 user\n"), "{out}{err}");
+    assert!(err.contains("the user default of the cluster stays as it is"), "{err}");
+    let mut ours = cluster.server(0).client();
+    assert_eq!(ours.call(&["GET", "a"]), bulk("1"));
+    assert_eq!(ours.call(&["AUTH", "bob", "secret"]), ok());
+    assert!(text(&ours.call(&["GET", "a"])).starts_with("NOPERM "));
+    assert_eq!(ours.call(&["GET", "b"]), Frame::Null);
+}
+
+/// Redis 6.2 refuses only the writes outside of them. So they wait from the beginning, however long the switch takes.
+#[test]
+fn scripts_of_an_old_redis_cannot_write_after_the_switch() {
+    for (version, pause, ends) in [("6.2.5", "31536000000", 0), ("7.0.0", "20000", 1)] {
+        let (old, cluster) = (OldServer::start(), Cluster::start(1));
+        let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+        old.is_version(version);
+        let (status, out, err) = run(&["import", "--switch", &source, "--servers", &servers], b"");
+        assert!(status == 0 && out.contains("so stop it") == (ends == 0), "{out}{err}");
+        assert_eq!(old.heard("CLIENT PAUSE"), [format!("CLIENT PAUSE {pause} WRITE")]);
+        assert_eq!(old.heard("CLIENT UNPAUSE").len(), ends);
+    }
+}

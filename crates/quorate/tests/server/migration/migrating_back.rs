@@ -1,0 +1,103 @@
+//! `quorate export --listen`: a Redis server follows the cluster, so that a move can be undone.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use quorate_resp::Frame;
+
+use crate::commands::differential::Redis;
+use crate::migration::live::{assert_same, fill, write};
+use crate::support::ports::free_port;
+use crate::support::{Client, Cluster, bulk, ok, quorate, wait_for};
+
+/// A `quorate export` that runs until it is killed.
+struct Export(Child);
+
+impl Export {
+    fn start(port: u16, servers: &str) -> Self {
+        let mut command = quorate();
+        command.args(["export", "--listen", &format!("127.0.0.1:{port}"), "--servers", servers]);
+        Self(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Returns when the old server has everything that the cluster has now.
+fn catch_up(number: u32, ours: &mut Client, theirs: &mut Client) {
+    let number = number.to_string();
+    assert_eq!(ours.call(&["SET", "last-change", &number]), ok());
+    wait_for("the last change", || (theirs.call(&["GET", "last-change"]) == bulk(&number)).then_some(()));
+}
+
+#[test]
+fn an_old_server_follows_the_cluster_and_takes_over_again() {
+    let (redis, mut cluster) = (Redis::start(), Cluster::start(3));
+    let (port, servers) = (free_port(), cluster.addresses());
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["SET", "of before", "x"]);
+    let leader = cluster.leader();
+    let used = (leader + 1) % 3;
+    let stops = Arc::new(AtomicBool::new(false));
+    let writers: Vec<_> = (1..=2)
+        .map(|seed| {
+            let (port, stops) = (cluster.plans[used].port, Arc::clone(&stops));
+            thread::spawn(move || write(port, seed, &stops))
+        })
+        .collect();
+    let export = Export::start(port, &servers);
+    assert_eq!(theirs.call(&["REPLICAOF", "127.0.0.1", &port.to_string()]), ok());
+    let mut ours = cluster.server(used).client();
+    fill(&mut ours);
+    catch_up(1, &mut ours, &mut theirs);
+    assert_eq!(theirs.call(&["GET", "of before"]), Frame::Null);
+
+    // It goes on after each of these.
+    cluster.take(leader).kill();
+    cluster.restart(leader);
+    catch_up(2, &mut ours, &mut theirs);
+    theirs.call(&["CLIENT", "KILL", "TYPE", "master"]);
+    catch_up(3, &mut ours, &mut theirs);
+    drop(export);
+    let _export = Export::start(port, &servers);
+    catch_up(4, &mut ours, &mut theirs);
+
+    stops.store(true, Ordering::Relaxed);
+    assert!(writers.into_iter().all(|writer| writer.join().unwrap() > 0));
+    catch_up(5, &mut ours, &mut theirs);
+    assert_eq!(theirs.call(&["REPLICAOF", "NO", "ONE"]), ok());
+    assert_same(&mut theirs, &mut ours);
+}
+
+#[test]
+fn users_that_change_are_named() {
+    let cluster = Cluster::start(1);
+    let mut export = quorate()
+        .args(["export", "--listen", &format!("127.0.0.1:{}", free_port())])
+        .args(["--servers", &cluster.addresses()])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let said = BufReader::new(export.stderr.take().unwrap()).lines();
+    let _export = Export(export);
+    let is_named = thread::spawn(move || {
+        said.map_while(Result::ok).any(|line| line.contains("the user bob has changed. The old server"))
+    });
+    let (mut client, mut count) = (cluster.server(0).client(), 0);
+    // It may look at the users only after the first change.
+    wait_for("the name", || {
+        count += 1;
+        assert_eq!(client.call(&["ACL", "SETUSER", "bob", &format!("~{count}")]), ok());
+        is_named.is_finished().then_some(())
+    });
+    assert!(is_named.join().unwrap());
+}

@@ -1,0 +1,449 @@
+//! `quorate import` with the servers and files that people have.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+
+use quorate_resp::Frame;
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::commands::differential::Redis;
+use crate::commands::dumps::assert_equal;
+use crate::migration::files::{Target, saved};
+use crate::migration::live::Import;
+use crate::support::ports::free_port;
+use crate::support::scripted_source::{OldServer, list};
+use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
+
+fn folder_of(redis: &mut Client) -> PathBuf {
+    let Frame::Array(folder) = redis.call(&["CONFIG", "GET", "dir"]) else { panic!("no folder") };
+    PathBuf::from(text(&folder[1]))
+}
+
+/// Everything after the last rewrite stands behind the RDB, or in another file.
+#[test]
+fn the_beginning_of_an_append_only_file_is_refused() {
+    let target = Target::start();
+    let redis = Redis::start_as("appendonly yes\n");
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["SET", "a", "1"]);
+    theirs.call(&["BGREWRITEAOF"]);
+    let base = folder_of(&mut theirs).join("appendonlydir/appendonly.aof.2.base.rdb");
+    let base = wait_for("the rewrite", || fs::read(&base).ok());
+    let old = [&b"REDIS0009\xfa\x0caof-preamble\xc0\x01\x00\x01a\x011\xff"[..], &[0; 8]].concat();
+    let with_rest = [&saved(&mut theirs)[..], b"*2\r\n$3\r\nDEL\r\n$1\r\na\r\n"].concat();
+    for (name, bytes) in [("new.base.rdb", &base), ("old.aof", &old), ("older.aof", &with_rest)] {
+        let file = target.write(name, bytes);
+        for arguments in [&[&*file][..], &["--check", &file]] {
+            let (status, said) = target.import(arguments, b"");
+            assert!(status == 1 && said.contains("redis-cli --rdb dump.rdb"), "{name}: {said}");
+        }
+        assert_eq!(target.keys(), Frame::Integer(0));
+    }
+    assert_eq!(target.import(&["-"], &base).0, 1);
+    assert_eq!(target.keys(), Frame::Integer(0));
+}
+
+/// It ends with a mark that is no part of the file.
+#[test]
+fn the_output_of_redis_cli_can_be_piped() {
+    let (target, redis) = (Target::start(), Redis::start_as("repl-diskless-sync-delay 0\n"));
+    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    let dump =
+        Command::new("redis-cli").args(["-p", &redis.port.to_string(), "--rdb", "-"]).output().unwrap();
+    let (status, said) = target.import(&["-"], &dump.stdout);
+    assert!(status == 0 && said.contains("imported 1 key"), "{said}");
+}
+
+/// Redis skips them, too.
+#[test]
+fn an_empty_collection_is_skipped() {
+    let target = Target::start();
+    let file = [
+        // A list, a set, a sorted set and a hash.
+        &b"REDIS0009\x01\x01a\0\x02\x01b\0\x05\x01c\0\xfc\x01\0\0\0\0\0\0\0\x04\x01d\0"[..],
+        // Packed: a set of numbers, a hash, a list, and one with two empty parts.
+        b"\x0b\x01e\x08\x02\0\0\0\0\0\0\0",
+        b"\x0d\x01f\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff",
+        b"\x0e\x01g\0",
+        b"\x0e\x01h\x02\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff",
+        b"\x00\x01z\x011\xff",
+        &[0; 8],
+    ];
+    let (status, said) = target.import(&["-"], &file.concat());
+    assert!(status == 0 && said.contains("imported 1 key\n"), "{said}");
+    assert_eq!(target.keys(), Frame::Integer(1));
+    // The deadline belonged to one of them.
+    assert_eq!(Client::connect(target.port).call(&["TTL", "z"]), Frame::Integer(-1));
+}
+
+#[test]
+fn an_empty_collection_of_a_running_server_is_skipped() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    old.alter("empty", Some(list(&[])));
+    old.set("a", "1");
+    let arguments = ["import", "--switch", "--accept-differences", &source, "--servers", &servers];
+    let (status, out, err) = run(&arguments, b"");
+    assert!(status == 0 && out.contains("copied 1 key\n"), "{out}{err}");
+    assert!(!out.contains("not possible"), "{out}");
+    assert_eq!(cluster.server(0).client().call(&["KEYS", "*"]), Frame::Array(vec![bulk("a")]));
+}
+
+#[test]
+fn a_redis_without_users_accepts_its_password() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    old.requires("secret");
+    old.set("a", "1");
+    let source = format!("redis://:secret@127.0.0.1:{}", old.port);
+    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+    assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("1"));
+}
+
+#[test]
+fn an_address_can_end_with_a_database() {
+    let (redis, cluster) = (Redis::start(), Cluster::start(1));
+    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    let check = |end: &str| {
+        let source = format!("redis://127.0.0.1:{}{end}", redis.port);
+        run(&["import", "--check", &source, "--servers", &cluster.addresses()], b"")
+    };
+    for (end, warns) in [("/0", false), ("/", false), ("/3", true)] {
+        let (status, out, err) = check(end);
+        assert!(status == 0 && out.contains("keys           ok: 1 key\n"), "{out}{err}");
+        assert_eq!(err.contains("copies all databases, not only 3"), warns, "{err}");
+    }
+    let (status, _, err) = check("/x");
+    assert!(status == 1 && err.contains("x is no number of a database"), "{err}");
+}
+
+/// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`, `NAME-server.key`).
+fn certify(folder: &Path, name: &str, hosts: &[&str]) {
+    let write = |file: &str, text: String| fs::write(folder.join(format!("{name}{file}")), text).unwrap();
+    let mut authority = rcgen::CertificateParams::default();
+    authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    authority.distinguished_name.push(rcgen::DnType::CommonName, name);
+    let key = rcgen::KeyPair::generate().unwrap();
+    write(".crt", authority.self_signed(&key).unwrap().pem());
+    write(".key", key.serialize_pem());
+    let (issuer, key) = (rcgen::Issuer::new(authority, key), rcgen::KeyPair::generate().unwrap());
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let own = rcgen::CertificateParams::new(hosts).unwrap().signed_by(&key, &issuer).unwrap();
+    write("-server.crt", own.pem());
+    write("-server.key", key.serialize_pem());
+}
+
+#[test]
+fn the_name_in_a_certificate_need_not_count() {
+    let (folder, cluster) = (TempDir::new().unwrap(), Cluster::start(1));
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    certify(folder.path(), "other", &[]);
+    // The last one has signed its own certificate.
+    for (name, hosts, end) in
+        [("nameless", &[][..], "-server"), ("elsewhere", &["elsewhere.example"], "-server"), ("own", &[], "")]
+    {
+        certify(folder.path(), name, hosts);
+        let (port, file) = (free_port(), |end: &str| path(&format!("{name}{end}")));
+        let (certificate, key) = (file(&format!("{end}.crt")), file(&format!("{end}.key")));
+        let authority = file(".crt");
+        let redis = Redis::start_as(&format!(
+            "tls-port {port}\ntls-cert-file {certificate}\ntls-key-file {key}\ntls-ca-cert-file {authority}\ntls-auth-clients no\n"
+        ));
+        Client::connect(redis.port).call(&["SET", "a", "1"]);
+        let check = |more: &[&str]| {
+            let (source, servers) = (format!("rediss://127.0.0.1:{port}"), cluster.addresses());
+            run(&[&["import", "--check", &source, "--servers", &servers], more].concat(), b"")
+        };
+        let (status, _, err) = check(&["--source-ca", &authority]);
+        assert!(status == 1 && err.contains("--source-any-name"), "{err}");
+        let (status, out, err) = check(&["--source-ca", &authority, "--source-any-name"]);
+        assert!(status == 0 && out.contains("keys           ok: 1 key\n"), "{out}{err}");
+        let (status, out, err) = check(&["--source-ca", &path("other.crt"), "--source-any-name"]);
+        assert!(status == 1 && err.contains("invalid peer certificate"), "{out}{err}");
+    }
+}
+
+/// In the address, other users of the machine could see it.
+#[test]
+fn the_password_can_be_in_the_environment_or_in_a_file() {
+    let (redis, cluster, folder) = (Redis::start(), Cluster::start(1), TempDir::new().unwrap());
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "requirepass", "secret"]);
+    theirs.call(&["AUTH", "secret"]);
+    theirs.call(&["ACL", "SETUSER", "bob", "on", ">builder", "~*", "&*", "+@all"]);
+    let path = folder.path().join("password");
+    fs::write(&path, "secret\n").unwrap();
+    let check = |user: &str, variable: &str, value: &str| {
+        let source = format!("redis://{user}127.0.0.1:{}", redis.port);
+        let arguments = ["import", "--check", &source, "--servers", &cluster.addresses()];
+        let output = quorate().args(arguments).env(variable, value).output().unwrap();
+        String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap()
+    };
+    for (user, variable, value) in [
+        ("", "QUORATE_SOURCE_PASSWORD", "secret"),
+        ("bob@", "QUORATE_SOURCE_PASSWORD", "builder"),
+        ("bob:@", "QUORATE_SOURCE_PASSWORD", "builder"),
+        ("bob:builder@", "QUORATE_SOURCE_PASSWORD", "secret"),
+        ("", "QUORATE_SOURCE_PASSWORD_FILE", path.to_str().unwrap()),
+    ] {
+        let said = check(user, variable, value);
+        assert!(said.contains("server         ok: Redis"), "{user} {variable}: {said}");
+    }
+}
+
+#[test]
+fn the_password_of_sentinels_can_be_in_the_environment() {
+    let (old, cluster, sentinel) = (OldServer::start(), Cluster::start(1), OldServer::start());
+    sentinel.requires("guarded");
+    let [source, sentinel] = [&old, &sentinel].map(|server| format!("redis://127.0.0.1:{}", server.port));
+    let arguments =
+        ["import", "--switch", &source, "--sentinel", &sentinel, "--servers", &cluster.addresses()];
+    let output = quorate().args(arguments).env("QUORATE_SENTINEL_PASSWORD", "guarded").output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(said.contains("refuses SENTINEL: ERR unknown command"), "{said}");
+}
+
+/// The switch asks nothing while it waits for the copy.
+#[test]
+fn a_redis_that_closes_idle_connections_can_be_switched_off() {
+    let settings = "timeout 1\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 4\n";
+    let (redis, cluster) = (Redis::start_as(settings), Cluster::start(1));
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    Client::connect(redis.port).call(&["SET", "a", "1"]);
+    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+}
+
+/// As Ctrl-Z and `fg` do it.
+#[test]
+fn an_import_that_was_stopped_goes_on() {
+    let (old, cluster) = (OldServer::start(), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", old.port), cluster.addresses());
+    old.set("a", "1");
+    let mut import = Followed::start(&["import", &source, "--servers", &servers]);
+    let pid = Pid::from_child(&import.child);
+    let state = || {
+        let line = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap();
+        line.rsplit(") ").next().unwrap().chars().next().unwrap()
+    };
+    kill_process(pid, Signal::TSTP).unwrap();
+    wait_for("the stop", || (state() == 'T').then_some(()));
+    old.set("b", "2");
+    kill_process(pid, Signal::CONT).unwrap();
+    let mut ours = cluster.server(0).client();
+    wait_for("the change", || {
+        assert!(import.child.try_wait().unwrap().is_none(), "the import has ended");
+        (ours.call(&["GET", "b"]) == bulk("2")).then_some(())
+    });
+}
+
+/// A `quorate import` that follows. Dropping this kills it.
+struct Followed {
+    child: Child,
+}
+
+impl Followed {
+    fn start(arguments: &[&str]) -> Self {
+        let mut child =
+            quorate().args(arguments).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut said = BufReader::new(child.stderr.take().unwrap());
+        let mut line = String::new();
+        while !line.contains("changes follow") {
+            line.clear();
+            assert!(said.read_line(&mut line).unwrap() > 0, "the copy has ended early");
+        }
+        thread::spawn(move || drop(said.read_to_end(&mut Vec::new())));
+        Self { child }
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn a_limit_for_replicas_that_is_too_small_is_named() {
+    for diskless in ["no", "yes"] {
+        a_small_limit_for_replicas_is_named(diskless);
+    }
+}
+
+fn a_small_limit_for_replicas_is_named(diskless: &str) {
+    // It writes its copy slowly.
+    let settings = format!(
+        "client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\nrepl-diskless-sync {diskless}\n\
+         repl-diskless-sync-delay 0\nrdb-key-save-delay 3000\n"
+    );
+    let (redis, cluster) = (Redis::start_as(&settings), Cluster::start(1));
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["EVAL", "for i = 1, 1000 do redis.call('SET', 'key' .. i, i) end", "0"]);
+    let servers = cluster.addresses();
+    let import = thread::spawn(move || run(&["import", &source, "--servers", &servers], b""));
+    wait_for("the copy", || (theirs.info("rdb_bgsave_in_progress") == "1").then_some(()));
+    let value = "x".repeat(1 << 20);
+    (0..5).for_each(|_| assert_eq!(theirs.call(&["SET", "large", &value]), ok()));
+    let (status, out, err) = import.join().unwrap();
+    assert!(status == 1 && err.contains("CONFIG SET client-output-buffer-limit"), "{out}{err}");
+}
+
+#[test]
+fn a_redis_that_cannot_write_its_dump_is_named() {
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync no\n"), Cluster::start(1));
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["SET", "a", "1"]);
+    // Root may write into any folder, but not into one that is gone.
+    fs::remove_dir_all(folder_of(&mut theirs)).unwrap();
+    let (status, out, err) = run(&["import", &source, "--servers", &cluster.addresses()], b"");
+    assert!(status == 1 && err.contains("CONFIG SET repl-diskless-sync yes"), "{out}{err}");
+    // With --scan, the import writes a key there.
+    theirs.call(&["CONFIG", "SET", "save", "3600 1"]);
+    let (status, _, err) = run(&["import", "--scan", &source, "--servers", &cluster.addresses()], b"");
+    assert!(status == 1 && err.contains("CONFIG SET stop-writes-on-bgsave-error no"), "{err}");
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "0"]);
+    let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+}
+
+/// The cluster does not have a write yet when the import has received it.
+#[test]
+fn an_import_does_not_count_for_wait() {
+    for diskless in ["yes", "no"] {
+        let settings = format!("repl-diskless-sync {diskless}\nrepl-diskless-sync-delay 0\n");
+        let (redis, cluster) = (Redis::start_as(&settings), Cluster::start(1));
+        let source = format!("redis://127.0.0.1:{}", redis.port);
+        let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+        theirs.call(&["SET", "a", "1"]);
+        let _import = Import::start(&[&source, "--servers", &cluster.addresses()]);
+        for number in ["2", "3"] {
+            theirs.call(&["SET", "a", number]);
+            assert_eq!(theirs.call(&["WAIT", "1", "1500"]), Frame::Integer(0));
+            wait_for("the change", || (ours.call(&["GET", "a"]) == bulk(number)).then_some(()));
+        }
+    }
+}
+
+/// Members of a Redis Cluster, each with a part of the slots.
+pub(crate) fn redis_cluster(slots: &[[&str; 2]]) -> Vec<Redis> {
+    let start = |_| {
+        Redis::start_as(&format!(
+            "cluster-enabled yes\ncluster-port {}\nrepl-diskless-sync-delay 0\n",
+            free_port()
+        ))
+    };
+    let all: Vec<Redis> = slots.iter().map(start).collect();
+    let mut first = Client::connect(all[0].port);
+    for (redis, [from, to]) in all.iter().zip(slots) {
+        let mut client = Client::connect(redis.port);
+        assert_eq!(client.call(&["CLUSTER", "ADDSLOTSRANGE", from, to]), ok());
+        let Frame::Array(port) = client.call(&["CONFIG", "GET", "cluster-port"]) else { panic!("no port") };
+        let meet = ["CLUSTER", "MEET", "127.0.0.1", &redis.port.to_string(), &text(&port[1])];
+        assert_eq!(first.call(&meet), ok());
+    }
+    for redis in &all {
+        let mut client = Client::connect(redis.port);
+        wait_for("the Redis Cluster", || {
+            text(&client.call(&["CLUSTER", "INFO"])).contains("cluster_state:ok").then_some(())
+        });
+    }
+    all
+}
+
+#[test]
+fn a_redis_cluster_with_one_shard_moves() {
+    let (redis, cluster) = (redis_cluster(&[["0", "16383"]]), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis[0].port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let (mut theirs, mut ours) = (Client::connect(redis[0].port), cluster.server(0).client());
+    let count =
+        |theirs: &mut Client| (0..300).for_each(|key| drop(theirs.call(&["INCR", &format!("n{key}")])));
+    count(&mut theirs);
+    let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
+    assert!(status == 0, "{out}{err}");
+    let import = Import::start(&arguments);
+    // These differ, and are copied again.
+    let silently = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])";
+    (0..50).for_each(|key| drop(theirs.call(&["EVAL", silently, "1", &format!("n{key}")])));
+    count(&mut theirs);
+    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    drop(import);
+    for key in 0..300 {
+        let key = format!("n{key}");
+        assert_eq!(ours.call(&["GET", &key]), theirs.call(&["GET", &key]), "{key}");
+    }
+}
+
+#[test]
+fn a_part_of_a_redis_cluster_is_refused() {
+    let (redis, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis[1].port), cluster.addresses());
+    for more in [&[][..], &["--check"], &["--scan"], &["--switch"]] {
+        let arguments = [&["import", &source, "--servers", &servers], more].concat();
+        let (status, out, err) = run(&arguments, b"");
+        assert!(status == 1 && (out + &err).contains("one of 2 masters of a Redis Cluster"), "{err}");
+    }
+    let mut ours = cluster.server(0).client();
+    assert_eq!(ours.call(&["SET", "a", "b"]), ok());
+}
+
+/// `DUMP` would block the old server for seconds.
+#[test]
+fn large_values_are_compared_in_parts() {
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let fill = "for i = 1, 50000 do redis.call('SADD', 'set', 'm' .. i) redis.call('HSET', 'hash', 'f' .. i, i) \
+                redis.call('ZADD', 'zset', i / 4, 'm' .. i) redis.call('RPUSH', 'list', 'element with a number ' .. i) \
+                redis.call('XADD', 'stream', i .. '-1', 'field', 'value with a number ' .. i) end \
+                redis.call('SET', 'string', string.rep('x', 3000000))";
+    theirs.call(&["EVAL", fill, "0"]);
+    let _import = Import::start(&arguments);
+    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    // It is asked for the record of the import, which only the cluster has.
+    assert!(
+        text(&theirs.call(&["INFO", "commandstats"])).contains("cmdstat_dump:calls=1,"),
+        "a large value was read at once"
+    );
+    // Some of the questions are writes for it.
+    theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    for key in ["set", "hash", "zset", "list", "stream", "string"] {
+        assert_equal(key.as_bytes(), &mut theirs, &mut ours);
+    }
+}
+
+/// The comparison finds what no replica has got.
+#[test]
+fn a_difference_in_a_large_value_is_found() {
+    let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let (mut theirs, mut ours) = (Client::connect(redis.port), cluster.server(0).client());
+    let fill = "for i = 1, 30000 do redis.call('SADD', 'set', 'm' .. i) redis.call('HSET', 'hash', 'f' .. i, i) \
+                redis.call('ZADD', 'zset', i / 4, 'm' .. i) redis.call('RPUSH', 'list', 'element with a number ' .. i .. string.rep('x', 30)) \
+                redis.call('XADD', 'stream', i .. '-1', 'field', 'value with a number ' .. i .. string.rep('x', 30)) end \
+                redis.call('SET', 'string', string.rep('x', 3000000))";
+    theirs.call(&["EVAL", fill, "0"]);
+    let _import = Import::start(&arguments);
+    let change = "redis.set_repl(redis.REPL_NONE) redis.call('SMOVE', 'set', 'x', 'm7') redis.call('SREM', 'set', 'm7') \
+                  redis.call('SADD', 'set', 'other') redis.call('HSET', 'hash', 'f20000', 'other') \
+                  redis.call('ZADD', 'zset', 7.5, 'm3') redis.call('LSET', 'list', 20000, 'other') \
+                  redis.call('XDEL', 'stream', '9-1') redis.call('SETRANGE', 'string', 2000000, 'other')";
+    theirs.call(&["EVAL", change, "0"]);
+    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    // Some of the questions are writes for it.
+    theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    for key in ["set", "hash", "zset", "list", "stream", "string"] {
+        assert_equal(key.as_bytes(), &mut theirs, &mut ours);
+    }
+}

@@ -1,0 +1,73 @@
+//! `quorate import --scan`, for a server that lets no replica copy it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use crate::commands::differential::Redis;
+use crate::migration::live::{Import, assert_same, fill, write};
+use crate::support::{Client, Cluster, run, text};
+
+/// What managed services forbid, and their setting for events.
+const SETTINGS: &str = "notify-keyspace-events AE\nrename-command PSYNC \"\"\nrename-command SYNC \"\"\nrename-command REPLCONF \"\"\n\
+                        rename-command CONFIG \"\"\n";
+
+#[test]
+fn a_managed_redis_moves_while_it_is_used() {
+    let (redis, cluster) = (Redis::start_as(SETTINGS), Cluster::start(3));
+    let (source, servers) = (format!("redis://127.0.0.1:{}", redis.port), cluster.addresses());
+    let arguments = [&*source, "--servers", &servers];
+    let mut theirs = Client::connect(redis.port);
+    fill(&mut theirs);
+    theirs.call(&[
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=l\nredis.register_function('f', function() return '7' end)",
+    ]);
+    theirs.call(&["XGROUP", "CREATE", "queue", "g", "$", "MKSTREAM"]);
+    let (status, _, err) = run(&[&["import"], &arguments[..]].concat(), b"");
+    assert!(status == 1 && err.contains("For a managed service, add --scan"), "{err}");
+    let arguments = [&*source, "--scan", "--servers", &servers];
+    let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
+    assert!(out.contains("permissions    ok"), "{status} {out}{err}");
+
+    let stops = Arc::new(AtomicBool::new(false));
+    let writers: Vec<_> = (1..=2)
+        .map(|seed| {
+            let (port, stops) = (redis.port, Arc::clone(&stops));
+            (seed, thread::spawn(move || write(port, seed, &stops)))
+        })
+        .collect();
+    drop(Import::start(&arguments));
+    // No event reports these.
+    theirs.call(&["FLUSHDB"]);
+    fill(&mut theirs);
+    theirs.call(&["XGROUP", "CREATE", "queue", "g", "$", "MKSTREAM"]);
+    theirs.call(&["XADD", "queue", "1-1", "job", "1"]);
+    let second = Import::start(&arguments);
+    theirs.call(&["XREADGROUP", "GROUP", "g", "worker", "STREAMS", "queue", ">"]);
+    let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
+    assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
+    drop(second);
+    stops.store(true, Ordering::Relaxed);
+    // Their last writes wait, and must not happen after all.
+    theirs.call(&["CLIENT", "KILL", "TYPE", "normal"]);
+    theirs.call(&["CLIENT", "UNPAUSE"]);
+    let mut ours = cluster.server(cluster.leader()).client();
+    assert_same(&mut theirs, &mut ours);
+    assert_eq!(text(&ours.call(&["FCALL", "f", "0"])), "7");
+    for (seed, writer) in writers {
+        assert_eq!(text(&ours.call(&["GET", &format!("sum{seed}")])), writer.join().unwrap().to_string());
+    }
+}
+
+#[test]
+fn a_redis_that_does_not_report_changes_is_refused() {
+    let (redis, cluster) = (Redis::start_as("notify-keyspace-events E$gl\n"), Cluster::start(1));
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    let arguments = ["import", &source, "--scan", "--servers", &cluster.addresses()];
+    let (status, _, err) = run(&arguments, b"");
+    assert!(status == 1 && err.contains("set notify-keyspace-events to AE"), "{err}");
+    let (status, out, _) = run(&[&arguments[..], &["--check"]].concat(), b"");
+    assert!(status == 1 && out.contains("FAILED: changes are not reported"), "{out}");
+}

@@ -1,0 +1,179 @@
+//! `quorate import` with sources that are not an ordinary Redis, or that refuse something.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use quorate_resp::Frame;
+
+use crate::commands::differential::Redis;
+use crate::migration::live::Import;
+use crate::migration::older_sources::redis_cluster;
+use crate::support::disguised_redis::{Disguise, Replacements};
+use crate::support::{Client, Cluster, bulk, ok, quorate, run, text, wait_for};
+
+/// Valkey has no field `redis_mode`.
+const VALKEY: Replacements = &[("redis_mode:", "other_mode:")];
+/// Kvrocks answers the `PING` of a subscriber with a plain status.
+const PLAIN_PONG: (&str, &str) = ("*2\r\n$4\r\npong\r\n$0\r\n\r\n", "+PONG\r\n");
+const KVROCKS: Replacements = &[PLAIN_PONG, ("redis_git_sha1:0", "kvrocks_version:")];
+
+pub(crate) fn redis() -> (Redis, String) {
+    let redis = Redis::start_as("repl-diskless-sync-delay 0\n");
+    let source = format!("redis://127.0.0.1:{}", redis.port);
+    (redis, source)
+}
+
+/// Runs `quorate import`, which must end by itself. Returns its exit status and everything that it has said.
+#[track_caller]
+pub(crate) fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
+    Running::start(quorate().arg("import").args(arguments).args(["--servers", &cluster.addresses()])).ended()
+}
+
+/// A command that says little. Dropping this kills it.
+pub(crate) struct Running(std::process::Child);
+
+impl Running {
+    pub(crate) fn start(command: &mut Command) -> Self {
+        Self(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    }
+
+    #[track_caller]
+    pub(crate) fn ended(mut self) -> (i32, String) {
+        let status = wait_for("the end of the command", || self.0.try_wait().unwrap());
+        let out = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
+        (status.code().unwrap(), out + &std::io::read_to_string(self.0.stderr.take().unwrap()).unwrap())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+fn a_part_of_a_valkey_cluster_is_refused() {
+    let (redis, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
+    let valkey = Disguise::start(redis[1].port, VALKEY);
+    for more in [&["--check"][..], &[], &["--scan"], &["--switch"]] {
+        let (status, said) = import(&[&[&*valkey.url], more].concat(), &cluster);
+        assert!(status == 1 && said.contains("one of 2 masters of a Redis Cluster"), "{said}");
+    }
+    assert_eq!(cluster.server(0).client().call(&["SET", "a", "b"]), ok());
+}
+
+#[test]
+fn a_valkey_cluster_with_one_shard_moves() {
+    let (redis, cluster) = (redis_cluster(&[["0", "16383"]]), Cluster::start(1));
+    let (valkey, mut theirs) = (Disguise::start(redis[0].port, VALKEY), Client::connect(redis[0].port));
+    (0..20).for_each(|key| assert_eq!(theirs.call(&["SET", &format!("key{key}"), "x"]), ok()));
+    let (status, said) = import(&["--switch", &valkey.url], &cluster);
+    assert!(status == 0, "{said}");
+    assert_eq!(cluster.server(0).client().call(&["DBSIZE"]), Frame::Integer(20));
+}
+
+#[test]
+fn only_a_source_that_does_not_answer_may_be_declared_lost() {
+    let (masters, cluster) = (redis_cluster(&[["0", "8191"], ["8192", "16383"]]), Cluster::start(1));
+    let (status, said) = import(&[&format!("redis://127.0.0.1:{}", masters[0].port)], &cluster);
+    assert!(status == 1 && said.contains("2 masters") && !said.contains("--source-lost"), "{said}");
+    let (old, source) = redis();
+    drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
+    assert_eq!(Client::connect(old.port).call(&["CONFIG", "SET", "requirepass", "secret"]), ok());
+    for source in [source.clone(), source.replace("//", "//:wrong@")] {
+        let (status, said) = import(&["--switch", &source], &cluster);
+        assert!(status == 1 && !said.contains("--source-lost"), "{said}");
+    }
+    drop(old);
+    let (status, said) = import(&["--switch", &source], &cluster);
+    assert!(status == 1 && said.contains("does not come back, add --source-lost"), "{said}");
+}
+
+#[test]
+fn a_source_that_reports_no_changes_is_refused_at_once() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let user = ["ACL", "SETUSER", "deaf", "on", ">x", "~*", "+@all", "resetchannels"];
+    assert_eq!(Client::connect(old.port).call(&user), ok());
+    let (kvrocks, nameless) = (Disguise::start(old.port, KVROCKS), Disguise::start(old.port, &[PLAIN_PONG]));
+    for (arguments, reason) in [
+        (&[&*kvrocks.url, "--scan"][..], "is Kvrocks"),
+        (&[&kvrocks.url, "--scan", "--check"], "is Kvrocks"),
+        (&[&nameless.url, "--scan"], "does not report all changes"),
+        (&[&source.replace("//", "//deaf:x@"), "--scan"], "refuses PSUBSCRIBE"),
+    ] {
+        let (status, said) = import(arguments, &cluster);
+        assert!(status == 1 && said.contains(reason), "{said}");
+    }
+}
+
+#[test]
+fn an_import_that_the_source_refuses_leaves_the_cluster_as_it_was() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let (mut theirs, mut ours) = (Client::connect(old.port), cluster.server(0).client());
+    for (name, lacks) in [("nosync", "-psync"), ("noacl", "-acl")] {
+        assert_eq!(theirs.call(&["ACL", "SETUSER", name, "on", ">x", "~*", "&*", "+@all", lacks]), ok());
+    }
+    let as_user = |name: &str| source.replace("//", &format!("//{name}:x@"));
+    for arguments in [&[&*as_user("nosync")][..], &[&as_user("noacl"), "--users"], &[&source, "--scan"]] {
+        assert_eq!(ours.call(&["INCR", "kept"]), Frame::Integer(1));
+        let (status, said) = import(&[arguments, &["--replace"]].concat(), &cluster);
+        assert!(status == 1 && !said.contains("--abort"), "{said}");
+        assert_eq!(ours.call(&["GETDEL", "kept"]), bulk("1"), "{said}");
+    }
+    // After the copy has begun, the database stays closed, and the message has the way out.
+    drop(Import::start(&[&source, "--servers", &cluster.addresses()]));
+    let (status, said) = import(&[&as_user("nosync")], &cluster);
+    assert!(status == 1 && said.contains("refuses writes to database 0 until the import ends"), "{said}");
+    assert!(said.contains(&format!("`quorate import {source} --abort`")), "{said}");
+}
+
+#[test]
+fn the_check_finds_a_configuration_file_that_cannot_be_written() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let (status, said) = import(&["--check", &source], &cluster);
+    assert!(status == 0, "{said}");
+    // Root may write every file, but cannot replace a folder by one.
+    let file = Client::connect(old.port).info("config_file");
+    std::fs::remove_file(Path::new(&file)).unwrap();
+    std::fs::create_dir(Path::new(&file)).unwrap();
+    let (status, said) = import(&["--check", &source], &cluster);
+    assert!(status == 1 && said.contains("settings file  FAILED"), "{said}");
+}
+
+#[test]
+fn an_import_warns_if_the_source_counts_it_as_a_replica() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let warning = "has min-replicas-to-write 1, and counts the import as a replica";
+    assert!(!import(&["--check", &source], &cluster).1.contains("warning"));
+    assert_eq!(Client::connect(old.port).call(&["CONFIG", "SET", "min-replicas-to-write", "1"]), ok());
+    for command in ["--check", "--switch"] {
+        let (_, said) = import(&[command, &source], &cluster);
+        assert!(said.contains(warning), "{said}");
+    }
+}
+
+/// The copy opens more sessions than a move can have, so the cluster closes the oldest ones.
+#[test]
+fn a_source_with_keys_in_all_databases_moves() {
+    let ((old, source), cluster) = (redis(), Cluster::start(1));
+    let fill = "for database = 0, 15 do redis.call('select', database) redis.call('set', 'a', database) end";
+    Client::connect(old.port).call(&["EVAL", fill, "0"]);
+    let (status, out, err) = run(&["import", "--switch", &source, "--servers", &cluster.addresses()], b"");
+    assert!(status == 0, "{out}{err}");
+    let mut ours = cluster.server(0).client();
+    assert_eq!(ours.call(&["SELECT", "15"]), ok());
+    assert_eq!(text(&ours.call(&["GET", "a"])), "15");
+}
+
+/// Valkey 9.1 lists the rule `alldbs` for every user.
+#[test]
+fn the_users_of_valkey_come_along() {
+    let ((old, _), cluster) = (redis(), Cluster::start(1));
+    let valkey = Disguise::start(old.port, &[("resetchannels", "alldbs alldbs")]);
+    assert_eq!(Client::connect(old.port).call(&["ACL", "SETUSER", "bob", "on", ">x", "+@read"]), ok());
+    let (status, said) = import(&["--switch", "--users", &valkey.url], &cluster);
+    assert!(status == 0 && said.contains("copied 1 user\n"), "{said}");
+    assert_eq!(cluster.server(0).client().call(&["AUTH", "bob", "x"]), ok());
+}

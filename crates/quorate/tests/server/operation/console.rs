@@ -1,0 +1,54 @@
+//! The console in a real browser.
+
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::clients::redis_clients::{node_packages, run, script};
+use crate::support::ports::free_port;
+use crate::support::{Cluster, Plan, Server, ok};
+
+const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.11.0"];
+/// Names of the browser on different systems.
+const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
+
+/// Runs a script that drives a browser.
+pub(crate) fn browse(name: &str, arguments: &[String]) -> String {
+    let paths = std::env::var_os("PATH").unwrap();
+    let mut programs = std::env::split_paths(&paths).flat_map(|path| BROWSERS.map(|name| path.join(name)));
+    let browser = programs.find(|program| program.is_file()).expect("a browser; ./check installs chromium");
+    let packages = node_packages("console", &PACKAGES);
+    run(Command::new("node").env("NODE_PATH", packages).arg(script(name)).arg(browser).args(arguments))
+}
+
+#[test]
+fn people_log_in_to_the_console() {
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
+    let mut plan = Plan::alone(folder.path());
+    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let server = plan.start();
+    server.serving();
+    let mut admin = server.client();
+    let password = "päss:wörd";
+    assert_eq!(admin.call(&["ACL", "SETUSER", "bob", "on", &format!(">{password}"), "~*", "+@all"]), ok());
+    assert_eq!(admin.call(&["ACL", "SETUSER", "default", "off"]), ok());
+    let arguments = [&port.to_string(), "bob", password].map(str::to_owned);
+    assert_eq!(browse("console_login.cjs", &arguments), "login ok\n");
+}
+
+#[test]
+fn the_console_shows_a_cluster_that_falls_apart() {
+    let mut cluster = Cluster::plan(3, &[]);
+    let ports = [free_port(), free_port(), free_port()];
+    for (plan, port) in cluster.plans.iter_mut().zip(ports) {
+        plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    }
+    cluster.servers = cluster.plans.iter().map(|plan| Some(Plan::start(plan))).collect();
+    cluster.servers.iter().flatten().for_each(Server::serving);
+    let leader = cluster.leader();
+    assert_eq!(cluster.server(leader).client().call(&["SET", "test:key", "v"]), ok());
+    let servers = [leader, (leader + 1) % 3, (leader + 2) % 3];
+    let arguments = servers.map(|at| format!("{},{}", ports[at], cluster.server(at).pid().as_raw_pid()));
+    assert_eq!(browse("console.cjs", &arguments), "console ok\n");
+}

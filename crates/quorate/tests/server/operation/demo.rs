@@ -1,0 +1,183 @@
+//! `quorate demo`: its printed commands work, its data is kept, and its servers never outlive it.
+
+use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::support::ports::{free_port, free_ports};
+use crate::support::{Client, QUORATE, bulk, quorate, run, wait_for};
+
+struct Demo {
+    child: Child,
+    out: BufReader<ChildStdout>,
+    port: u16,
+}
+
+impl Demo {
+    fn start(folder: &Path, port: u16) -> Self {
+        Self::start_with(folder, port, &[])
+    }
+
+    fn start_with(folder: &Path, port: u16, flags: &[&str]) -> Self {
+        let mut child = quorate()
+            .args(["demo", "--port", &port.to_string()])
+            .args(flags)
+            .current_dir(folder)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let out = BufReader::new(child.stdout.take().unwrap());
+        Self { child, out, port }
+    }
+
+    /// The commands that it prints.
+    fn commands(&mut self) -> Vec<String> {
+        let mut commands = Vec::new();
+        let mut line = String::new();
+        while !line.contains("Ctrl-C") {
+            line.clear();
+            assert!(self.out.read_line(&mut line).unwrap() > 0, "it has ended");
+            if let Some(command) = line.strip_prefix("  ") {
+                commands.push(command.trim_end().to_owned());
+            }
+        }
+        commands
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    fn wait_until_no_server_is_left(&self) {
+        wait_for("the end of all servers", || {
+            (0..3)
+                .all(|at| std::net::TcpStream::connect(("127.0.0.1", self.port + at)).is_err())
+                .then_some(())
+        });
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The first of three consecutive free ports whose peer ports are free too.
+fn free_row() -> u16 {
+    let is_free = |port: u16| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    loop {
+        let port = free_port();
+        if (port..port + 3).all(|port| [0, 10_000, 11_000].into_iter().all(|more| is_free(port + more))) {
+            return port;
+        }
+    }
+}
+
+fn shell(command: &str) -> String {
+    let output = Command::new("sh").args(["-c", command]).output().unwrap();
+    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn the_printed_commands_work_and_the_data_is_kept() {
+    let folder = TempDir::new().unwrap();
+    let port = free_row();
+    let mut demo = Demo::start(folder.path(), port);
+    let commands = demo.commands();
+    let quorate: Vec<&String> = commands.iter().filter(|command| command.starts_with(QUORATE)).collect();
+    let outputs: Vec<String> = quorate.iter().map(|command| shell(command)).collect();
+    assert_eq!(outputs[..3], ["OK\n", "11\n", "hello world\n"]);
+    assert!(outputs[3].contains("leader"), "{}", outputs[3]);
+    // With redis-cli installed, its commands do the same.
+    let redis: Vec<String> = commands
+        .iter()
+        .filter(|command| command.starts_with("redis-cli"))
+        .map(|command| shell(command))
+        .collect();
+    assert!(redis.is_empty() || redis == ["OK\n", "11\n", "hello world\n"], "{redis:?}");
+    demo.signal(Signal::INT);
+    assert_eq!(demo.child.wait().unwrap().code(), Some(0));
+    demo.wait_until_no_server_is_left();
+    assert!(folder.path().join("quorate-demo/3/identity").exists());
+    let log = std::fs::read_to_string(folder.path().join("quorate-demo/log")).unwrap();
+    assert!(log.contains("[3] ") && log.contains("leads"), "{log}");
+
+    let mut again = Demo::start(folder.path(), port);
+    again.commands();
+    let mut client = Client::connect(port + 2);
+    assert_eq!(client.call(&["GET", "greeting"]), bulk("hello world"));
+    // Even if the demo is killed.
+    again.child.kill().unwrap();
+    again.wait_until_no_server_is_left();
+}
+
+#[test]
+fn the_same_commands_work_with_two_groups() {
+    let folder = TempDir::new().unwrap();
+    let row = [0, 1, 2, 10, 11, 12, 20, 21, 22].into_iter();
+    let port = free_ports(row.flat_map(|at| [at, at + 10_000, at + 11_000]));
+    let mut demo = Demo::start_with(folder.path(), port, &["--groups", "2"]);
+    let outputs: Vec<String> = demo.commands().iter().map(|command| shell(command)).collect();
+    let (status, others) = outputs.split_last().unwrap();
+    assert!(
+        !others.is_empty() && others.chunks(3).all(|it| it == ["OK\n", "11\n", "hello world\n"]),
+        "{others:?}"
+    );
+    assert!(status.contains("\nGroup 2: ") && status.matches("leader").count() >= 2, "{status}");
+    let mut input = demo.child.stdin.take().unwrap();
+    input.write_all(b"2\n").unwrap();
+    wait_for("the end of machine 2", || {
+        [1, 11, 21].iter().all(|at| Client::try_connect(port + at).is_none()).then_some(())
+    });
+    assert_eq!(Client::connect(port).call(&["GET", "greeting"]), bulk("hello world"));
+    demo.child.kill().unwrap();
+    demo.wait_until_no_server_is_left();
+}
+
+#[test]
+fn the_user_can_kill_a_server_and_start_it_again() {
+    let folder = TempDir::new().unwrap();
+    let mut demo = Demo::start(folder.path(), free_row());
+    demo.commands();
+    let mut input = demo.child.stdin.take().unwrap();
+    let port = demo.port + 1;
+    input.write_all(b"2\n").unwrap();
+    wait_for("the end of server 2", || Client::try_connect(port).is_none().then_some(()));
+    assert_eq!(shell(&format!("{QUORATE} put k v --servers 127.0.0.1:{}", demo.port)), "OK\n");
+    input.write_all(b"4\n2\n").unwrap();
+    wait_for("server 2", || {
+        let answer = Client::try_connect(port)?.try_call(&["GET", "k"])?;
+        (answer == bulk("v")).then_some(())
+    });
+}
+
+#[test]
+fn a_port_in_use_is_an_error_before_anything_starts() {
+    let folder = TempDir::new().unwrap();
+    let port = free_row();
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
+    let output =
+        quorate().args(["demo", "--port", &port.to_string()]).current_dir(folder.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let err = String::from_utf8(output.stderr).unwrap();
+    assert!(err.contains(&format!("port {} is in use", port + 1)) && err.contains(" demo --port "), "{err}");
+    assert!(!folder.path().join("quorate-demo").exists());
+}
+
+#[test]
+fn the_help_names_all_ports() {
+    let (code, help, _) = run(&["demo", "--help"], b"");
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(code, 0);
+    for text in ["N, N+1 and N+2", "10000 higher among themselves", "11000 higher for the console"] {
+        assert!(help.contains(text), "{help}");
+    }
+}

@@ -1,0 +1,165 @@
+//! Health checks and metrics over HTTP.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::support::ports::free_port;
+use crate::support::{Cluster, Plan, SOON, Server, ok, wait_for};
+
+/// The status and the text of the answer.
+fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
+    let (_, text) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{answer}"));
+    (status.unwrap_or_else(|| panic!("{answer}")), text.to_owned())
+}
+
+pub(crate) fn ask(port: u16, path: &str) -> (u16, String) {
+    get(port, path, &format!("Host: localhost:{port}\r\n"))
+}
+
+#[test]
+fn metrics_and_health_of_a_server() {
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
+    let mut plan = Plan::alone(folder.path());
+    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    plan.flags.extend(["--stop-delay".to_owned(), "1s".to_owned()]);
+    let metrics_port = free_port();
+    plan.flags.extend(["--metrics-listen".to_owned(), format!("127.0.0.1:{metrics_port}")]);
+    let server = plan.start();
+    server.serving();
+    let mut client = server.client();
+    assert_eq!(client.call(&["SET", "secret-key", "v"]), ok());
+    for key in ["secret-key", "none", "other"] {
+        client.call(&["GET", key]);
+    }
+    assert_eq!(ask(port, "/livez"), (200, "alive\n".to_owned()));
+    assert_eq!(ask(port, "/readyz"), (200, "ready\n".to_owned()));
+    assert_eq!(ask(port, "/other").0, 404);
+
+    let (status, metrics) = ask(port, "/metrics");
+    assert_eq!(status, 200);
+    for line in [
+        "quorate_problem{kind=\"no-leader\"} 0",
+        "quorate_leader 1",
+        "quorate_keys 1",
+        "quorate_command_seconds_count{command=\"set\"} 1",
+        "quorate_leader_changes_total 0",
+        "quorate_keyspace_hits_total 1",
+        "quorate_keyspace_misses_total 2",
+        "quorate_command_seconds_bucket{le=\"+Inf\",command=\"set\"} 1",
+    ] {
+        assert!(metrics.lines().any(|found| found == line), "{line} is not in\n{metrics}");
+    }
+    assert!(!metrics.contains("secret-key"), "{metrics}");
+    assert_eq!(ask(metrics_port, "/metrics").0, 200);
+    assert_eq!(["/", "/readyz", "/data?SERVERS"].map(|path| ask(metrics_port, path).0), [404; 3]);
+    let alerts = include_str!("../../../../../deploy/alerts.yml");
+    let names = alerts.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
+    for name in names.filter(|name| name.starts_with("quorate_")) {
+        assert!(metrics.contains(name), "deploy/alerts.yml uses {name}, which does not exist");
+    }
+
+    // The console runs commands that only read.
+    let (status, data) = ask(port, "/data?SERVERS&SCAN+0+MATCH+secret-*&HISTORY");
+    assert_eq!(status, 200);
+    assert!(data.contains("Healthy: 1 of 1 servers is up, none may fail."), "{data}");
+    assert!(data.contains(r#"{"ok":["0",["secret-key"]]}"#), "{data}");
+    for query in ["SET+a+b", "GET+secret-key", "FLUSHALL", ""] {
+        assert_eq!(ask(port, &format!("/data?{query}")).0, 400, "{query}");
+    }
+    assert!(ask(port, "/").1.contains("<title>Quorate</title>"));
+
+    // A web page can give any name to this address, and can send requests to it.
+    assert_eq!(get(port, "/metrics", "Host: evil.example\r\n").0, 403);
+    assert_eq!(get(port, "/metrics", "").0, 403);
+    let from_elsewhere = format!("Host: localhost:{port}\r\nOrigin: http://evil.example\r\n");
+    let from_image = format!("Host: localhost:{port}\r\nSec-Fetch-Site: cross-site\r\n");
+    for path in ["/metrics", "/data?SERVERS"] {
+        assert_eq!(get(port, path, &from_elsewhere).0, 403);
+        assert_eq!(get(port, path, &from_image).0, 403);
+    }
+    assert_eq!(get(port, "/", &from_image).0, 200, "the console of another server has a link here");
+
+    // Load balancers hear of the end before the clients do.
+    server.signal(Signal::TERM);
+    wait_for("the announcement", || (ask(port, "/readyz").0 == 503).then_some(()));
+    assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
+    assert_eq!(server.ended().0, Some(0));
+}
+
+#[test]
+fn a_server_without_a_majority_is_alive_but_not_ready() {
+    let port = free_port();
+    let cluster = Cluster::plan(3, &[]);
+    let mut plans = cluster.plans.clone();
+    plans[0].flags.extend(["--http-listen".to_owned(), format!("127.0.0.1:{port}")]);
+    let running: Vec<_> = plans.iter().map(Plan::start).collect();
+    running[0].serving();
+    assert_eq!(ask(port, "/readyz").0, 200);
+    let mut others = running.into_iter();
+    let _first = others.next();
+    others.for_each(Server::kill);
+    let why = wait_for("the loss", || Some(ask(port, "/readyz")).filter(|(status, _)| *status == 503)).1;
+    assert!(why.starts_with("no-majority: no majority (no connection to servers "), "{why}");
+    assert_eq!(ask(port, "/livez").0, 200);
+    let metrics = ask(port, "/metrics").1;
+    assert!(metrics.contains("quorate_problem{kind=\"no-majority\"} 1"), "{metrics}");
+}
+
+#[test]
+fn idle_connections_do_not_keep_out_health_checks() {
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
+    let mut plan = Plan::alone(folder.path());
+    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let _server = plan.start();
+    let connect = || {
+        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream
+    };
+    // More than the server keeps open.
+    let mut idle: Vec<TcpStream> = (0..200).map(|_| connect()).collect();
+    let is_closed = |stream: &mut TcpStream| !matches!(stream.read(&mut [0]), Ok(1..));
+    assert!(is_closed(&mut idle[0]), "the oldest makes room");
+    assert_eq!(ask(port, "/livez"), (200, "alive\n".to_owned()));
+    let newest = idle.last_mut().unwrap();
+    newest.set_nonblocking(true).unwrap();
+    let error = newest.read(&mut [0]).expect_err("it is open");
+    assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn users_log_in_as_on_the_port_for_clients() {
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
+    let mut plan = Plan::alone(folder.path());
+    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+    let server = plan.start();
+    server.serving();
+    let mut admin = server.client();
+    for command in ["ACL SETUSER bob on >secret +info", "ACL SETUSER default off"] {
+        assert_eq!(admin.call(&command.split(' ').collect::<Vec<_>>()), ok());
+    }
+    assert_eq!(ask(port, "/data?SERVERS").0, 401);
+    let bob = |password: &str| {
+        let login =
+            base64::Engine::encode(&base64::engine::general_purpose::STANDARD, format!("bob:{password}"));
+        get(
+            port,
+            "/data?SERVERS&INFO",
+            &format!("Host: localhost:{port}\r\nAuthorization: Basic {login}\r\n"),
+        )
+    };
+    assert_eq!(bob("wrong").0, 401);
+    let (status, data) = bob("secret");
+    assert!(status == 200 && data.contains("NOPERM") && data.contains("redis_version"), "{data}");
+}

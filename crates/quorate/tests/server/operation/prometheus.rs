@@ -1,0 +1,114 @@
+//! A real Prometheus reads the metrics, checks the alert rules, and runs every query of the dashboard.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::clients::redis_clients::run;
+use crate::operation::http::ask;
+use crate::support::ports::free_port;
+use crate::support::{Plan, ok, wait_for};
+
+/// All values of this field in the dashboard.
+fn values<'a>(value: &'a serde_json::Value, field: &str, found: &mut Vec<&'a str>) {
+    match value {
+        serde_json::Value::Object(fields) => {
+            found.extend(fields.get(field).and_then(|text| text.as_str()));
+            fields.values().for_each(|inner| values(inner, field, found));
+        }
+        serde_json::Value::Array(items) => items.iter().for_each(|item| values(item, field, found)),
+        serde_json::Value::String(_)
+        | serde_json::Value::Number(_)
+        | serde_json::Value::Bool(_)
+        | serde_json::Value::Null => {}
+    }
+}
+
+#[test]
+fn prometheus_understands_metrics_alerts_and_the_dashboard() {
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
+    let alerts = deploy.join("alerts.yml").canonicalize().unwrap();
+    run(Command::new("promtool").args(["check", "rules"]).arg(&alerts));
+
+    let folder = TempDir::new().unwrap();
+    let (http, prometheus) = (free_port(), free_port());
+    let mut plan = Plan::alone(&folder.path().join("data"));
+    plan.flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{http}")];
+    let server = plan.start();
+    server.serving();
+    assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
+    let settings = format!(
+        "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\nrule_files: [{}]\nscrape_configs: [{{ job_name: quorate, \
+         static_configs: [{{ targets: ['127.0.0.1:{http}'] }}] }}]\n",
+        alerts.display()
+    );
+    std::fs::write(folder.path().join("prometheus.yml"), settings).unwrap();
+    let mut process = Command::new("prometheus")
+        .arg(format!("--config.file={}", folder.path().join("prometheus.yml").display()))
+        .arg(format!("--storage.tsdb.path={}", folder.path().join("tsdb").display()))
+        .arg(format!("--web.listen-address=127.0.0.1:{prometheus}"))
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("./check installs Prometheus");
+    let query = |text: &str| {
+        let encoded: String = text.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        ask(prometheus, &format!("/api/v1/query?query={encoded}"))
+    };
+    wait_for("Prometheus", || std::net::TcpStream::connect(("127.0.0.1", prometheus)).ok());
+    wait_for("the first metrics", || query("quorate_keys == 1").1.contains("127.0.0.1").then_some(()));
+
+    let dashboard = std::fs::read_to_string(deploy.join("grafana.json")).unwrap();
+    let dashboard: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
+    let mut queries = Vec::new();
+    values(&dashboard, "expr", &mut queries);
+    assert!(queries.len() > 10);
+    let metrics = ask(http, "/metrics").1;
+    let mut check =
+        Command::new("promtool").args(["check", "metrics"]).stdin(Stdio::piped()).spawn().unwrap();
+    check.stdin.take().unwrap().write_all(metrics.as_bytes()).unwrap();
+    assert!(check.wait().unwrap().success());
+    for text in queries {
+        let text = text.replace("$__rate_interval", "10s").replace("$server", ".*");
+        let (status, answer) = query(&text);
+        assert!(status == 200 && answer.contains(r#""status":"success""#), "{text}: {answer}");
+        let names = text.split(|letter: char| letter != '_' && !letter.is_ascii_lowercase());
+        for name in names.filter(|name| name.starts_with("quorate_")) {
+            assert!(metrics.contains(name), "{name} does not exist");
+        }
+    }
+    process.kill().unwrap();
+    process.wait().unwrap();
+}
+
+#[test]
+fn an_alert_comes_days_before_the_disk_is_full() {
+    let alerts =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/alerts.yml").canonicalize().unwrap();
+    // It loses 10 GB a day. On the first day, it has room for ten.
+    let tests = format!(
+        r#"
+rule_files: ["{}"]
+evaluation_interval: 10m
+tests:
+  - interval: 10m
+    input_series:
+      - {{ series: 'quorate_disk_free_bytes{{job="quorate",instance="a"}}', values: "100000000000-69444444x1440" }}
+      - {{ series: 'quorate_disk_reserve_bytes{{job="quorate",instance="a"}}', values: "268435456x1440" }}
+    alert_rule_test:
+      - {{ eval_time: 5d, alertname: QuorateDiskFillsUp, exp_alerts: [] }}
+      - eval_time: 7d
+        alertname: QuorateDiskFillsUp
+        exp_alerts:
+          - exp_labels: {{ job: quorate, instance: a, severity: warning }}
+            exp_annotations:
+              summary: "The disk of a will be full within four days, and then writes are refused"
+"#,
+        alerts.display()
+    );
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("tests.yml");
+    std::fs::write(&file, tests).unwrap();
+    run(Command::new("promtool").args(["test", "rules"]).arg(&file));
+}

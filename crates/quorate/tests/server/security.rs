@@ -1,0 +1,6 @@
+//! TLS, users, and servers that do not belong to the cluster.
+
+pub(crate) mod client_tls;
+pub(crate) mod impostors;
+pub(crate) mod peer_certificates;
+pub(crate) mod users;

@@ -1,0 +1,264 @@
+//! Libraries and our packages in front of several groups.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use quorate_resp::Frame;
+
+use super::{Machines, answers, items, port_for};
+use crate::clients::proxy::{node, python};
+use crate::clients::redis_clients::{
+    IOREDIS, NODE_SCRIPTS, NODE_STREAMS, PYTHON_APPLICATIONS, PYTHON_SCRIPTS, PYTHON_STREAMS, REDIS_PY,
+    package, python_packages, python_with, run_application, script,
+};
+use crate::security::client_tls::Certificates;
+use crate::support::{Client, Server, run, text, wait_for};
+
+/// Runs a program without any `{tag}` while a server of each group dies. It uses database 5 in place of 0.
+#[track_caller]
+fn run_unchanged(mut program: Command) {
+    let mut machines = Machines::start(3, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    run_application(
+        program.env("FIRST_DATABASE", "5").arg(proxy.port.to_string()).stdin(Stdio::null()),
+        || {
+            (1..=2).for_each(|group| machines.restart(0, group));
+        },
+    );
+}
+
+#[test]
+fn django_and_flask_run_in_whole_databases() {
+    run_unchanged(python("python-applications", &PYTHON_APPLICATIONS, "applications.py"));
+}
+
+#[test]
+fn celery_dramatiq_and_locks_run_in_whole_databases() {
+    run_unchanged(python("python-scripts", &PYTHON_SCRIPTS, "scripted.py"));
+}
+
+#[test]
+fn rq_runs_in_a_whole_database() {
+    run_unchanged(python("python-streams", &PYTHON_STREAMS, "streamed.py"));
+}
+
+#[test]
+fn bull_and_redlock_run_in_a_whole_database() {
+    run_unchanged(node("node-scripts", &NODE_SCRIPTS, "scripted.cjs"));
+}
+
+#[test]
+fn bullmq_runs_in_a_whole_database() {
+    run_unchanged(node("node-streams", &NODE_STREAMS, "streamed.cjs"));
+}
+
+#[test]
+fn sidekiq_runs_in_a_whole_database() {
+    let mut sidekiq = Command::new("ruby");
+    sidekiq.arg(script("sidekiq.rb"));
+    run_unchanged(sidekiq);
+}
+
+fn python_package(file: &str) -> Command {
+    let mut python = python_with(python_packages("redis-py", &[REDIS_PY]));
+    python.arg(script(file));
+    python
+}
+
+fn javascript_package(file: &str) -> Command {
+    let mut node = node(IOREDIS, &[IOREDIS], file);
+    node.arg(package("javascript"));
+    node
+}
+
+fn proxies(machines: &Machines) -> Vec<Server> {
+    (0..machines.plans.len()).map(|machine| machines.proxy_of(machine, &[])).collect()
+}
+
+/// The programs that test the packages with one group.
+#[test]
+fn the_packages_do_in_a_whole_database_what_they_do_with_one_group() {
+    for mut program in [python_package("exactly_once.py"), javascript_package("exactly_once.cjs")] {
+        let mut machines = Machines::start(3, 2, &[]);
+        let mut proxies = proxies(&machines);
+        run_application(program.env("FIRST_DATABASE", "5").args(["200", &machines.addresses()]), || {
+            proxies.remove(0).kill();
+            machines.restart(1, 2);
+        });
+    }
+}
+
+/// The tags of the three groups, as in `several_groups.py` and `several_groups.cjs`.
+const TAGS: [&str; 3] = ["b", "c", "a"];
+
+/// Waits until all applications have come further in these groups.
+fn go_on(machines: &Machines, groups: &[u8], programs: &mut [Child]) {
+    for (group, name) in groups
+        .iter()
+        .flat_map(|group| ["paid", "worked", "scored", "counted"].map(|name| (usize::from(group - 1), name)))
+    {
+        let (mut client, key) = (machines.groups[group][0].client(), format!("{{{}}}{name}", TAGS[group]));
+        let mut count = || {
+            client
+                .call(&["GET", &key])
+                .as_text()
+                .and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok())
+        };
+        let first = wait_for(&key, &mut count);
+        wait_for(&key, || {
+            assert!(
+                programs.iter_mut().all(|program| program.try_wait().unwrap().is_none()),
+                "a program has failed"
+            );
+            count().filter(|count| *count > first + 2)
+        });
+    }
+}
+
+#[test]
+fn a_shop_its_queues_and_a_leaderboard_run_while_servers_proxies_and_a_group_die() {
+    let mut machines = Machines::start(3, 3, &[]);
+    let mut proxies = proxies(&machines);
+    let start = |mut program: Command| {
+        program.arg(machines.addresses()).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+    };
+    let mut programs =
+        [python_package("several_groups.py"), javascript_package("several_groups.cjs")].map(start);
+    for is_whole in [true, false] {
+        let living: &[u8] = if is_whole { &[1, 2, 3] } else { &[1, 3] };
+        if !is_whole {
+            machines.kill_group(2);
+        }
+        for machine in 0..3 {
+            go_on(&machines, living, &mut programs);
+            proxies.remove(machine).kill();
+            proxies.insert(machine, machines.proxy_of(machine, &[]));
+            for group in living.iter().filter(|_| is_whole || machine == 0) {
+                go_on(&machines, living, &mut programs);
+                machines.restart(machine, *group);
+            }
+        }
+    }
+    machines.start_group(2);
+    go_on(&machines, &[1, 2, 3], &mut programs);
+    for mut program in programs {
+        drop(program.stdin.take());
+        let lines: Vec<String> =
+            BufReader::new(program.stdout.take().unwrap()).lines().map_while(Result::ok).collect();
+        assert!(
+            program.wait().unwrap().success() && lines.last().unwrap() == "all applications ok",
+            "{lines:?}"
+        );
+        println!("{lines:?}");
+    }
+}
+
+#[test]
+fn a_session_continues_through_another_proxy() {
+    let mut machines = Machines::start(1, 2, &[]);
+    let proxies = [machines.proxy(&[]), machines.proxy(&[])];
+    let session = text(&proxies[0].client().call(&["SESSION", "OPEN"]));
+    let (first, again) = (format!("session use {session} 1 0"), format!("session use {session} 2 6"));
+    let commands = [
+        ("incr a", ":1"),
+        ("incr b", ":1"),
+        ("multi", "+OK"),
+        ("incr a", "+QUEUED"),
+        ("exec", "*1 :2"),
+        ("incr b", ":2"),
+    ];
+    answers(&mut proxies[0].client(), &[&[(&*first, "+OK")], &commands[..]].concat());
+    answers(
+        &mut proxies[1].client(),
+        &[&[(&*again, "+OK")], &commands[1..], &[("incr a", ":3"), ("session at 1", "-ERR")]].concat(),
+    );
+    let settle = |number: u64| format!("once {session} {number} 0 discard");
+    answers(&mut proxies[1].client(), &[(&settle(6), ":2"), (&settle(9), "+OK")]);
+    answers(&mut machines.groups[0][0].client(), &[("session at 5", "-ERR SESSION AT must follow")]);
+
+    // They must not take a number that a later command has.
+    let later = format!("session use {session} 20 9");
+    #[rustfmt::skip]
+    answers(&mut proxies[1].client(), &[
+        (&later, "+OK"), ("incr b", ":3"), ("incr a", ":4"), ("select 0", "+OK"), ("client setname x", "+OK"), ("client setinfo lib-name x", "+OK"),
+        ("script load return(1)", "$40"), ("swapdb 0 1", "-CROSSSLOT"), ("decr b", ":2"), ("decr a", ":3"),
+    ]);
+
+    machines.kill_group(2);
+    proxies[0].has_logged("no server answers");
+    let mut client = proxies[0].client();
+    let without = format!("session use {} 1 0", text(&client.call(&["SESSION", "OPEN"])));
+    answers(&mut client, &[(&without, "+OK"), ("incr b", ":3")]);
+    machines.start_group(2);
+    answers(&mut client, &[("incr a", "-SESSIONEXPIRED"), ("incr b", "-SESSIONEXPIRED")]);
+}
+
+#[test]
+fn clients_of_redis_cluster_keep_working_while_a_machine_dies() {
+    for mut program in [
+        python("redis-py", &[REDIS_PY], "cluster_groups.py"),
+        node(IOREDIS, &[IOREDIS], "cluster_groups.cjs"),
+    ] {
+        let mut machines = Machines::start(3, 2, &[]);
+        let ports = [(); 3].map(|()| port_for(2));
+        let mut proxies: Vec<Server> = (0..3)
+            .map(|at| machines.proxy_of(at, &["--cluster-listen", &format!("127.0.0.1:{}", ports[at])]))
+            .collect();
+        for port in ports {
+            wait_for("all proxies", || {
+                text(&Client::connect(port).call(&["CLUSTER", "INFO"]))
+                    .contains("known_nodes:6")
+                    .then_some(())
+            });
+        }
+        run_application(program.args(ports.map(|port| port.to_string())), || {
+            proxies.remove(0).kill();
+            machines.groups.iter_mut().for_each(|servers| servers.remove(0).kill());
+        });
+        answers(&mut proxies[0].client(), &[("cluster slots", "-ERR")]);
+    }
+}
+
+#[test]
+fn the_sentinel_of_the_first_group_names_a_proxy() {
+    let machines = Machines::start(1, 2, &["--sentinel-listen", "{port}"]);
+    let port = machines.plans[0].flags[3].rsplit(':').next().unwrap().parse().unwrap();
+    let mut sentinel = Client::connect(port);
+    let master = wait_for("a master", || {
+        Some(sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]))
+            .filter(|it| *it != Frame::Null)
+    });
+    assert_eq!(text(&items(master)[1]), machines.plans[0].port.to_string());
+    let proxy = machines.proxy_of(0, &[]);
+    answers(&mut proxy.client(), &[("role", "*3 $6 master"), ("set a 1", "+OK"), ("set b 1", "+OK")]);
+}
+
+/// Its clients log in themselves, so the servers refuse its own reads at once.
+#[test]
+fn a_proxy_without_a_login_notices_a_group_without_a_majority() {
+    let mut machines = Machines::start(3, 2, &[]);
+    let proxy = machines.proxy(&["--wait", "1h"]);
+    answers(&mut proxy.client(), &[("acl setuser default resetpass >secret", "+OK")]);
+    machines.groups[0].drain(1..).for_each(Server::kill);
+    proxy.has_logged("no server answers");
+    answers(&mut proxy.client(), &[("auth secret", "+OK"), ("session open", "$"), ("incr a", ":1")]);
+}
+
+#[test]
+fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
+    let certificates = Certificates::create();
+    let [key, folder, ca] = ["cluster.key", "proxy", "ca.crt"].map(|name| certificates.path(name));
+    assert_eq!(
+        run(&["certs", "issue", "1", "--cluster-key", &key, "--out", &folder, "--names", "127.0.0.1"], b"").0,
+        0
+    );
+    let machines = Machines::start(1, 2, &["--cluster-key", &key]);
+    let proxy = machines.proxy_of(0, &["--tls-certs", &folder, "--ca", &ca]);
+    let (servers, value) = (machines.addresses(), "x".repeat(3 << 20));
+    assert_eq!(run(&["put", "a", "-", "--servers", &servers, "--ca", &ca], value.as_bytes()).1, "OK\n");
+    assert_eq!(run(&["get", "a", "--servers", &servers, "--ca", &ca], b"").1.len(), value.len() + 1);
+    answers(&mut proxy.client(), &[("exists a", ":1")]);
+    // It ends before it listens.
+    let (status, said) = machines.run(&["proxy", "--listen", "0.0.0.0:1"]);
+    assert!(status == 1 && said.contains("would take them for local ones"), "{said}");
+}

@@ -1,0 +1,171 @@
+//! Files, Redis and clusters with one group move into several groups.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::thread;
+
+use quorate_resp::Frame;
+
+use super::{Machines, answers, items};
+use crate::commands::differential::Redis;
+use crate::migration::files::saved;
+use crate::migration::live::{Import, assert_same, fill, write};
+use crate::support::{Client, Cluster, bulk, ok, run, text, wait_for};
+
+const LIBRARY: &str = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+
+#[test]
+fn a_file_with_three_times_what_one_process_holds_fits_into_four_groups() {
+    const LIMIT: usize = 12 << 20;
+    let (redis, machines) = (Redis::start(), Machines::start(1, 4, &["--memory-max", &format!("{LIMIT}b")]));
+    let (mut theirs, value) = (Client::connect(redis.port), "x".repeat(10_000));
+    let mut keys: BTreeSet<String> =
+        (0..=3 * LIMIT / value.len()).map(|number| format!("key:{number}")).collect();
+    assert_eq!(theirs.call(&["CONFIG", "SET", "rdbcompression", "no"]), ok());
+    keys.iter().for_each(|key| assert_eq!(theirs.call(&["SET", key, &value]), ok()));
+    // Such values are built under another name.
+    for key in ["a", "b"] {
+        theirs.call(&["RPUSH", key, &value.repeat(60), &value.repeat(60)]);
+        keys.insert(key.to_owned());
+    }
+    theirs.call(&["FUNCTION", "LOAD", LIBRARY]);
+    std::fs::write(machines.path("dump.rdb"), saved(&mut theirs)).unwrap();
+    let said = machines.succeeds(&["import", &machines.path("dump.rdb")]);
+    assert!(said.contains("1 library"), "{said}");
+
+    let proxy = machines.proxy(&[]);
+    let (mut client, mut found, mut cursor) = (proxy.client(), Vec::new(), "0".to_owned());
+    while found.is_empty() || cursor != "0" {
+        let [next, page] = items(client.call(&["SCAN", &cursor, "COUNT", "300"])).try_into().unwrap();
+        cursor = text(&next);
+        found.extend(items(page).iter().map(text));
+    }
+    found.sort();
+    assert!(found.iter().eq(&keys));
+    answers(
+        &mut client,
+        &[("llen a", ":2"), ("llen b", ":2"), ("fcall one 1 a", ":1"), ("fcall one 1 b", ":1")],
+    );
+    assert!(machines.run(&["import", &machines.path("dump.rdb")]).1.contains("keys already"));
+}
+
+/// Applications write to these ports of the old side while the import is killed and servers die. They use keys of several groups together.
+fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
+    let (stops, servers, mut theirs) =
+        (AtomicBool::new(false), machines.addresses(), Client::connect(ports[0]));
+    fill(&mut theirs);
+    let arguments = [source, "--servers", &servers, "--groups", "3"];
+    let proxy = machines.proxy(&[]);
+    let sums: Vec<i64> = thread::scope(|scope| {
+        let stops = &stops;
+        let writers: Vec<_> =
+            (1..).zip(ports).map(|(seed, port)| scope.spawn(move || write(*port, seed, stops))).collect();
+        let moved = scope.spawn(|| {
+            for group in 1..=3 {
+                let _import = Import::start(&arguments);
+                let value = format!("before {group} restarts");
+                theirs.call(&["MSET", "a", &value, "b", &value]);
+                machines.restart(0, group);
+                wait_for("the change", || (proxy.client().call(&["GET", "a"]) == bulk(&value)).then_some(()));
+            }
+            answers(&mut proxy.client(), &[("set a x", "-READONLY"), ("set b x", "-READONLY")]);
+            assert!(
+                machines.succeeds(&["import", "--switch", source]).contains("the cluster has taken over")
+            );
+        });
+        let result = moved.join();
+        // After a switch, they end by themselves.
+        stops.store(result.is_err(), std::sync::atomic::Ordering::Relaxed);
+        let sums = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
+        result.unwrap();
+        sums
+    });
+    let mut ours = proxy.client();
+    for (seed, sum) in (1..).zip(sums) {
+        assert_eq!(ours.call(&["GET", &format!("sum{seed}")]), bulk(&sum.to_string()));
+    }
+    for key in ["a", "b", "c"] {
+        assert_eq!(ours.call(&["SET", &format!("{{{key}}}new"), "1"]), ok());
+        assert_eq!(ours.call(&["DEL", &format!("{{{key}}}new")]), Frame::Integer(1));
+    }
+    assert!(machines.succeeds(&["import", source]).contains("nothing to do"));
+}
+
+#[test]
+fn a_redis_moves_into_groups_while_it_is_used() {
+    let (redis, mut machines) = (Redis::start(), Machines::start(1, 3, &[]));
+    let mut theirs = Client::connect(redis.port);
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    move_while_used(&format!("redis://127.0.0.1:{}", redis.port), &[redis.port; 3], &mut machines);
+    // Some of the questions are writes for it.
+    theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_same(&mut theirs, &mut machines.proxy(&[]).client());
+}
+
+#[test]
+fn a_cluster_with_one_group_moves_into_groups_while_all_its_servers_are_used() {
+    let (mut old, mut machines) = (Cluster::start(3), Machines::start(1, 3, &[]));
+    let ports: Vec<u16> = old.plans.iter().map(|plan| plan.port).collect();
+    let source = format!("redis://127.0.0.1:{}", ports[0]);
+    let (status, _, said) = run(&["import", &source, "--replace", "--servers", &old.addresses()], b"");
+    assert!(status == 1 && said.contains("belongs to the cluster of --servers"), "{said}");
+    move_while_used(&source, &ports, &mut machines);
+    assert_same(&mut old.server(1).client(), &mut machines.proxy(&[]).client());
+
+    assert_eq!(run(&["snapshot", "--servers", &old.addresses()], b"").0, 0);
+    old.take(2).kill();
+    old.restart(2);
+    old.server(2).serving();
+    answers(&mut old.server(2).client(), &[("set late 1", "-READONLY"), ("flushall", "-READONLY")]);
+    let (_, shown, _) = run(&["status", "--servers", &old.addresses()], b"");
+    assert!(shown.contains("another cluster has taken the place of this one"), "{shown}");
+    machines.succeeds(&["import", "--abort", "--discard-writes", &source]);
+    answers(&mut old.server(2).client(), &[("set late 1", "+OK")]);
+    answers(
+        &mut machines.proxy(&[]).client(),
+        &[("dbsize", ":0"), ("set a 1", "+OK"), ("select 3", "+OK"), ("dbsize", ":0")],
+    );
+}
+
+#[test]
+fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
+    let (redis, machines) = (Redis::start(), Machines::start(1, 2, &[]));
+    let (mut theirs, source, proxy) =
+        (Client::connect(redis.port), format!("redis://127.0.0.1:{}", redis.port), machines.proxy(&[]));
+    let mut ours = proxy.client();
+    theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK")]);
+    answers(&mut ours, &[("set a mine", "+OK")]);
+    assert!(machines.run(&["import", &source]).1.contains("has 1 keys already"));
+    answers(&mut ours, &[("set b mine", "+OK")]);
+
+    let import = Import::start(&[&source, "--replace", "--servers", &machines.addresses(), "--groups", "2"]);
+    answers(
+        &mut theirs,
+        &[
+            ("flushall", "+OK"),
+            ("set c 2", "+OK"),
+            ("set d 2", "+OK"),
+            ("select 1", "+OK"),
+            ("set k 3", "+OK"),
+            ("move k 2", ":1"),
+        ],
+    );
+    answers(&mut ours, &[("select 2", "+OK")]);
+    wait_for("the key", || (ours.call(&["GET", "k"]) == bulk("3")).then_some(()));
+    drop(import);
+    answers(&mut theirs, &[("swapdb 1 2", "+OK")]);
+    assert!(machines.run(&["import", "--switch", &source]).1.contains("has exchanged two databases"));
+    machines.succeeds(&["import", "--switch", &source]);
+    answers(
+        &mut ours,
+        &[
+            ("dbsize", ":0"),
+            ("select 1", "+OK"),
+            ("keys *", "*1 $1 k"),
+            ("select 0", "+OK"),
+            ("dbsize", ":2"),
+            ("get a", "$-1"),
+        ],
+    );
+}
