@@ -1,4 +1,4 @@
-# Three servers on Kubernetes 1.28 or later. docs/install.md says how to create the secret and how to start them.
+# Three servers on Kubernetes 1.28 or later. docs/guides/install.md says how to create the secret and how to start them.
 apiVersion: v1
 kind: Service
 metadata:

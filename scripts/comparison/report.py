@@ -1,4 +1,4 @@
-"""Tables of the results: as text, and with charts in docs/performance.md. All figures are medians."""
+"""Tables of the results: as text, and with charts in docs/guides/performance.md. All figures are medians."""
 
 import json
 import os
@@ -224,9 +224,9 @@ def text(runs):
 
 
 def document(runs, root, bench):
-    """Replaces the tables and charts of docs/performance.md."""
+    """Replaces the tables and charts of docs/guides/performance.md."""
     results = Results(runs)
-    folder = os.path.join(root, "docs", "performance")
+    folder = os.path.join(root, "docs", "guides", "performance")
     systems = results.systems("table")
     tests = ["SET ×1", "SET ×64", "SET 64 × pipeline 16", "GET ×64"]
     for name, title, figures, tests in (
@@ -244,7 +244,7 @@ def document(runs, root, bench):
             subprocess.run([bench, "--chart", "/dev/stdin"], input=json.dumps(chart).encode(), stdout=file, check=True)
     with open(os.path.join(folder, "figures.json"), "w") as file:
         file.write(json.dumps(runs).replace("}, {", "},\n{") + "\n")
-    path = os.path.join(root, "docs", "performance.md")
+    path = os.path.join(root, "docs", "guides", "performance.md")
     with open(path) as file:
         before, rest = file.read().split(BEGIN)
     parts = [conditions(results) + "\n", *(table.markdown() for table in tables(results))]

@@ -55,7 +55,10 @@ fn explain(error: &pem::Error) -> anyhow::Error {
 }
 
 /// The cryptography of all connections.
-#[expect(deprecated, reason = "the alternative takes minutes to compile, see docs/decisions/0031-ring.md")]
+#[expect(
+    deprecated,
+    reason = "the alternative takes minutes to compile, see docs/internals/decisions/0031-ring.md"
+)]
 pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

@@ -241,7 +241,8 @@ fn the_documentation_describes_every_option_and_every_field() {
             items.iter().for_each(|item| names(item, into));
         }
     }
-    let documentation = concat!(include_str!("../../../docs/bench.md"), include_str!("../src/report.rs"));
+    let documentation =
+        concat!(include_str!("../../../docs/guides/bench.md"), include_str!("../src/report.rs"));
     let (server, _) = server(|_| Act::Answer);
     let (_, results) = measure(&server, &["set=1,get=1", "-n", "100"]);
     let mut all = Vec::new();

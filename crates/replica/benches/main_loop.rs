@@ -1,5 +1,5 @@
 //! Measures what the main loop of a leader needs for one command, without sockets, parsing, disks and other threads: three replicas in one
-//! process, to which clients at all servers send commands that are parsed already. On the machine of `docs/performance.md`, that is 0.9 µs
+//! process, to which clients at all servers send commands that are parsed already. On the machine of `docs/guides/performance.md`, that is 0.9 µs
 //! for a `SET` and 0.2 µs for a `GET`. The rest of a server's time goes to sockets, encryption between the servers, parsing and writing
 //! answers.
 //!

@@ -110,7 +110,7 @@ impl From<CommandError> for Reply {
 }
 
 /// An error a client sees. The text's first word is its class, and the class is a promise
-/// (`docs/semantics.md`).
+/// (`docs/guides/guarantees.md`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyError {
     /// Not executed: no leader is known, and none was found in time.

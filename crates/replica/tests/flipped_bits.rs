@@ -215,7 +215,7 @@ enum Effect {
     /// The file is not read at a start. Its next reader detects the damage.
     DetectedWhenNeeded,
     /// The last write was not marked as complete yet, so it was taken for an incomplete write.
-    /// `docs/storage.md` explains this assumption.
+    /// `docs/internals/storage.md` explains this assumption.
     TakenForTorn,
 }
 

@@ -240,7 +240,7 @@ mod tests {
             ("clients/python/pyproject.toml", format!("version = \"{version}\"")),
             ("clients/javascript/package.json", format!("\"version\": \"{version}\"")),
             ("package.json", format!("\"version\": \"{version}\"")),
-            ("docs/install.md", format!("quorate-{version}-linux-x86_64.tar.gz")),
+            ("docs/guides/install.md", format!("quorate-{version}-linux-x86_64.tar.gz")),
             ("deploy/kubernetes.yaml", format!("image: quorate:{version}\n")),
         ];
         for (path, text) in places {

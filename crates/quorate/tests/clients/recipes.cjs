@@ -1,4 +1,4 @@
-// Runs the JavaScript code of docs/applications.md while a server is killed.
+// Runs the JavaScript code of docs/guides/applications.md while a server is killed.
 // Arguments: the package, the page, and the addresses of the servers.
 const assert = require("node:assert");
 const fs = require("node:fs");

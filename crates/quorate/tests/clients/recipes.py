@@ -1,4 +1,4 @@
-"""Runs the Python code of docs/applications.md while a server is killed. Arguments: the page, and the addresses of the servers."""
+"""Runs the Python code of docs/guides/applications.md while a server is killed. Arguments: the page, and the addresses of the servers."""
 
 import re
 import sys

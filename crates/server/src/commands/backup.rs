@@ -1,4 +1,4 @@
-//! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/backup.md` shows the commands for that. Archives also use
+//! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/guides/backup.md` shows the commands for that. Archives also use
 //!
 //! ```text
 //! BACKUP LOG <index> <term> <count> <stored>

@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md`: which commands of Redis 7.4 exist here, and what differs.
+//! Generates `docs/reference/commands.md`: which commands of Redis 7.4 exist here, and what differs.
 
 use std::fmt::Write as _;
 
@@ -69,7 +69,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/commands.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
     if std::env::var_os("UPDATE_README").is_some() {
         std::fs::write(path, page()).unwrap();
     }

@@ -1,5 +1,5 @@
 //! Finds the problems of this server, and those of the cluster as this server sees it. The log, `INFO`, `/readyz`, the metrics and
-//! the console show the result, and `docs/repair.md` has the next step for every problem.
+//! the console show the result, and `docs/guides/repair.md` has the next step for every problem.
 
 use std::time::{Duration, Instant};
 
@@ -438,9 +438,13 @@ mod tests {
 
     #[test]
     fn the_documentation_explains_every_problem() {
-        let text = include_str!("../../../../docs/repair.md");
+        let text = include_str!("../../../../docs/guides/repair.md");
         for kind in Kind::ALL {
-            assert!(text.contains(&format!("| `{}` |", kind.name())), "docs/repair.md lacks {}", kind.name());
+            assert!(
+                text.contains(&format!("| `{}` |", kind.name())),
+                "docs/guides/repair.md lacks {}",
+                kind.name()
+            );
         }
     }
 }

@@ -119,7 +119,7 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
     vec![
         gauge(
             "problem",
-            "1 for each problem that docs/repair.md explains",
+            "1 for each problem that docs/guides/repair.md explains",
             Kind::ALL.iter().map(problem).collect(),
         ),
         one("leader", "1 if this server leads", u64::from(status.role == Role::Leader)),

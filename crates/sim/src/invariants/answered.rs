@@ -1,5 +1,5 @@
 //! Every request gets a reply in time if its connection and its server live, even if the reply only says that
-//! the outcome is unknown (`docs/semantics.md`). Time is counted in ticks of the server's own timer, so a
+//! the outcome is unknown (`docs/guides/guarantees.md`). Time is counted in ticks of the server's own timer, so a
 //! paused server is not late.
 
 use super::{Violation, violation};

@@ -1,5 +1,5 @@
 //! Commands of one connection take effect in the order in which they were sent, including reads
-//! (`docs/semantics.md`, *In order*).
+//! (`docs/guides/guarantees.md`, *In order*).
 //!
 //! A linearizability check does not find a violation of this, because pipelined operations overlap in time.
 //! So each connection is compared with the order of effects. Its writes must have taken effect in the order

@@ -1,5 +1,5 @@
 //! Every write takes effect at most once; exactly once if it was acknowledged, and never if it was answered
-//! "not executed" (thesis §6.3; `docs/semantics.md`).
+//! "not executed" (thesis §6.3; `docs/guides/guarantees.md`).
 
 use crate::checks::history::Condition;
 

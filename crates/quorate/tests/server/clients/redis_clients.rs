@@ -110,7 +110,7 @@ pub(crate) fn node_packages(name: &str, packages: &[&str]) -> PathBuf {
 
 /// The command that the manual recommends for the user of an application.
 fn application_user(name: &str, password: &str) -> String {
-    let [security, install] = ["security.md", "install.md"]
+    let [security, install] = ["guides/security.md", "guides/install.md"]
         .map(|page| std::fs::read_to_string(package("../docs").join(page)).unwrap());
     let line = security.lines().find(|line| line.starts_with("ACL SETUSER shop ")).unwrap();
     assert!(install.replace('\'', "").contains(&line.replace(">password", ">secret")), "{line}");
@@ -322,7 +322,7 @@ fn the_javascript_package_runs_every_write_once() {
 
 #[test]
 fn the_recipes_of_the_manual_work_while_servers_die() {
-    let page = package("../docs/applications.md");
+    let page = package("../docs/guides/applications.md");
     run_while_all_servers_die(python().arg(script("recipes.py")).arg(&page));
     let packages = node_packages("node-applications", &NODE_APPLICATIONS);
     run_while_all_servers_die(node_with_package("recipes.cjs").env("NODE_PATH", packages).arg(&page));

@@ -1,4 +1,4 @@
-//! Restarts all servers under load, one after the other, with the commands from `docs/operations.md`.
+//! Restarts all servers under load, one after the other, with the commands from `docs/guides/operations.md`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::symlink;
@@ -23,7 +23,7 @@ const NOBODY: u64 = u64::MAX;
 
 /// The commands in this section of the operations page.
 fn commands(heading: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/operations.md");
     let page = std::fs::read_to_string(page).unwrap();
     let section = page.split("\n## ").find(|section| section.lines().next() == Some(heading)).expect(heading);
     let block = section.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next());

@@ -22,7 +22,7 @@ const SEEDS: u64 = 40;
 const STEPS: usize = 400;
 const CONNECTIONS: usize = 3;
 
-/// Commands whose answers may differ, and why. `docs/commands.md` lists them for users.
+/// Commands whose answers may differ, and why. `docs/reference/commands.md` lists them for users.
 const DIFFERENCES: [(&str, &str); 9] = [
     ("exec", "can also fail if a watched key was missing and other keys were deleted"),
     ("object|encoding", "depends on the value alone, not on how it was made"),
@@ -444,9 +444,9 @@ fn redis_gives_the_same_answers() {
 
 #[test]
 fn the_documentation_lists_the_differences() {
-    let text = include_str!("../../../../../docs/commands.md");
+    let text = include_str!("../../../../../docs/reference/commands.md");
     for (command, reason) in DIFFERENCES {
         let row = format!("| `{}` | {reason} |", command.replace('|', " ").to_uppercase());
-        assert!(text.contains(&row), "docs/commands.md lacks: {row}");
+        assert!(text.contains(&row), "docs/reference/commands.md lacks: {row}");
     }
 }

@@ -1,4 +1,4 @@
-//! What operators see when something breaks, and whether the advice repairs it. `docs/repair.md` has the same list.
+//! What operators see when something breaks, and whether the advice repairs it. `docs/guides/repair.md` has the same list.
 //!
 //! For each failure, the console, `/readyz` or the metrics, the log and `quorate status` must name the problem. After the repair,
 //! it must be gone everywhere.

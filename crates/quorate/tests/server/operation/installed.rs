@@ -1,4 +1,4 @@
-//! The commands and settings in `docs/install.md` and `docs/groups.md`, as they are.
+//! The commands and settings in `docs/guides/install.md` and `docs/guides/sharding.md`, as they are.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ fn blocks(section: &str, language: &str) -> Vec<String> {
 }
 
 fn blocks_of(page: &str, section: &str, language: &str) -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides").join(page);
     let page = std::fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once(&format!("\n## {section}\n")).expect("the section");
     let section = section.split("\n## ").next().unwrap();
@@ -47,7 +47,7 @@ fn the_manual_works_word_for_word_on_bare_machines() {
 
 #[test]
 fn the_page_about_groups_works_word_for_word_on_bare_machines() {
-    let blocks = |language| blocks_of("groups.md", "Three machines in five minutes", language);
+    let blocks = |language| blocks_of("sharding.md", "Three machines in five minutes", language);
     let ([settings], [proxy]) = (&blocks("toml")[..], &blocks("text")[..]) else { panic!("one block each") };
     let [check, _, serve, connect] = &blocks("sh")[..] else { panic!("four blocks") };
     let own = [

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/install.md on three machines with a bare Debian: installed.sh DEBIAN FOLDER
+# Follows docs/guides/install.md on three machines with a bare Debian: installed.sh DEBIAN FOLDER
 #
 # FOLDER has the archive of the release, and a file for each block of commands on the page. Each machine is a root of its own. They share
 # the network, so only the address of the console differs from the page. Runs in new namespaces, with which everything disappears.

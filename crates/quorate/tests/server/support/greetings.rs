@@ -7,7 +7,7 @@ use quorate_replica::wire::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 /// Bytes before the texts.
 const FIXED_BYTES: usize = 60;
 
-/// The first message of a server; see `docs/protocol.md`.
+/// The first message of a server; see `docs/internals/protocol.md`.
 #[derive(Clone, Debug)]
 pub(crate) struct Greeting {
     /// Oldest and newest.
