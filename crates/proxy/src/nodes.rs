@@ -1,11 +1,14 @@
 //! The nodes that clients of Redis Cluster are told about: a port for each group on each machine whose proxy answers.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_basis::address::Address;
-use quorate_client::upstream::Upstream;
+use quorate_client::upstream::{Socket, Upstream};
 use quorate_routing::{ClusterMap, ClusterNode, LEVEL_OF_SCRIPT_SCOPES, Node};
+use tokio::io::AsyncReadExt as _;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::groups::{Groups, News};
@@ -63,11 +66,43 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
         let machines = Upstream { tls, ..first.settings.upstream.clone() };
         let answers = questions::ask_all(&machines, [0, groups.count()]).await;
-        let proxies = answers.iter().map(|(machine, answer)| parse(machine, &answer.as_ref().ok()?.name));
-        groups.tell_proxies(&proxies.collect());
-        learn_levels(&groups).await;
-        sleep(ASK_EVERY).await;
+        let (proxies, sockets) = answers
+            .into_iter()
+            .map(|(machine, answer)| match answer {
+                Ok((said, socket)) => (parse(&machine, &said.name), Some(socket)),
+                Err(_) => (None, None),
+            })
+            .unzip();
+        tokio::select! {
+            () = tell_living(proxies, sockets, |living| groups.tell_proxies(&living.into())) => {}
+            () = async { learn_levels(&groups).await; sleep(ASK_EVERY).await } => {}
+        }
     }
+}
+
+/// Tells the proxies, and tells them again whenever the connection to one of them ends. Never returns.
+///
+/// The death of a proxy must be known before the next question: redis-py asks for the nodes ten times without
+/// a pause, and fails the command if all answers name the dead proxy.
+async fn tell_living(
+    mut proxies: Vec<Option<Proxy>>,
+    sockets: Vec<Option<Box<dyn Socket>>>,
+    mut tell: impl FnMut(&[Option<Proxy>]),
+) {
+    let mut ends = JoinSet::new();
+    for (machine, mut socket) in sockets.into_iter().enumerate().filter_map(|(at, it)| Some((at, it?))) {
+        ends.spawn(async move {
+            // A proxy sends nothing unasked, so any result is the end of the connection.
+            let _ = socket.read_u8().await;
+            machine
+        });
+    }
+    tell(&proxies);
+    while let Some(Ok(machine)) = ends.join_next().await {
+        proxies[machine] = None;
+        tell(&proxies);
+    }
+    pending().await
 }
 
 /// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only until it has the one that nodes need.
@@ -110,6 +145,20 @@ mod tests {
     fn masters(machines: &[Option<Proxy>], own: &Proxy) -> Vec<String> {
         let shards = map(machines, own, (1, 4)).shards;
         shards.iter().map(|nodes| format!("{}:{}", nodes[0].host, nodes[0].port)).collect()
+    }
+
+    #[tokio::test]
+    async fn a_proxy_is_no_node_as_soon_as_its_connection_ends() {
+        let proxy = |host: &str| parse(&format!("{host}:1"), describe(&host.repeat(32), Some(1)).as_bytes());
+        let [(to_a, at_a), (to_b, _at_b)] = [(); 2].map(|()| tokio::io::duplex(1));
+        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+        let sockets: Vec<Option<Box<dyn Socket>>> = vec![Some(Box::new(to_a)), Some(Box::new(to_b))];
+        tokio::spawn(tell_living(vec![proxy("a"), proxy("b")], sockets, move |living| {
+            tell.send(living.to_vec()).unwrap();
+        }));
+        assert_eq!(told.recv().await.unwrap(), [proxy("a"), proxy("b")]);
+        drop(at_a);
+        assert_eq!(told.recv().await.unwrap(), [None, proxy("b")]);
     }
 
     #[test]

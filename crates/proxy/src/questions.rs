@@ -24,6 +24,9 @@ pub(crate) struct Said {
     pub(crate) level: u16,
 }
 
+/// An answer to `GROUP`, and the connection on which it has come.
+pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
+
 /// One of several groups, and the cluster that it is.
 #[derive(Debug)]
 pub(crate) struct KnownGroup {
@@ -43,11 +46,11 @@ impl KnownGroup {
             return Ok(None);
         }
         let answers = ask_all(upstream, self.numbers).await;
-        let leader = answers.iter().position(|(_, answer)| answer.as_ref().is_ok_and(|said| said.leads));
+        let leader = answers.iter().position(|(_, answer)| answer.as_ref().is_ok_and(|(said, _)| said.leads));
         let (mut clusters, mut reasons) = (Vec::new(), Vec::new());
         for (server, answer) in answers {
             match answer {
-                Ok(said) => clusters.push((server, said.name)),
+                Ok((said, _)) => clusters.push((server, said.name)),
                 Err(error) => reasons.push(format!("{server}: {error}")),
             }
         }
@@ -80,16 +83,24 @@ pub(crate) async fn connect(upstream: &Upstream, server: &Arc<str>) -> io::Resul
 }
 
 pub(crate) async fn ask_one(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> io::Result<Said> {
-    timeout(SILENCE, async { said_by(&mut connect(upstream, server).await?, numbers).await }).await?
+    hear(upstream, server, numbers).await.map(|(said, _)| said)
+}
+
+async fn hear(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> Heard {
+    let question = async {
+        let mut socket = connect(upstream, server).await?;
+        Ok((said_by(&mut socket, numbers).await?, socket))
+    };
+    timeout(SILENCE, question).await?
 }
 
 /// [`said_by`] for all these servers, in their order.
-pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, io::Result<Said>)> {
+pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, Heard)> {
     let mut questions = JoinSet::new();
     for (place, server) in upstream.servers.iter().cloned().enumerate() {
         let upstream = upstream.clone();
         questions.spawn(async move {
-            let answer = ask_one(&upstream, &server, numbers).await;
+            let answer = hear(&upstream, &server, numbers).await;
             (place, (server, answer))
         });
     }
