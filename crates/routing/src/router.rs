@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Home;
+use quorate_keyspace::commands::is_word;
 
 use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
@@ -508,9 +509,12 @@ impl Router {
         self.waiting_bytes -= bytes;
         self.scripts.is_next_spread = false;
         self.session.iter_mut().for_each(|session| session.next += 1);
-        // It holds for one command, or for one transaction.
-        self.caching.take_if(|_| self.transaction.is_none());
-        (words.unwrap_or_default(), std::mem::take(&mut self.silence.1) || self.silence.0)
+        let words = words.unwrap_or_default();
+        // `CLIENT CACHING` holds for one command, or for one transaction. A relay may put its own `SESSION`
+        // commands in between.
+        let is_of_relay = words.first().is_some_and(|name| is_word(name, "session"));
+        self.caching.take_if(|_| self.transaction.is_none() && !is_of_relay);
+        (words, std::mem::take(&mut self.silence.1) || self.silence.0)
     }
 
     /// Answers the next command itself.

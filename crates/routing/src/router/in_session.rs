@@ -98,10 +98,9 @@ impl Router {
     }
 
     pub(super) fn send_number(&mut self, group: u8, number: u64, out: &mut Output) {
-        // `CLIENT CACHING` must come directly before the command, and has had the number before it.
-        let before = u64::from(self.caching.is_some());
-        let missing =
-            self.session.as_mut().and_then(|session| session.missing_number(group, number - before));
+        // The server counts `CLIENT CACHING`, too, and keeps its effect across `SESSION AT`.
+        self.send_caching(group, out);
+        let missing = self.session.as_mut().and_then(|session| session.missing_number(group, number));
         if let Some(command) = missing {
             self.send(group, command, (Expected::Number, true), out);
         }

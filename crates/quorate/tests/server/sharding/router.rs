@@ -172,6 +172,18 @@ fn a_command_for_all_groups_goes_on_without_one_that_fails_meanwhile() {
     wait_for("the answer", || caching.receive().unwrap().as_text().filter(|it| *it == "waiting").map(drop));
 }
 
+/// A relay sends `SESSION` commands whenever it needs to, also between these two commands of its client.
+#[test]
+fn client_caching_holds_across_the_session_commands_of_a_relay() {
+    let machines = Machines::start(1, 2, &[]);
+    let proxy = machines.proxy(&[]);
+    let (mut caching, session) = (proxy.client(), format!("session use {} 1 0", open_session(&proxy)));
+    answers(&mut caching, &[("hello 3", "%"), ("client tracking on optin", "+OK")]);
+    answers(&mut caching, &[("client caching yes", "+OK"), (&session, "+OK"), ("get a", "_")]);
+    answers(&mut proxy.client(), &[("set a 1", "+OK")]);
+    answers(&mut caching, &[("dbsize", ">2 $10 invalidate *1 $1 a")]);
+}
+
 #[test]
 fn channels_and_shard_channels_are_counted_separately() {
     let machines = Machines::start(1, 2, &[]);
