@@ -130,10 +130,13 @@ pub(super) fn late_reads(options: &mut Options, prng: &mut Prng) {
 pub(super) fn short_lives(options: &mut Options, prng: &mut Prng) {
     late_reads(options, prng);
     options.faults.partition = None;
-    options.faults.process_crash = Some(prng.between(200, 600) * MS);
-    options.faults.crash_again = 0.5;
-    options.faults.lasts_min = MS;
-    options.faults.lasts_max = prng.between(5, 50) * MS;
+    options.faults_last = 15 * SECOND;
+    options.faults.process_crash = Some(prng.between(100, 200) * MS);
+    options.faults.crash_again = 0.3;
+    (options.faults.lasts_min, options.faults.lasts_max) = (MS, 5 * MS);
+    options.network.delay_cap = 120 * MS;
+    // Otherwise, no client would return to a server that has restarted.
+    options.workload.connection_cut = Some(5 * MS);
 }
 
 /// Leaders lose entries that they have sent but not synced, lead again, and receive late acknowledgements for
