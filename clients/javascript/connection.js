@@ -66,7 +66,8 @@ class Connection extends Duplex {
   // ---- the library --------------------------------------------------------------------------------------------
 
   _write(chunk, _encoding, done) {
-    if (this.relay.isIdle && performance.now() - this.heardAt > IDLE_AFTER_MS) this.relay.wasIdle();
+    this.relay.nowMs = performance.now();
+    if (this.relay.isIdle && this.relay.nowMs - this.heardAt > IDLE_AFTER_MS) this.relay.wasIdle();
     for (const command of this.commands.read(chunk)) this.relay.command(command);
     this.stepSoon();
     done();

@@ -29,7 +29,7 @@ const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
 /** What to do with the next command. */
-const Next = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, LOOK: 3, LISTEN: 4, ANSWER: 5, SETTLE: 6 };
+const Next = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, LOOK: 3, LISTEN: 4, ANSWER: 5, SETTLE: 6, REPLACE_SESSION: 7 };
 
 /**
  * Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends, the relay
@@ -53,6 +53,8 @@ class Relay {
     this.preparing = 0;
     this.listener = new Listener();
     this.session = "";
+    /** The caller's monotonic clock when the client sent its latest command, and when the session was requested. */
+    this.nowMs = this.sessionSinceMs = 0;
     /** The highest number of a command in this session, and the highest one that was perhaps sent elsewhere. */
     this.latest = this.latestElsewhere = 0;
     /** Another process may continue the session, from the command after this number. */
@@ -281,6 +283,7 @@ class Relay {
       else if (next === Next.WAIT || this.link === Link.CLOSED) return;
       else if (next === Next.SEND) this.sendNext();
       else if (next === Next.ASK_FOR_SESSION) this.askForSession();
+      else if (next === Next.REPLACE_SESSION) this.replaceSession();
       else if (next === Next.LOOK) this.look();
       else if (next === Next.SETTLE) ask(this);
       else listen(this);
@@ -320,11 +323,30 @@ class Relay {
         // Before the session, because it may contain the login.
         if (!this.isCounted && !this.isSaved) return Next.SEND;
         break;
-      case Role.READ_NEW:
-        if (!needsSession && !this.sendsTransaction && unknownStart(command.frame)) return whenQuiet(Next.LOOK);
-        break;
     }
-    return needsSession ? whenQuiet(Next.ASK_FOR_SESSION) : Next.SEND;
+    if (this.mustReplaceSession(command)) return whenQuiet(Next.REPLACE_SESSION);
+    if (needsSession) return whenQuiet(Next.ASK_FOR_SESSION);
+    const mustLook = command.role === Role.READ_NEW && !this.sendsTransaction && unknownStart(command.frame);
+    return mustLook ? whenQuiet(Next.LOOK) : Next.SEND;
+  }
+
+  /**
+   * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would show whether the first attempt
+   * has run. But a retry must stay in its session, and a transaction in the session in which its keys were watched.
+   */
+  mustReplaceSession(command) {
+    if (this.nowMs - this.sessionSinceMs <= this.ttl / 2 || !this.session || this.isSaved) return false;
+    if (this.sendsTransaction || this.hasWatched || command.number > 0) return false;
+    if (command.role === Role.ORDINARY && isRead(command.frame)) return false;
+    return this.answered < this.sent || this.commands.toArray().every(({ number }) => number === 0);
+  }
+
+  /** Closes the session, all of whose commands are answered, and asks for another one. */
+  replaceSession() {
+    this.toServer.push(encode(["SESSION", "CLOSE", this.session]));
+    this.forgetSession();
+    this.askForSession();
+    this.link = Link.REPLACING;
   }
 
   sendNext() {
@@ -346,6 +368,7 @@ class Relay {
     if (!this.session) {
       this.toServer.push(encode(["SESSION", "OPEN", "TTL", this.isSaved ? SAVED_TTL_MS : this.ttl]));
       this.link = Link.OPENING;
+      this.sessionSinceMs = this.nowMs;
       return;
     }
     const first = this.commands.at(this.sent)?.number || this.latest + 1;
@@ -415,6 +438,10 @@ class Relay {
         if (REFUSED_LOGIN.test(error)) return error;
         this.preparing -= 1;
         if (this.preparing === 0) this.link = Link.TALKING;
+        return undefined;
+      case Link.REPLACING:
+        // If the session could not be closed, it expires.
+        this.link = Link.OPENING;
         return undefined;
       case Link.OPENING:
         return this.opened(reply, error);

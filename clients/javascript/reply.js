@@ -15,6 +15,8 @@ const Link = {
   CLOSED: "closed",
   /** Commands that describe the connection. */
   PREPARING: "preparing",
+  /** `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows. */
+  REPLACING: "replacing",
   /** `SESSION OPEN` */
   OPENING: "opening",
   /** `SESSION CLOSE`, for a session that cannot be saved. */

@@ -160,6 +160,11 @@ impl Conversation {
         self.relay.was_idle();
     }
 
+    /// Tells the time of a monotonic clock, so that a session is replaced before it can expire.
+    pub(crate) fn set_time(&mut self, now_ms: u64) {
+        self.relay.set_time(now_ms);
+    }
+
     /// Whether it uses a connection. `RESET` ends it.
     pub(crate) fn is_connected(&self) -> bool {
         self.relay.is_connected()

@@ -265,6 +265,9 @@ impl Driver {
     }
 
     fn take(&mut self, order: PipelineRequest) {
+        if !self.has_one_session {
+            self.conversation.set_time(self.now_ms());
+        }
         match order {
             PipelineRequest::RetryFor(time) => self.limit.set_limit_ms(milliseconds(time)),
             PipelineRequest::InOneSession => self.has_one_session = true,

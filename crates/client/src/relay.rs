@@ -14,6 +14,7 @@ mod listening;
 mod received;
 mod reply;
 mod request;
+mod session_age;
 mod waiting;
 
 use std::collections::VecDeque;
@@ -83,6 +84,8 @@ enum ConnectionState {
     Closed,
     /// Commands that describe the connection; their number.
     Preparing(usize),
+    /// `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
+    Replacing,
     /// `SESSION OPEN`
     Opening,
     /// `SESSION USE`
@@ -159,6 +162,7 @@ enum Next {
     Wait,
     Send,
     AskForSession,
+    ReplaceSession,
     Look,
     Listen,
     Settle,
@@ -171,6 +175,10 @@ enum Next {
 pub struct Relay {
     state: ConnectionState,
     session: Option<Bytes>,
+    /// The caller's clock when the client sent its latest command.
+    now_ms: u64,
+    /// The value of `now_ms` when the session was requested.
+    session_since_ms: u64,
     /// The highest number that was sent in this session.
     latest: u64,
     kept_max: u64,
@@ -217,6 +225,8 @@ impl Relay {
         Self {
             state: ConnectionState::Closed,
             session: None,
+            now_ms: 0,
+            session_since_ms: 0,
             latest: 0,
             kept_max: kept_answers_max,
             kept: 0,
@@ -272,6 +282,7 @@ impl Relay {
             ConnectionState::Listening { .. } => true,
             ConnectionState::Closed
             | ConnectionState::Preparing(_)
+            | ConnectionState::Replacing
             | ConnectionState::Opening
             | ConnectionState::Using
             | ConnectionState::Looking
@@ -318,6 +329,7 @@ impl Relay {
             ConnectionState::Listening { .. }
             | ConnectionState::Ending
             | ConnectionState::Preparing(_)
+            | ConnectionState::Replacing
             | ConnectionState::Opening
             | ConnectionState::Using
             | ConnectionState::Looking
@@ -468,6 +480,7 @@ impl Relay {
                 Next::Wait => return,
                 Next::Send => self.send_next(out),
                 Next::AskForSession => self.ask_for_session(out),
+                Next::ReplaceSession => self.replace_session(out),
                 Next::Settle => self.settle(out),
                 Next::Look => {
                     let command = &self.commands[self.sent];
@@ -504,6 +517,8 @@ impl Relay {
         } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
             // A client that only reads has no session.
             Next::Send
+        } else if self.must_replace_session() {
+            when_quiet(Next::ReplaceSession)
         } else if !self.is_counted || !has_room {
             when_quiet(Next::AskForSession)
         } else if request.role == Role::ReadNew
@@ -536,7 +551,7 @@ impl Relay {
     fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
         let Some(session) = &self.session else {
             encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
-            self.state = ConnectionState::Opening;
+            (self.state, self.session_since_ms) = (ConnectionState::Opening, self.now_ms);
             return;
         };
         let numbered =

@@ -34,6 +34,11 @@ pub(crate) fn was_idle() -> Option<()> {
     is_on("idle-connection-trusted").then_some(())
 }
 
+/// The relay does not see its session grow old, so a write can begin in a session that has expired.
+pub(crate) fn set_time() -> Option<()> {
+    (is_on("old-session-kept") || is_on("idle-connection-trusted")).then_some(())
+}
+
 /// A server that fails its health check does not start the time limit.
 pub(crate) fn server_failed() -> Option<()> {
     is_on("silence-is-no-failure").then_some(())

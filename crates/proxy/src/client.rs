@@ -292,6 +292,7 @@ impl Client {
 
     fn on_commands(&mut self) -> Result<(), Over> {
         let now = Instant::now();
+        self.relay.set_time(self.shared.clock_ms(now));
         if now - std::mem::replace(&mut self.used_at, now) > IDLE_AFTER {
             self.relay.was_idle();
         }
@@ -364,7 +365,8 @@ impl Client {
             && self.out.server.is_empty()
         {
             let socket = link.replies.reader.unsplit(link.commands.writer);
-            self.shared.spare.keep(Left { socket, server: link.server, session });
+            let since_ms = self.relay.session_since_ms();
+            self.shared.spare.keep(Left { socket, server: link.server, session, since_ms });
         }
     }
 
@@ -373,8 +375,8 @@ impl Client {
     fn on_attempt(&mut self, outcome: Outcome) {
         self.attempt = None;
         match outcome {
-            Outcome::Spare(Left { socket, server, session }) => {
-                self.relay.continue_session(session);
+            Outcome::Spare(Left { socket, server, session, since_ms }) => {
+                self.relay.continue_session_from(session, since_ms);
                 let first = self.clean_up();
                 self.begin(socket, server, &first);
             }

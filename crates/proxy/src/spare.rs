@@ -23,6 +23,8 @@ pub(crate) struct Left {
     pub(crate) socket: Box<dyn Socket>,
     pub(crate) server: usize,
     pub(crate) session: (Bytes, u64),
+    /// When the session was requested, by the clock of the proxy.
+    pub(crate) since_ms: u64,
 }
 
 #[derive(Default)]

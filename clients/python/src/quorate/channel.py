@@ -103,6 +103,7 @@ class Channel:
             raise BrokenPipeError("the connection was closed")
         try:
             with self._lock:
+                self.relay.now_ms = 1000 * time.monotonic()
                 if not self.relay.is_waiting:
                     self._end_pause()
                 for part, count in self._commands.feed(data):

@@ -67,6 +67,7 @@ class Relay(State):
             and self.is_counted
             and self.sent == len(self.commands)
             and (self.sends_transaction or self.kept + count <= self.kept_max)
+            and not self.has_old_session
         ):
             # The usual case in a pipeline.
             last.parts.append((data, count))
@@ -281,6 +282,14 @@ class Relay(State):
                 if is_quiet:
                     listen(self)
                 return
+            if self.has_old_session and self._may_replace_session(command):
+                if command.count > 1 and leading_reads(command.data):
+                    # The reads at the beginning need no younger session.
+                    self.commands.insert(self.sent + 1, command.split(leading_reads(command.data)))
+                    continue
+                if is_quiet:
+                    self._replace_session()
+                return
             has_room = self.kept < self.kept_max or self.sends_transaction
             if not has_room if self.is_counted else self._needs_session(command):
                 if is_quiet:
@@ -306,6 +315,20 @@ class Relay(State):
         is_alone = self.session is None and self.sent + 1 == len(self.commands)
         return self.is_saved or not is_alone or command.count > 1 or not command.only_reads
 
+    def _may_replace_session(self, command: Command) -> bool:
+        """A retry must stay in its session, and a transaction in the session in which its keys were watched."""
+        is_setup = command.role in (Role.SETTING, Role.LOGIN) and not self.is_counted
+        if is_setup or self.sends_transaction or self.has_watched or command.number or command.only_reads:
+            return False
+        return self.answered < self.sent or not any(other.number for other in self.commands)
+
+    def _replace_session(self) -> None:
+        """Closes the session, all of whose commands are answered, and asks for another one."""
+        self.to_server.append(encoded(b"SESSION", b"CLOSE", self.session or b""))
+        self._forget_session()
+        self._ask_for_session()
+        self.link = Link.REPLACING
+
     def _send_next(self, command: Command) -> None:
         room = self.kept_max - self.kept
         if self.is_counted and not self.sends_transaction and command.count > room:
@@ -328,7 +351,7 @@ class Relay(State):
         if self.session is None:
             ttl = SAVED_TTL_MS if self.is_saved else self.ttl_ms
             self.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
-            self.link = Link.OPENING
+            self.link, self.session_since_ms = Link.OPENING, self.now_ms
             return
         number = self.commands[self.sent].number if self.sent < len(self.commands) else 0
         first = number or self.latest + 1
@@ -375,6 +398,9 @@ class Relay(State):
                 return error
             self.preparing -= 1
             self.link = Link.PREPARING if self.preparing else Link.TALKING
+        elif self.link is Link.REPLACING:
+            # If the session could not be closed, it expires.
+            self.link = Link.OPENING
         elif self.link is Link.OPENING:
             self._opened(reply, error)
         elif self.link is Link.CLOSING:

@@ -39,6 +39,8 @@ class Link(Enum):
     CLOSED = auto()
     # Commands that describe the connection.
     PREPARING = auto()
+    # `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
+    REPLACING = auto()
     # `SESSION OPEN`
     OPENING = auto()
     # `SESSION CLOSE`, for a session that cannot be saved.

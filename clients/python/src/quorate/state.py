@@ -50,6 +50,8 @@ class State:
         # cannot continue on another connection, even after the last subscription.
         self.is_bound = False
         self.session: bytes | None = None
+        # The caller's monotonic clock when the client sent its latest command, and when the session was requested.
+        self.now_ms = self.session_since_ms = 0.0
         # The highest number that was sent in this session, …
         self.latest = 0
         # … and the highest one that another process may have sent.
@@ -113,6 +115,15 @@ class State:
         # A saved session lives for a day, and the server must keep its answers until the next state is saved.
         if self.link is Link.TALKING and not self.commands and not self.is_saved:
             self.kept = max(self.kept, self.kept_max)
+
+    @property
+    def has_old_session(self) -> bool:
+        """Whether half of the session's TTL has passed, so that no write may begin in this session.
+
+        If a retry found the session expired, nothing would show whether the first attempt has run. A saved session cannot be replaced.
+        """
+        is_old = self.now_ms - self.session_since_ms > self.ttl_ms / 2
+        return is_old and self.session is not None and not self.is_saved
 
     @property
     def _gets_messages(self) -> bool:

@@ -88,6 +88,7 @@ class Channel:
     def writelines(self, parts: Iterable[bytes]) -> None:
         if self._is_closed:
             raise BrokenPipeError("the connection was closed")
+        self.relay.now_ms = 1000 * self._loop.time()
         if not self.relay.is_waiting:
             self._end_pause()
         for part in parts:

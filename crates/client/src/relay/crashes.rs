@@ -48,6 +48,7 @@ impl Relay {
             ConnectionState::Listening { .. }
             | ConnectionState::Closed
             | ConnectionState::Preparing(_)
+            | ConnectionState::Replacing
             | ConnectionState::Opening
             | ConnectionState::Using
             | ConnectionState::Looking

@@ -43,6 +43,8 @@ impl Relay {
                 self.state =
                     if count > 1 { ConnectionState::Preparing(count - 1) } else { ConnectionState::Talking };
             }
+            // If the session could not be closed, it expires.
+            ConnectionState::Replacing => self.state = ConnectionState::Opening,
             ConnectionState::Opening => self.opened(reply, out),
             ConnectionState::Using => self.used(reply, out)?,
             ConnectionState::Looking => {

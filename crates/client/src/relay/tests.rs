@@ -119,6 +119,9 @@ impl Run {
                 }
             }
             Some(("time", "idle")) => self.relay.was_idle(),
+            Some(("time", text)) if let Some(seconds) = text.strip_suffix(" s") => {
+                self.relay.set_time(1_000 * seconds.parse::<u64>().unwrap());
+            }
             Some(("time", "over")) => self.relay.give_up(&mut out),
             _ => panic!("{line}"),
         }

@@ -56,6 +56,7 @@ fn the_scenarios_reach_the_rare_cases() {
     let all: String = (1..=1_000).map(scenario::record).collect();
     for text in [
         "^WATCHED^",
+        "^CLOSE^",
         "^EXISTS^",
         "^0^$7^DISCARD^",
         "^COUNT^",

@@ -18,6 +18,7 @@ function execute(relay, event, argument) {
   else if (event === "connected") relay.connected(frames());
   else if (event === "crashed") relay.crashed(argument === "soon");
   else if (event === "lost") relay.lost(argument === "alive");
+  else if (event === "time") relay.nowMs = Number(argument);
   else if (event === "give up") relay.giveUp();
   else if (event !== "server") throw new Error(event);
   else if (frames().some((frame) => relay.received(frame))) relay.lost(false);

@@ -28,6 +28,8 @@ def execute(relay: Any, event: str, argument: str) -> None:
         relay.crashed(argument == "soon")
     elif event == "lost":
         relay.lost(argument == "alive")
+    elif event == "time":
+        relay.now_ms = int(argument)
     elif event == "give up":
         relay.give_up()
     else:

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use bytes::{Bytes, BytesMut};
-use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay};
+use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, SESSION_TTL_MS};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
 
 use crate::application::Application;
@@ -27,6 +27,7 @@ struct Scenario {
     application: Application,
     cluster: Cluster,
     connection: Option<Connection>,
+    now_ms: u64,
     has_login: bool,
     record: String,
 }
@@ -50,6 +51,7 @@ pub(crate) fn record(seed: u64) -> String {
         application: Application::new(&mut dice),
         cluster: Cluster::default(),
         connection: None,
+        now_ms: 0,
         has_login: dice.percent(20),
         record: format!("seed\t{seed}\t{window}\t\t\n"),
         dice,
@@ -86,6 +88,11 @@ fn bytes_of(text: &str) -> BytesMut {
 impl Scenario {
     /// The application sends a few commands together.
     fn send(&mut self) {
+        if self.dice.percent(10) {
+            self.now_ms += self.dice.pick(&[SESSION_TTL_MS / 3, SESSION_TTL_MS]);
+            self.relay.set_time(self.now_ms);
+            self.note("time", &self.now_ms.to_string());
+        }
         let mut text = String::new();
         for _ in 0..self.dice.pick(&[1, 1, 2, 4, 8]) {
             let mut bytes = BytesMut::new();

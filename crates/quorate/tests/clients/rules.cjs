@@ -71,6 +71,7 @@ class Run {
     else if (subject === "login") this.login = [command(what)];
     else if (subject === "client") this.relay.command(command(what));
     else if (subject === "time" && what === "idle") this.relay.wasIdle();
+    else if (subject === "time" && what.endsWith(" s")) this.relay.nowMs = 1000 * parseInt(what, 10);
     else if (subject === "time") this.relay.giveUp();
     else if (what === "connected") {
       this.isConnecting = false;

@@ -97,6 +97,8 @@ class Run:
             self.relay.crashed(is_soon=what == "crashed")
         elif subject == "time" and what == "idle":
             self.relay.was_idle()
+        elif subject == "time" and what.endswith(" s"):
+            self.relay.now_ms = 1000 * int(what[:-2])
         elif subject == "time":
             self.relay.give_up()
         else:

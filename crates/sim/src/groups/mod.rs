@@ -31,12 +31,13 @@ const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
 const SCENES: [Scene; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 38] = [
+pub const BUGS: [(&str, &str, Scene); 40] = [
     ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
     ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
     ("proxy-waits-for-frozen-servers", "the same for --wait alone", outages::run),
     ("package-waits-for-frozen-servers", "the same for retry_for alone", outages::run),
     ("idle-connection-trusted", "a write gets SESSIONEXPIRED although it was never sent", outages::run),
+    ("old-session-kept", "a retry finds that its session had expired before the first attempt", outages::run),
     ("health-check-names-key", "one failed group makes all proxies look dead", outages::run),
     ("once-exec-ends-nothing", "after an outage, a write is answered with QUEUED", outages::run),
     ("closed-session-resent", "ONCE with a closed session is sent until the time ends", outages::run),
@@ -55,6 +56,7 @@ pub const BUGS: [(&str, &str, Scene); 38] = [
     ("on-after-given-up-setting", "after an outage, commands run in another database", ROUTING),
     ("numbers-of-one-group", "a repeated write has another number, and runs twice", packages::run),
     ("on-after-expiry", "a later write runs, and again in the next session", packages::run),
+    ("on-after-refusal", "a write behind a refused login runs, and again in the next session", packages::run),
     ("used-session-extended", "a repeat finds no session, and the application gets an error", packages::run),
     ("lost-watch-untold", "a transaction runs although no one has watched its keys", packages::run),
     ("unsent-is-an-answer", "a write runs on a connection that has missed its login", packages::run),

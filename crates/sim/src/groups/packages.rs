@@ -132,6 +132,9 @@ impl Scene {
             220..280 if self.gives_up && !self.groups[group].is_up => {
                 self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
             }
+            280..290 if self.gives_up => {
+                self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.3)
+            }
             _ => self.pass_on(group)?,
         }
         self.application.hear().or_else(|error| {
@@ -300,6 +303,8 @@ impl Application {
                 {
                     self.refused.extend(number);
                 }
+                // This attempt has not run, but an earlier one may have.
+                (_, Answer::Reply(Frame::Error(text))) if super::text(&text).contains("WRONGPASS") => {}
                 (None, Answer::Reply(Frame::Simple(_))) => {}
                 (expected, answer) => return Err(format!("{expected:?} is answered with {answer:?}")),
             }

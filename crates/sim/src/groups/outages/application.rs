@@ -7,8 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use quorate_replica::command::ReplyError;
-use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
+use quorate_resp::{ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::GroupSet;
 
 use super::faults::{Needs, Record, State};
@@ -180,7 +179,7 @@ impl Application {
             let request =
                 self.unanswered.pop_front().ok_or_else(|| format!("{answer:?} answers no command"))?;
             self.subscribed_since = (request.expected == Expected::Subscriber).then_some(self.busy_since);
-            if !self.workload.answered(&request, &answer)? && !self.has_lost_session(&answer, record) {
+            if !self.workload.answered(&request, &answer)? {
                 self.check_failure(&request, &format!("{answer:?}"), record)?;
             }
             self.pause(network);
@@ -218,17 +217,6 @@ impl Application {
 
     fn needs(&self) -> Needs<'_> {
         Needs { groups: self.busy_groups, peers: &self.peers }
-    }
-
-    /// The two exceptions to the second promise. Both begin with a session that has expired during a pause.
-    fn has_lost_session(&self, answer: &Frame, record: &Record) -> bool {
-        let Frame::Error(error) = answer else { return false };
-        // If the connection ends while the next command is under way, nothing shows that the command has not run.
-        let is_repeat = record.last_change(self.everything()) + FAILOVER / 2 > self.busy_since;
-        // If it has expired only in some groups, a write to all groups finds that out when it has run in the others.
-        let is_partial = error.starts_with(b"PARTIAL")
-            && error.ends_with(ReplyError::SessionExpired.to_string().as_bytes());
-        error.starts_with(b"SESSIONEXPIRED") && is_repeat || is_partial && self.retry_for.is_some()
     }
 
     /// A package changes to another proxy if that reaches more groups, so each group can end its connection.

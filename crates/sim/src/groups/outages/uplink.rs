@@ -5,6 +5,7 @@ use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT}
 use quorate_client::time_limit::TimeLimit;
 use quorate_client::upstream::IDLE_AFTER;
 
+use super::dispatch::SESSION_FACTOR;
 use super::network::{Network, Process, Socket};
 use crate::world::schedule::{MS, Micros, SECOND};
 
@@ -73,6 +74,7 @@ impl Uplink {
 
     /// The client has sent these.
     pub(super) fn commands(&mut self, commands: impl IntoIterator<Item = Bytes>, network: &Network) {
+        self.relay.set_time(network.now() / MS * SESSION_FACTOR);
         let idle_since = std::mem::replace(&mut self.used_at, network.now());
         if u128::from(network.now() - idle_since) > IDLE_AFTER.as_micros() {
             self.relay.was_idle();

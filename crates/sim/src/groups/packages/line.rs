@@ -15,6 +15,8 @@ const OK: &str = "+OK\r\n";
 pub(super) struct Group {
     cluster: Cluster,
     pub(super) is_up: bool,
+    /// The password of the application is being changed, and this group has only the other password.
+    pub(super) refuses_logins: bool,
     /// The id of a session is its place here.
     sessions: Vec<SessionKey>,
     /// How many writes have run.
@@ -57,7 +59,13 @@ impl Line {
 
 impl Group {
     pub(super) fn new(now_ms: u64) -> Self {
-        Self { cluster: Cluster::new(now_ms), is_up: true, sessions: Vec::new(), length: 0 }
+        Self {
+            cluster: Cluster::new(now_ms),
+            is_up: true,
+            refuses_logins: false,
+            sessions: Vec::new(),
+            length: 0,
+        }
     }
 
     /// As if they had expired.
@@ -98,6 +106,7 @@ impl Group {
             ["session", "at", next] => {
                 line.numbering.iter_mut().for_each(|(_, _, own)| *own = number(next) - 1);
             }
+            ["auth", _] if self.refuses_logins => "-WRONGPASS invalid password\r\n".clone_into(&mut reply),
             ["auth", _] => line.has_login = true,
             ["watch", _] => line.watches = true,
             ["multi"] => line.transaction = Some(Vec::new()),

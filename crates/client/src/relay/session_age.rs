@@ -1,0 +1,60 @@
+//! A relay replaces its session when half of the session's TTL has passed.
+//!
+//! If a retry finds that its session has expired, nothing shows whether the first attempt has run, and the
+//! client gets `SESSIONEXPIRED`. So a write must never begin in a session that is about to expire. The relay
+//! cannot tell when that is: only writes extend a session, the relay does not know which commands write, and
+//! in a sharded cluster the session expires separately in each group. But no session expires before its TTL
+//! has passed since it was opened.
+
+use bytes::Bytes;
+use quorate_resp::encode_command;
+
+use super::{ConnectionState, Output, Relay, SESSION_TTL_MS};
+
+/// No write begins in a session that is older than this. The rest of the TTL is left for retries.
+const SESSION_AGE_MS_MAX: u64 = SESSION_TTL_MS / 2;
+
+impl Relay {
+    /// Tells the relay the time of a monotonic clock, before each command of the client. A relay that is
+    /// never told the time keeps its session until the session expires.
+    pub fn set_time(&mut self, now_ms: u64) {
+        sabotage!(set_time());
+        self.now_ms = now_ms;
+    }
+
+    /// When the session was requested, by the clock of [`Self::set_time`].
+    #[must_use]
+    pub fn session_since_ms(&self) -> u64 {
+        self.session_since_ms
+    }
+
+    /// Like [`Self::continue_session`], for a session that another relay has requested at this time.
+    pub fn continue_session_from(&mut self, session: (Bytes, u64), since_ms: u64) {
+        if self.session.is_none() {
+            self.continue_session(session);
+            self.session_since_ms = since_ms;
+        }
+    }
+
+    /// Whether the next command needs a younger session. A retry must stay in its session, and a transaction
+    /// in the session in which its keys were watched.
+    pub(super) fn must_replace_session(&self) -> bool {
+        self.session.is_some()
+            && self.now_ms.saturating_sub(self.session_since_ms) > SESSION_AGE_MS_MAX
+            && !self.sends_transaction
+            && !self.has_watched
+            && !self.commands[self.sent].request.is_read()
+            && self.commands[self.sent].number == 0
+            // The search waits until nothing is in flight, so a long pipeline is searched only once.
+            && (self.answered < self.sent || self.commands.iter().all(|command| command.number == 0))
+    }
+
+    /// Closes the session, all of whose commands are answered, and asks for another one.
+    pub(super) fn replace_session<R>(&mut self, out: &mut Output<R>) {
+        let session = self.session.as_deref().unwrap_or_default();
+        encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);
+        self.forget_session();
+        self.ask_for_session(out);
+        self.state = ConnectionState::Replacing;
+    }
+}
