@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::role::RoleState;
 use crate::types::{Index, NodeId, Position, Round, Term};
 
-/// What a node is to the others, from which its signs of life follow.
+/// What a node is to the others, from which its keepalives follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Keepalive {
     /// It leads these followers.

@@ -50,7 +50,7 @@ pub struct Progress {
     sent_tick: u64,
     heard_tick: u64,
     clock: ClockReading,
-    /// The steady clock of this leader when it got them.
+    /// The monotonic clock of this leader when it got them.
     clock_steady: u64,
     /// The tick of the first answer since which the follower has not known how much time has passed.
     timeless_since: Option<u64>,

@@ -110,7 +110,7 @@ impl WriteId {
 pub struct Round(pub u64);
 
 impl Round {
-    /// Of a sign of life, which answers no heartbeat.
+    /// Of a keepalive, which answers no heartbeat.
     pub const NONE: Self = Self(u64::MAX);
 }
 

@@ -19,9 +19,9 @@ fn restored(membership: Option<Membership>, entries: u64) -> Restored {
     }
 }
 
-/// The node has lost its folder and joined again. Its snapshot is from a time when the previous server with
-/// this id was a voter. A server that has forgotten its votes must not vote in that server's place. (Seed 61
-/// of the simulator.)
+/// The node has lost its directory and joined again. Its snapshot is from a time when the previous server
+/// with this id was a voter. A server that has forgotten its votes must not vote in that server's place.
+/// (Seed 61 of the simulator.)
 #[test]
 fn node_does_not_campaign_for_a_previous_server_with_its_id() {
     let (own, old) = (Bytes::from_static(b"new"), Bytes::from_static(b"old"));

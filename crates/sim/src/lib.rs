@@ -3,15 +3,15 @@
 //!
 //! - [`run`]: one seed from start to result, its options, and shrinking a failing run
 //! - [`world`]: the simulated servers, disks and network, and their faults
-//! - [`clients`]: what clients ask
+//! - [`clients`]: the simulated clients, with one workload in each file
 //! - [`invariants`]: what must hold after every step
 //! - [`checks`]: the end of a run: the cluster recovers, and the clients' history is checked
 //! - [`linearizability`]: the checker for the history of one key
-//! - [`migrations`]: moves between an old server and a cluster
-//! - [`groups`]: applications in front of several groups
-//! - [`report`]: traces and pages for people
+//! - [`migrations`]: migrations between a source and a cluster
+//! - [`groups`]: applications in front of a sharded cluster
+//! - [`report`]: traces, HTML pages and explanations of a failure
 //! - [`lab`]: the tests of the MIT course
-//! - [`explore`]: every order of events of three nodes
+//! - [`explore`]: an exhaustive search through every order of events of three Raft nodes
 //! - [`sabotage`]: deliberate bugs that the simulator must find
 //! - [`fuzz`]: the bodies of the fuzz targets
 

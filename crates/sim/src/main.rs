@@ -1,4 +1,4 @@
-//! The command line of the simulator. Only this program reads the real clock and starts threads; a run is one
+//! The command line of the simulator. Only the binary reads the real clock and starts threads; a run is one
 //! thread.
 
 mod cli;
@@ -101,7 +101,7 @@ enum Command {
         #[arg(long)]
         trace: bool,
     },
-    /// Moves between an old server and a cluster, with commands that crash, sleep and come late.
+    /// Simulates migrations between a source and a cluster, with commands that crash, sleep and come late.
     Moves {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
@@ -112,11 +112,11 @@ enum Command {
         /// Find every deliberate bug instead.
         #[arg(long)]
         sabotage: bool,
-        /// Two old servers with users compete for the same databases.
+        /// Let two sources with users compete for the same databases.
         #[arg(long, conflicts_with = "sabotage")]
         shared: bool,
     },
-    /// Applications behind two proxies, in front of groups whose servers are killed and frozen.
+    /// Simulates a sharded cluster behind two proxies, while its servers are killed and frozen.
     Groups {
         /// The first seed.
         #[arg(long, default_value_t = 1)]

@@ -88,7 +88,7 @@ fn a_corrupted_snapshot_is_found_again_after_every_restart() {
         run.corrupt(host);
         run.take_snapshot(host)?;
         run.found(&[host])?;
-        // One may have been in progress.
+        // A snapshot may have been in progress.
         run.others_serve()?;
         let taken = run.snapshots_taken(host);
         run.others_serve()?;

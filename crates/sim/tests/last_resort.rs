@@ -118,7 +118,7 @@ fn the_servers_take_over_data_in_spite_of_crashes() {
     });
 }
 
-/// An older program cannot promise anything. When it is upgraded, the others take over what it has run.
+/// An older version cannot promise anything. When it is upgraded, the others take over what it has run.
 #[test]
 fn no_write_is_skipped_while_one_server_runs_an_older_program() {
     let (ends, skips, snapshots) = passes_with(301..=310, |_, poison, _| {
@@ -130,8 +130,9 @@ fn no_write_is_skipped_while_one_server_runs_an_older_program() {
     assert!(ends >= 40 && skips >= 20, "{ends} ends, {skips} skips");
 }
 
-/// In these seeds, a leader asks the wall clocks, and then waits 25 s for the operator. Meanwhile, its steady clock and the wall clocks of
-/// the majority drift apart. Without drift, the replicated time is not ahead of that majority.
+/// In these seeds, a leader asks the wall clocks, and then waits 25 s for the operator. Meanwhile, its
+/// monotonic clock and the wall clocks of the majority drift apart. Without drift, the replicated time is not
+/// ahead of that majority.
 #[test]
 fn the_time_is_ahead_only_by_the_drift_of_a_leader_that_has_waited() {
     passes_with([2_000, 2_003], |_, poison, _| poison.old_program_on = Some(3));

@@ -1,4 +1,4 @@
-//! Moves between an old server and a cluster lose nothing, and the simulator would notice it.
+//! Moves between a source and a cluster lose nothing, and the simulator would notice it.
 
 use quorate_sim::migrations::{BUGS, SHARED_BUGS, hunt, hunt_shared, run, run_shared};
 

@@ -105,8 +105,9 @@ fn a_refused_copy_of_a_write_is_not_the_write_itself() {
     });
 }
 
-/// A follower acknowledges an entry and loses its folder before the acknowledgement arrives. The leader is
-/// right to commit the entry, but the durability check once counted only the remaining disks. (Seed 20.)
+/// A follower acknowledges an entry and loses its data directory before the acknowledgement arrives. The
+/// leader is right to commit the entry, but the durability check once counted only the remaining disks. (Seed
+/// 20.)
 #[test]
 fn a_folder_lost_after_its_acknowledgement_is_no_violation() {
     passes_with(1..=12, |options| {
@@ -230,9 +231,9 @@ fn a_server_with_a_damaged_disk_ends_a_rolling_restart() {
     });
 }
 
-/// Two of five servers have lost their folders, and two others shut down just before the faults end. They
-/// finished after it and returned only seconds later, which the simulator wrongly reported as a failure of
-/// the cluster. (Seed 501552.)
+/// Two of five servers have lost their data directories, and two others shut down just before the faults end.
+/// They finished after it and returned only seconds later, which the simulator wrongly reported as a failure
+/// of the cluster. (Seed 501552.)
 #[test]
 fn a_server_that_shuts_down_after_the_faults_returns_at_once() {
     passes([501_552]);
@@ -322,7 +323,8 @@ fn an_entry_is_late_for_the_command_that_waited_for_it() {
     passes([2_000_090_175]);
 }
 
-/// A server started with an older copy of its folder. It got answers to what the process before it had asked, and ignored them.
+/// A server started with an older copy of its data directory. It got answers to what the process before it
+/// had asked, and ignored them.
 #[test]
 fn late_answers_do_not_count_for_an_older_copy() {
     passes([2_000_093_694, 2_000_094_033]);

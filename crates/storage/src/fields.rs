@@ -1,4 +1,4 @@
-//! Little-endian numbers in the files of a data folder.
+//! Little-endian numbers in the files of a data directory.
 
 /// Reads fields one after the other; returns `None` after the last byte.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);

@@ -1,4 +1,4 @@
-//! Opens a data folder in the only safe order: lock, identity, newest snapshot, log.
+//! Opens a data directory in the only safe order: lock, identity, newest snapshot, log.
 
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ use crate::small_file::FileError;
 use crate::snapshot::{self, LoadState, SnapshotError, SnapshotFile, SnapshotReader, StateError};
 use crate::wal::{IfMissing, OpenError, Wal, WalConfig};
 
-/// How to open a data folder.
+/// How to open a data directory.
 #[derive(Clone, Debug)]
 pub struct FolderConfig {
     /// The server that is starting.
     pub node: NodeId,
     /// A new random number for each boot. It identifies the boot, and becomes the incarnation of an empty
-    /// folder.
+    /// directory.
     pub fresh_incarnation: Incarnation,
     /// See [`WalConfig::segment_bytes`].
     pub segment_bytes: u64,
@@ -33,10 +33,10 @@ pub struct FolderConfig {
     pub tail_bytes: u64,
 }
 
-/// An open data folder.
+/// An open data directory.
 pub struct Folder {
-    /// The owner of the folder. When the cluster is founded, store the result of [`Identity::founded`] with
-    /// [`identity::store`] before the first vote.
+    /// The owner of the directory. When the cluster is founded, store the result of [`Identity::founded`]
+    /// with [`identity::store`] before the first vote.
     pub identity: Identity,
     /// The latest known boots of the other servers.
     pub boots: KnownBoots,
@@ -48,14 +48,14 @@ pub struct Folder {
     pub restored: Restored,
     /// The newest snapshot, which was read completely. The log continues after it.
     pub snapshot: Option<SnapshotFile>,
-    /// Keep the lock as long as you use any part of the folder.
+    /// Keep the lock as long as you use any part of the directory.
     pub lock: Box<dyn FolderLock>,
 }
 
-/// Why a data folder was not opened.
+/// Why a data directory was not opened.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// Another process uses the folder.
+    /// Another process uses the directory.
     #[error(
         "the data folder is in use by another server: stop that one, or give this one a folder of its own"
     )]
@@ -72,7 +72,7 @@ pub enum FolderError {
          means", .found.get(), .expected.get()
     )]
     OtherNode {
-        /// The owner of the folder.
+        /// The owner of the directory.
         found: NodeId,
         /// The server that was started.
         expected: NodeId,
@@ -92,7 +92,7 @@ pub enum FolderError {
          again; either finishes it"
     )]
     RecoveryUnfinished,
-    /// The backup from which the folder was restored is missing.
+    /// The backup from which the directory was restored is missing.
     #[error(
         "this data folder was restored from {origin}, which is not in it any more: restore it anew, in an empty folder"
     )]
@@ -121,7 +121,7 @@ impl From<StateError> for FolderError {
 }
 
 impl FolderError {
-    /// Whether data that the folder held is lost. Its server can only go on with another folder.
+    /// Whether data that the directory held is lost. Its server can only go on with another directory.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Log(OpenError::Log(error)) => !matches!(error, LogError::NewerFormat { .. }),
@@ -138,7 +138,7 @@ impl FolderError {
         }
     }
 
-    /// Whether the content of the folder is refused, so that another start does not help.
+    /// Whether the content of the directory is refused, so that another start does not help.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::File(error) => !matches!(error, FileError::Disk(_)),
@@ -155,7 +155,7 @@ impl FolderError {
 }
 
 impl Folder {
-    /// Locks and opens the folder. An empty one gets a new identity. Verifies the newest snapshot without
+    /// Locks and opens the directory. An empty one gets a new identity. Verifies the newest snapshot without
     /// keeping its state.
     pub fn open(disk: Arc<dyn Disk>, config: &FolderConfig) -> Result<Self, FolderError> {
         let mut verify = |reader: &mut SnapshotReader<'_>| {
@@ -222,15 +222,16 @@ impl Folder {
         })?;
         snapshot::clean(&*names)?;
         force_recover::clean(&*names)?;
-        // The last step, so that a refused folder stays unchanged. It must be synced before the server sends
-        // a message: otherwise a power failure could take the boot number back, and it would be used twice.
+        // The last step, so that a refused directory stays unchanged. It must be synced before the server
+        // sends a message: otherwise a power failure could take the boot number back, and it would be used
+        // twice.
         let identity = identity.booted(nonce);
         identity::store_boot(&*names, &identity)?;
         Ok(Self { identity, boots, held, wal, restored, snapshot, lock })
     }
 }
 
-/// A folder in the middle of a restore must not be used.
+/// A directory in the middle of a restore must not be used.
 pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), FolderError> {
     if disk.exists(RESTORING_FILE)? { Err(FolderError::RestoreUnfinished) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Creates a new cluster from the folder of one member, after a majority of the old cluster was lost for
+//! Creates a new cluster from the directory of one member, after a majority of the old cluster was lost for
 //! good.
 //!
 //! The new files are written under temporary names, synced and verified. Then the file [`RECOVERING_FILE`] is
@@ -30,13 +30,13 @@ pub(crate) const NEW_PREFIX: &str = "recovered-";
 /// Prefix of the replaced files, followed by the old incarnation.
 const OLD_PREFIX: &str = "before-";
 
-/// Why a folder could not be recovered.
+/// Why a directory could not be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceRecoverError {
-    /// A server would not start on this folder either, see [`FolderError`].
+    /// A server would not start on this directory either, see [`FolderError`].
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// The folder is empty.
+    /// The directory is empty.
     #[error("it is empty: no server was ever started on it")]
     Empty,
     /// The server was in no cluster.
@@ -70,19 +70,19 @@ impl From<OpenError> for ForceRecoverError {
     }
 }
 
-/// The state of a folder.
+/// The state of a directory.
 pub enum Found {
-    /// The intact folder of a member.
+    /// The intact directory of a member.
     Member(Box<MemberFolder>),
     /// The recovery was confirmed, but interrupted.
     Unfinished(Unfinished),
 }
 
-/// The folder of a member, locked and unchanged.
+/// The directory of a member, locked and unchanged.
 pub struct MemberFolder {
     disk: Arc<dyn Disk>,
     lock: Box<dyn FolderLock>,
-    /// The owner of the folder.
+    /// The owner of the directory.
     pub identity: Identity,
     /// The current term and vote.
     pub hard_state: HardState,
@@ -94,28 +94,28 @@ pub struct MemberFolder {
     pub outcome: Outcome,
 }
 
-/// A folder with an interrupted recovery.
+/// A directory with an interrupted recovery.
 pub struct Unfinished {
     disk: Arc<dyn Disk>,
     lock: Box<dyn FolderLock>,
 }
 
-/// The folder of the new cluster.
+/// The directory of the new cluster.
 pub struct Recovered {
     /// The new identity.
     pub identity: Identity,
     /// Prefix of the old files, which can be deleted.
     pub old_files: String,
-    /// Keeps the folder locked.
+    /// Keeps the directory locked.
     pub lock: Box<dyn FolderLock>,
 }
 
-/// Reads and verifies the whole folder without changing it. `load` reads the state of the newest snapshot.
+/// Reads and verifies the whole directory without changing it. `load` reads the state of the newest snapshot.
 /// `progress` receives the number of bytes read so far and in total.
 ///
 /// # Errors
-/// If a server is using the folder or would refuse it, if any snapshot is damaged, or if there is nothing to
-/// recover.
+/// If a server is using the directory or would refuse it, if any snapshot is damaged, or if there is nothing
+/// to recover.
 pub fn open(
     disk: Arc<dyn Disk>,
     load: &mut LoadState<'_>,
@@ -184,12 +184,12 @@ impl MemberFolder {
         self.entries.last().map_or(self.snapshot, |entry| entry.position)
     }
 
-    /// Turns the folder into that of a new cluster with this server as its only member. `incarnation` must be
-    /// random. `write` must write a complete snapshot of the state. Durable when it returns.
+    /// Turns the directory into that of a new cluster with this server as its only member. `incarnation` must
+    /// be random. `write` must write a complete snapshot of the state. Durable when it returns.
     ///
     /// # Errors
-    /// If the disk failed or is full. The folder is then completely the old one or the new one, and you can
-    /// try again.
+    /// If the disk failed or is full. The directory is then completely the old one or the new one, and you
+    /// can try again.
     pub fn found_new_cluster(
         self,
         incarnation: Incarnation,
@@ -267,7 +267,7 @@ impl Unfinished {
 }
 
 /// Finishes a confirmed replacement of files, and returns the prefix of the old ones. Call this before
-/// anything of the folder is read.
+/// anything of the directory is read.
 pub(crate) fn finish_replacement(disk: &dyn Disk) -> Result<Option<String>, FolderError> {
     match Plan::load(disk)? {
         Some(plan) => Ok(Some(execute(disk, &plan)?)),

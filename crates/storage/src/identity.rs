@@ -1,4 +1,5 @@
-//! The owner of a data folder: the server, its cluster, and how often a process was started on the folder.
+//! The owner of a data directory: the server, its cluster, and how often a process was started on the
+//! directory.
 //!
 //! The content of the file (`small_file.rs`), in numbers of 8 bytes:
 //!
@@ -30,8 +31,8 @@ pub const MEMBERS_MAX: usize = 64;
 /// Limit of stored nonces.
 pub const NONCES_MAX: usize = 32;
 
-/// A random number that is drawn when a data folder is created. The same node id with another incarnation is a
-/// server that has forgotten its votes.
+/// A random number that is drawn when a data directory is created. The same node id with another incarnation
+/// is a server that has forgotten its votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
@@ -99,32 +100,32 @@ impl fmt::Display for ClusterId {
 pub struct Founder {
     /// The server.
     pub id: NodeId,
-    /// Its data folder.
+    /// Its data directory.
     pub incarnation: Incarnation,
 }
 
-/// The owner of a data folder.
+/// The owner of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The server.
     pub node: NodeId,
-    /// Drawn when the folder was created.
+    /// Drawn when the directory was created.
     pub incarnation: Incarnation,
     /// The founding members of the cluster in ascending order; empty if the server is in no cluster. Then it never
     /// votes and never becomes a candidate. A server that joined later is not in this list.
     pub founding: Vec<Founder>,
-    /// The backup from which the folder was restored. All founding members must have the same one.
+    /// The backup from which the directory was restored. All founding members must have the same one.
     pub origin: Option<Origin>,
-    /// How many processes were started on this folder. It is increased and synced before a process sends its first
-    /// message, so that the other servers recognize an old copy of the folder.
+    /// How many processes were started on this directory. It is increased and synced before a process sends
+    /// its first message, so that the other servers recognize an old copy of the directory.
     pub boot_number: u64,
-    /// The random numbers of the latest boots, newest first, at most [`NONCES_MAX`]. They prove that this folder
-    /// continues the boot that another server knows.
+    /// The random numbers of the latest boots, newest first, at most [`NONCES_MAX`]. They prove that this
+    /// directory continues the boot that another server knows.
     pub nonces: Vec<u64>,
 }
 
 impl Identity {
-    /// The identity of a new folder, which is in no cluster.
+    /// The identity of a new directory, which is in no cluster.
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self { node, incarnation, founding: Vec::new(), origin: None, boot_number: 0, nonces: Vec::new() }
     }
@@ -136,7 +137,7 @@ impl Identity {
         Self { boot_number: self.boot_number.saturating_add(1), nonces, ..self.clone() }
     }
 
-    /// The latest boot of this folder.
+    /// The latest boot of this directory.
     pub fn boot(&self) -> Boot {
         Boot { number: self.boot_number, nonce: self.nonces.first().copied().unwrap_or_default() }
     }
@@ -144,8 +145,8 @@ impl Identity {
     /// The identity after joining a cluster that these members have founded.
     ///
     /// # Panics
-    /// If the folder was restored from a backup, because it then contains another state than the cluster; or as
-    /// [`Self::founded`] for an invalid list.
+    /// If the directory was restored from a backup, because it then contains another state than the cluster;
+    /// or as [`Self::founded`] for an invalid list.
     #[must_use]
     pub fn joined(&self, founders: &[Founder]) -> Self {
         assert!(self.origin.is_none(), "a restored folder cannot join a cluster");
@@ -155,8 +156,8 @@ impl Identity {
     /// The identity after founding a cluster with these members.
     ///
     /// # Panics
-    /// If this folder is not in the list, a node id occurs twice, there are more than [`MEMBERS_MAX`] members, or the
-    /// folder belongs to another cluster.
+    /// If this directory is not in the list, a node id occurs twice, there are more than [`MEMBERS_MAX`]
+    /// members, or the directory belongs to another cluster.
     #[must_use]
     pub fn founded(&self, members: &[Founder]) -> Self {
         let founded = self.in_cluster_of(members);
@@ -176,7 +177,7 @@ impl Identity {
         Self { founding, ..self.clone() }
     }
 
-    /// Whether this folder took part in founding its cluster.
+    /// Whether this directory took part in founding its cluster.
     pub fn is_founder(&self) -> bool {
         self.founding.contains(&Founder { id: self.node, incarnation: self.incarnation })
     }
@@ -191,7 +192,7 @@ fn are_distinct(sorted: &[Founder]) -> bool {
     sorted.windows(2).all(|pair| pair[0].id < pair[1].id)
 }
 
-/// Reads the identity of the folder; `None` if it has none.
+/// Reads the identity of the directory; `None` if it has none.
 pub fn load(disk: &dyn Disk) -> Result<Option<Identity>, FileError> {
     FILE.load(disk, decode)
 }

@@ -1,8 +1,9 @@
-//! The latest known boot of each data folder of the other servers. A server with an earlier boot runs on an old copy of
-//! its folder, and has forgotten votes and acknowledgements.
+//! The latest known boot of each data directory of the other servers. A server with an earlier boot runs on
+//! an old copy of its directory, and has forgotten votes and acknowledgements.
 //!
-//! A new boot is stored before any message of it is used. The content of the file (`small_file.rs`), in numbers of
-//! 8 bytes: the number of folders, at most 256, and for each node id, incarnation, boot number and nonce.
+//! A new boot is stored before any message of it is used. The content of the file (`small_file.rs`), in
+//! numbers of 8 bytes: the number of directories, at most 256, and for each node id, incarnation, boot number
+//! and nonce.
 
 use std::collections::BTreeMap;
 
@@ -16,40 +17,40 @@ use crate::small_file::{FileError, SmallFile};
 /// The file with the known boots.
 pub const BOOTS_FILE: &str = "boots";
 const FILE: SmallFile = SmallFile { name: BOOTS_FILE, kind: b"QRTBOOTS" };
-/// Limit of known folders. It leaves room for many replaced servers.
+/// Limit of known directories. It leaves room for many replaced servers.
 pub const BOOTS_MAX: usize = 256;
 
-/// A process start on a data folder.
+/// A process start on a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Boot {
-    /// Counts the boots of the folder, starting at 1.
+    /// Counts the boots of the directory, starting at 1.
     pub number: u64,
     /// A random number. If two boots have the same number but different nonces, one of them runs on a copy.
     pub nonce: u64,
 }
 
-/// The comparison of a boot with the latest known one of the same folder.
+/// The comparison of a boot with the latest known one of the same directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It is the latest known boot.
     Known,
     /// It is later. Store it before using any message of it.
     New,
-    /// It runs on an old copy of the folder.
+    /// It runs on an old copy of the directory.
     Outdated {
         /// The latest known boot.
         known: Boot,
     },
 }
 
-/// The latest known boot of each folder.
+/// The latest known boot of each directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownBoots {
     latest: BTreeMap<(NodeId, Incarnation), Boot>,
 }
 
 impl KnownBoots {
-    /// Compares a boot with the latest known one of the folder.
+    /// Compares a boot with the latest known one of the directory.
     pub fn judge(&self, node: NodeId, incarnation: Incarnation, boot: Boot) -> Verdict {
         match self.get(node, incarnation) {
             Some(known) if known == boot => Verdict::Known,
@@ -72,12 +73,12 @@ impl KnownBoots {
         Some(*nonce == known.nonce)
     }
 
-    /// The latest known boot of this folder.
+    /// The latest known boot of this directory.
     pub fn get(&self, node: NodeId, incarnation: Incarnation) -> Option<Boot> {
         self.latest.get(&(node, incarnation)).copied()
     }
 
-    /// The number of known folders.
+    /// The number of known directories.
     pub fn len(&self) -> usize {
         self.latest.len()
     }
@@ -87,8 +88,8 @@ impl KnownBoots {
         self.latest.is_empty()
     }
 
-    /// Adds a new boot. If there is no room, the first folder that is not `needed` is removed. Returns false, and changes
-    /// nothing, if all of them are needed.
+    /// Adds a new boot. If there is no room, the first directory that is not `needed` is removed. Returns
+    /// false, and changes nothing, if all of them are needed.
     ///
     /// # Panics
     /// If the boot is not new.

@@ -1,4 +1,4 @@
-//! The data folder of a server: its identity, a write-ahead log, and snapshots.
+//! The data directory of a server: its identity, a write-ahead log, and snapshots.
 //!
 //! This crate knows nothing about Raft's rules, time, threads or async code. It uses the disk only through
 //! [`Disk`]. Each module describes its format, byte by byte. `docs/internals/storage.md` says what a disk must guarantee.
@@ -6,12 +6,12 @@
 //! | module | content |
 //! |---|---|
 //! | [`disk`] | access to a disk; for tests, there is a simulated one in memory (`SimDisk`) |
-//! | [`identity`], [`known_boots`] | the owner of the folder, and the latest known boots of the other servers |
+//! | [`identity`], [`known_boots`] | the owner of the directory, and the latest known boots of the other servers |
 //! | [`quarantine`], [`process_record`] | which writes have ended servers, and must not run |
 //! | [`entry_bytes`] | the layout of log entries |
 //! | `record`, `recovery`, [`Wal`] | format, recovery and writing of the log |
 //! | [`snapshot`] | snapshots, which replace the beginning of the log |
-//! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a folder |
+//! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a directory |
 //! | [`Folder`] | opens everything in the correct order |
 //!
 //! # Why each fsync is needed
@@ -20,15 +20,15 @@
 //! |---|---|
 //! | the log after a write | a forgotten vote or acknowledgement |
 //! | the zeros of a new segment | a wrong length, or old data in the segment |
-//! | the folder after creating a segment | the loss of the whole segment |
+//! | the directory after creating a segment | the loss of the whole segment |
 //! | a segment before the next one is created or begun | a false claim |
 //! | a marker, which is written when the log has been idle for 10 ms | a missing claim, so damage looks like a torn end |
 //! | rewritten records during recovery | promises based on data that is only in the cache |
 //! | a segment header before older segments are deleted | the loss of the vote |
 //! | a snapshot before and after it is renamed | an incomplete snapshot, or none, although the log was deleted |
-//! | `identity.new` and the folder | a server that forgets its cluster, or uses a boot number twice |
-//! | `boots.new` and the folder | trust in an old copy of another server's folder |
-//! | `held-writes.new` and the folder | a write that one server skips and another one runs |
+//! | `identity.new` and the directory | a server that forgets its cluster, or uses a boot number twice |
+//! | `boots.new` and the directory | trust in an old copy of another server's directory |
+//! | `held-writes.new` and the directory | a write that one server skips and another one runs |
 //! | `process` at the start, and at an end in order | a wrong claim that no one has seen a write |
 //!
 //! The commit index is not stored, because the leader sends it again.

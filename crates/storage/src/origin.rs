@@ -1,4 +1,4 @@
-//! The backup from which a data folder was restored.
+//! The backup from which a data directory was restored.
 
 use std::fmt;
 

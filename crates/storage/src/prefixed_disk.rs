@@ -1,11 +1,11 @@
-//! A folder within a folder: all its file names have a prefix. So the code that creates a normal folder can also
-//! prepare the replacement of one.
+//! A directory within a directory: all its file names have a prefix. So the code that creates a normal
+//! directory can also prepare the replacement of one.
 
 use std::sync::Arc;
 
 use crate::disk::{Disk, DiskError, DiskFile, FolderLock};
 
-/// The caller must hold the lock of the real folder.
+/// The caller must hold the lock of the real directory.
 pub(crate) struct PrefixedDisk {
     disk: Arc<dyn Disk>,
     prefix: &'static str,

@@ -1,9 +1,10 @@
-//! What the processes of a data folder leave behind for the next one: whether they have ended in order, and if not, which
-//! write was running.
+//! What the processes of a data directory leave behind for the next one: whether they have ended in order,
+//! and if not, which write was running.
 //!
-//! The record is overwritten in place and not synced, because a process that ends does not lose what it wrote. Only a power cut
-//! does, so a record from before the machine was started last does not count, unless its process synced it as its last act. A
-//! record also does not count if an older program, which writes none, has used the folder since.
+//! The record is overwritten in place and not synced, because a process that ends does not lose what it
+//! wrote. Only a power cut does, so a record from before the machine was started last does not count, unless
+//! its process synced it as its last act. A record also does not count if an older version, which writes
+//! none, has used the directory since.
 //!
 //! | at | bytes | field |
 //! |---|---|---|
@@ -63,7 +64,7 @@ pub struct Past {
     pub is_careful: bool,
     /// The last process has ended in a write of this entry.
     pub ended_in: Option<Index>,
-    /// The last process has left a record. Otherwise, an older program may have run on the folder.
+    /// The last process has left a record. Otherwise, an older version may have run on the directory.
     pub is_recorded: bool,
 }
 

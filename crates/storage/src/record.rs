@@ -6,7 +6,7 @@
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 4 | length of the payload, without the zeros after it |
-//! | 4 | 4 | CRC-32C of: the folder's incarnation (8 bytes, not stored here), bytes 0–3, bytes 8 to the end |
+//! | 4 | 4 | CRC-32C of: the directory's incarnation (8 bytes, not stored here), bytes 0–3, bytes 8 to the end |
 //! | 8 | 1 | kind: 1 segment header, 2 write, 3 synced marker, 4 seal |
 //! | 9 | 1 | format version: 1 |
 //! | 10 | 2 | reserved, zeros |
@@ -22,7 +22,7 @@
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `QRTLOG` and two zeros |
-//! | 8 | 8 | the folder's incarnation |
+//! | 8 | 8 | the directory's incarnation |
 //! | 16 | 8 | length of the segment's file |
 //! | 24 | 16 | hard state: term, vote (0 = none) |
 //! | 40 | 16 | base: the snapshot after which the log was started again: term, index; zeros if never |
@@ -154,7 +154,7 @@ pub(crate) struct Record {
 /// Why a record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoRecord {
-    /// The bytes are damaged, incomplete, zeros, or belong to another folder.
+    /// The bytes are damaged, incomplete, zeros, or belong to another directory.
     Invalid,
     /// A newer version of Quorate wrote the record.
     Newer { found: u8 },
@@ -239,7 +239,7 @@ pub(crate) fn whole_bytes(head: &[u8], segment: u64) -> Option<usize> {
     (length <= RECORD_PAYLOAD_BYTES_MAX).then(|| record_bytes(length))
 }
 
-/// Decodes the record at the start of `bytes`, which must belong to this segment and folder.
+/// Decodes the record at the start of `bytes`, which must belong to this segment and directory.
 pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<Record, NoRecord> {
     let whole = whole_bytes(bytes, segment).and_then(|whole| bytes.get(..whole)).ok_or(NoRecord::Invalid)?;
     let length = u32_at(whole, 0) as usize;
@@ -268,7 +268,7 @@ pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<R
     Ok(Record { head, body, checksum, bytes: whole.len() })
 }
 
-/// The incarnation in the segment header at the start of `bytes`, of any folder.
+/// The incarnation in the segment header at the start of `bytes`, of any directory.
 pub(crate) fn header_owner(bytes: &[u8], segment: u64) -> Option<Incarnation> {
     if bytes.len() < HEADER_RECORD_BYTES || &bytes[HEAD_BYTES..HEAD_BYTES + 8] != MAGIC {
         return None;
@@ -302,8 +302,8 @@ fn decode_write(payload: &[u8]) -> Result<Body, NoRecord> {
     if entries.len() == count { Ok(Body::Write { hard_state, entries }) } else { Err(SHAPE) }
 }
 
-/// Includes the incarnation, so that records of other folders are invalid here, even if a client stores such
-/// a record as a value.
+/// Includes the incarnation, so that records of other directories are invalid here, even if a client stores
+/// such a record as a value.
 fn checksum(owner: Incarnation, record: &[u8]) -> u32 {
     let sum = crc32c::crc32c(&owner.0.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &record[..4]);

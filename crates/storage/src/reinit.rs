@@ -1,4 +1,4 @@
-//! Replaces the folder of a server that must join its cluster again as a new one.
+//! Replaces the directory of a server that must join its cluster again as a new one.
 //!
 //! The running process stores the new identity in the file [`REINIT_FILE`]. The next process replaces all files before it
 //! reads anything, in the same way as [`crate::force_recover`].
@@ -17,8 +17,8 @@ use crate::small_file::SmallFile;
 pub const REINIT_FILE: &str = "reinit";
 const FILE: SmallFile = SmallFile { name: REINIT_FILE, kind: b"QRTIDENT" };
 
-/// Lets the next process replace the content of the folder by this identity. Only the known boots of the other servers
-/// stay. Durable when it returns.
+/// Lets the next process replace the content of the directory by this identity. Only the known boots of the
+/// other servers stay. Durable when it returns.
 ///
 /// # Panics
 /// If the new identity belongs to a cluster: the server must not have voted with it.
@@ -27,7 +27,7 @@ pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     FILE.store(disk, &identity::encode(identity))
 }
 
-/// Executes a request. Call this before anything of the folder is read.
+/// Executes a request. Call this before anything of the directory is read.
 pub(crate) fn execute(disk: &Arc<dyn Disk>) -> Result<(), FolderError> {
     let Some(new) = FILE.load(&**disk, identity::decode)? else { return Ok(()) };
     let old = identity::load(&**disk)?.ok_or(FolderError::IdentityMissing)?;

@@ -1,7 +1,7 @@
-//! Restores a backup into an empty data folder, for a founding member of a new cluster.
+//! Restores a backup into an empty data directory, for a founding member of a new cluster.
 //!
-//! A marker file is created first and removed last. A server refuses to start on a folder with this marker,
-//! and the restore can be repeated.
+//! A marker file is created first and removed last. A server refuses to start on a directory with this
+//! marker, and the restore can be repeated.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ pub const RESTORING_FILE: &str = "restoring";
 /// Why a backup could not be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreFolderError {
-    /// Another process uses the folder.
+    /// Another process uses the directory.
     #[error("the data folder is in use by another process")]
     InUse,
-    /// The folder contains files.
+    /// The directory contains files.
     #[error(
         "the data folder is not empty: it holds {file}; a backup is restored into an empty or missing folder only"
     )]
@@ -49,7 +49,7 @@ impl From<SnapshotError> for RestoreFolderError {
     }
 }
 
-/// Checks that the folder is empty or contains an interrupted restore.
+/// Checks that the directory is empty or contains an interrupted restore.
 ///
 /// # Errors
 /// If it does not.
@@ -63,12 +63,12 @@ pub fn check(disk: &dyn Disk) -> Result<(), RestoreFolderError> {
     }
 }
 
-/// Restores `backup` into the folder of this server, which is in no cluster yet. Durable when it returns.
-/// Verify the whole backup before: damage that is found here is found after the folder was changed.
+/// Restores `backup` into the directory of this server, which is in no cluster yet. Durable when it returns.
+/// Verify the whole backup before: damage that is found here is found after the directory was changed.
 /// `progress` receives the number of bytes copied so far and in total.
 ///
 /// # Errors
-/// If the folder is in use, contains files, or could not be written.
+/// If the directory is in use, contains files, or could not be written.
 pub fn restore(
     disk: &Arc<dyn Disk>,
     backup: &SnapshotFile,

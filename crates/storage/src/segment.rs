@@ -95,7 +95,7 @@ impl NextSegment {
     }
 }
 
-/// The numbers of all segments in the folder, in ascending order.
+/// The numbers of all segments in the directory, in ascending order.
 pub(crate) fn segments(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
     let mut numbers: Vec<u64> = disk.list()?.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();

@@ -2,7 +2,7 @@
 //!
 //! Written data can be read at once, but is durable only after a sync. Until then, after a power failure each
 //! sector of 512 bytes has its synced content, the newest content, or any content in between. File names
-//! behave in the same way until the folder is synced. A failed sync drops data: it can still be read, but
+//! behave in the same way until the directory is synced. A failed sync drops data: it can still be read, but
 //! becomes durable only if it is written again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,10 @@ use crate::sim_file::{Draw, SimFile, Survival};
 /// Free space of a disk without a limit.
 const FREE_BYTES_UNLIMITED: u64 = 1 << 50;
 
-/// A data folder in memory. Clones share the same folder, so it survives the process that uses it.
+/// A data directory in memory. Clones share the same directory, so it survives the process that uses it.
 ///
 /// Every operation that changes something is counted: create, write, sync, remove, rename, and sync of the
-/// folder.
+/// directory.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
@@ -29,7 +29,7 @@ pub struct SimDisk {
 pub enum DiskBug {
     /// Files are not synced, for example before a promise or before the next segment is used.
     SkipsFileSyncs,
-    /// The folder is not synced after a file is created or renamed.
+    /// The directory is not synced after a file is created or renamed.
     SkipsFolderSyncs,
     /// A failed sync is reported as successful.
     HidesSyncErrors,
@@ -78,7 +78,7 @@ enum Fate {
 }
 
 impl SimDisk {
-    /// An empty folder without a size limit or faults.
+    /// An empty directory without a size limit or faults.
     pub fn new() -> Self {
         Self::default()
     }
@@ -470,7 +470,7 @@ impl State {
         self.unsynced_names.push(change);
     }
 
-    /// Looks only at changed names, because a folder may contain hundreds of segments.
+    /// Looks only at changed names, because a directory may contain hundreds of segments.
     fn sync_names(&mut self) {
         let State { files, handles, unnamed, names, synced_names, unsynced_names, .. } = self;
         unnamed.extend(unsynced_names.iter().filter_map(NameChange::file));

@@ -1,4 +1,4 @@
-//! The small files of a data folder, which are always replaced as a whole.
+//! The small files of a data directory, which are always replaced as a whole.
 //!
 //! | at | bytes | field |
 //! |---|---|---|

@@ -1,7 +1,7 @@
 //! Snapshot files. A snapshot contains the state at a position, in blocks with checksums, and replaces the
 //! log up to it.
 //!
-//! The file is written under a temporary name, synced and renamed, and the folder is synced. Only then may
+//! The file is written under a temporary name, synced and renamed, and the directory is synced. Only then may
 //! the log be shortened. The newest two snapshots are kept. If the newest one is damaged, an older one is
 //! never used instead, because the log between them may be gone.
 
@@ -77,10 +77,10 @@ pub enum SnapshotError {
         file: String,
         /// Its cluster.
         found: u128,
-        /// The cluster of the folder, if any.
+        /// The cluster of the directory, if any.
         expected: Option<ClusterId>,
     },
-    /// The folder was restored from another snapshot.
+    /// The directory was restored from another snapshot.
     #[error(
         "{file} holds the state with the digest {digest:016x}, and this folder was restored from {origin}: put that one \
          there, and do not start a server before"
@@ -259,8 +259,8 @@ fn positions(disk: &dyn Disk, name_of: fn(Position) -> String) -> Result<Vec<Pos
     Ok(positions)
 }
 
-/// Opens a complete snapshot of this folder without verifying it. It belongs to the folder's cluster, or is
-/// the backup from which the folder was restored.
+/// Opens a complete snapshot of this directory without verifying it. It belongs to the directory's cluster,
+/// or is the backup from which the directory was restored.
 pub(crate) fn open_of(
     disk: &dyn Disk,
     owner: &Identity,
@@ -279,7 +279,7 @@ pub(crate) fn open_of(
     }
 }
 
-/// Verifies a complete snapshot of this folder.
+/// Verifies a complete snapshot of this directory.
 pub(crate) fn verify_of(
     file: &SnapshotFile,
     owner: &Identity,
@@ -288,7 +288,7 @@ pub(crate) fn verify_of(
     check_origin(file, owner, file.verify(progress)?)
 }
 
-/// A snapshot of another cluster must be the backup from which the folder was restored.
+/// A snapshot of another cluster must be the backup from which the directory was restored.
 fn check_origin(file: &SnapshotFile, owner: &Identity, digest: u64) -> Result<(), SnapshotError> {
     let is_own = Some(file.cluster) == owner.cluster();
     match owner.origin.filter(|origin| !is_own && origin.digest != digest) {
@@ -297,7 +297,7 @@ fn check_origin(file: &SnapshotFile, owner: &Identity, digest: u64) -> Result<()
     }
 }
 
-/// Loads the newest snapshot of the folder. Never uses an older one. Calls `progress` with the number of
+/// Loads the newest snapshot of the directory. Never uses an older one. Calls `progress` with the number of
 /// verified bytes.
 pub(crate) fn newest(
     disk: &dyn Disk,

@@ -1,5 +1,5 @@
-//! A few bytes of the disk that only the small files of a data folder can use. A server whose disk is full needs them to start: each start
-//! writes a new identity before the old one is deleted.
+//! A few bytes of the disk that only the small files of a data directory can use. A server whose disk is full
+//! needs them to start: each start writes a new identity before the old one is deleted.
 
 use crate::disk::{Disk, DiskError};
 

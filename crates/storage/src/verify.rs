@@ -1,4 +1,4 @@
-//! Checks every byte of a stopped server's folder without changing anything.
+//! Checks every byte of a stopped server's directory without changing anything.
 
 use quorate_raft::{Entry, Position};
 
@@ -13,10 +13,10 @@ use crate::segment::segments;
 use crate::snapshot;
 use crate::wal::{IfMissing, SEGMENT_BYTES_DEFAULT, WalConfig, read_log};
 
-/// The content of a valid folder.
+/// The content of a valid directory.
 #[derive(Debug)]
 pub struct Verified {
-    /// The owner of the folder.
+    /// The owner of the directory.
     pub identity: Identity,
     /// Position and size of each complete snapshot, the oldest first.
     pub snapshots: Vec<(Position, u64)>,
@@ -26,11 +26,11 @@ pub struct Verified {
     pub outcome: Outcome,
 }
 
-/// Verifies the folder; returns `None` if it is empty. `progress` receives the number of bytes read so far
+/// Verifies the directory; returns `None` if it is empty. `progress` receives the number of bytes read so far
 /// and in total. Skips unfinished files, and segments that should have been deleted.
 ///
 /// # Errors
-/// If a server is using the folder or would refuse it, or if any snapshot is damaged.
+/// If a server is using the directory or would refuse it, or if any snapshot is damaged.
 pub fn folder(disk: &dyn Disk, progress: &mut dyn FnMut(u64, u64)) -> Result<Option<Verified>, FolderError> {
     let _lock = disk.lock().map_err(|error| match error.is_in_use() {
         true => FolderError::InUse,

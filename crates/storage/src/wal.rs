@@ -45,13 +45,13 @@ const _: () = assert!((RECORD_PAYLOAD_BYTES_MAX as u64) < SEGMENT_BYTES_DEFAULT)
 /// How to open a log.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
-    /// The incarnation of the data folder. Each checksum includes it, so records of another folder are
+    /// The incarnation of the data directory. Each checksum includes it, so records of another directory are
     /// invalid.
     pub owner: Incarnation,
     /// Maximum size of a segment; at least [`SEGMENT_BYTES_MIN`]. A larger record gets a segment of its own
     /// size. The value may change between boots.
     pub segment_bytes: u64,
-    /// What to do if the folder has no log.
+    /// What to do if the directory has no log.
     pub if_missing: IfMissing,
     /// The position of the newest snapshot, which must be durable; (0, 0) if there is none. Segments that it
     /// covers may be missing. A log that does not contain this position is dropped.
@@ -61,7 +61,7 @@ pub struct WalConfig {
     pub tail_bytes: u64,
 }
 
-/// What to do if the folder has no log.
+/// What to do if the directory has no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
     /// The server has not voted yet, because it is in no cluster: create a log.
@@ -122,7 +122,7 @@ pub enum WriteError {
     Poisoned,
 }
 
-/// The write-ahead log of a data folder. Invariants:
+/// The write-ahead log of a data directory. Invariants:
 ///
 /// - Everything appended before a successful [`Wal::sync`] survives any crash. Of later records, a prefix may
 ///   survive.

@@ -1,5 +1,6 @@
-//! A server that was disconnected until the logs of the others no longer reach back to it. Clients keep
-//! writing and the others keep taking snapshots, but it must catch up within a stated time.
+//! Tests that a server catches up within a stated time after it was disconnected for so long that the other
+//! servers have compacted the entries that it needs. Meanwhile, clients keep writing and the other servers
+//! keep taking snapshots.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;
@@ -18,11 +19,11 @@ const AWAY: usize = 2;
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 1_000;
 const NEAR: u64 = 20;
-/// Bytes of a snapshot per second, at first.
+/// The initial rate of a snapshot transfer, in bytes per second.
 const RATE: u64 = 20_000;
-/// At this rate a snapshot of all keys takes ten seconds. Each attempt is twice as fast as the one before, so
-/// all attempts together take less than twice as long as the first. The rest is for the entries written
-/// meanwhile.
+/// Time limit for catching up. At the initial rate, a snapshot of all keys takes ten seconds. Each attempt is
+/// twice as fast as the one before, so all attempts together take less than twice as long as the first. The
+/// rest is for the entries written meanwhile.
 const BOUND: Micros = 25 * SECOND;
 
 fn put(number: usize) -> (Bytes, Action) {
@@ -91,7 +92,7 @@ fn a_server_catches_up_even_if_a_transfer_takes_longer_than_the_time_between_sna
     });
     let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
     println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
-    // Otherwise the test would not test this case.
+    // The test is meaningful only if the leader takes several snapshots during the transfer.
     assert!(taken >= 3, "{taken}");
 }
 
@@ -125,8 +126,8 @@ fn a_server_far_away_catches_up() {
     println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
 }
 
-/// The data are much larger than a log, and while a server receives them, the others write a quarter as much. After a transfer in
-/// vain, the leader must keep more.
+/// The data are much larger than a log, and while a server receives them, the others write a quarter as much.
+/// If a transfer ends too late to be of use, the leader must keep more of its log.
 #[test]
 fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     let result = catches_up(|host| {
@@ -136,7 +137,8 @@ fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     });
     let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
     println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
-    // With luck, one of many transfers is fast enough without that.
+    // The limit is tight: even if the leader kept no more of its log, one of many transfers could be fast
+    // enough by luck.
     assert!(took < 3 * SECOND, "{took}");
 }
 

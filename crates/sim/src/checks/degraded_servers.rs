@@ -1,5 +1,5 @@
-//! A server has a small trouble for a long time, and meanwhile another one restarts. If a majority could serve writes, the
-//! cluster must do so soon, through every healthy server.
+//! Checks availability with a degraded server: one server has a lasting fault, and meanwhile a second server
+//! restarts. If a majority could serve writes, the cluster must do so soon, through every healthy server.
 
 use quorate_raft::ProgressState;
 use quorate_replica::{Event, EvictionPolicy};
@@ -14,46 +14,48 @@ use crate::world::host::{host_of, node_id};
 use crate::world::network::HostIndex;
 use crate::world::schedule::{Micros, SECOND};
 
-/// So long the trouble lasts before the restart: the others have noticed it.
+/// How long the fault lasts before the restart, so that the other servers have noticed it.
 pub(super) const NOTICED_AFTER: Micros = 3 * SECOND;
-/// Time limit after the restart.
+/// Time limit for serving writes after the restart.
 pub(super) const SERVES_WITHIN: Micros = 20 * SECOND;
 const HOUR_MS: i64 = 3_600_000;
 /// Only writes after this time count.
 const ELECTED_AFTER: Micros = 3 * SECOND;
 
-/// A trouble that one server can have for months.
+/// A lasting fault, which one server can have for months.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Degradation {
-    /// Its disk is full.
+    /// The server's disk is full.
     FullDisk,
-    /// It cannot reach one other server, for example because a name no longer resolves.
+    /// The server cannot reach one other server, for example because a name no longer resolves.
     LostName,
-    /// The same in both directions.
+    /// The server and one other server cannot reach each other, in both directions.
     CutLink,
-    /// Its clock is an hour behind.
+    /// The server's wall clock is an hour behind.
     SlowClock,
-    /// Its clock is an hour ahead.
+    /// The server's wall clock is an hour ahead.
     FastClock,
-    /// Its clock jumps back and forth by half a minute.
+    /// The server's wall clock jumps back and forth by half a minute.
     JumpingClock,
     /// Each sync takes long.
     SlowDisk,
-    /// Messages to it and from it take long.
+    /// Messages to and from the server take long.
     FarAway,
-    /// It started with a memory limit that the data exceeds. The others have none.
+    /// The server started with a memory limit that the data exceeds. The other servers have no limit.
     LittleMemory,
     /// Each server needs seconds to apply its log after a start.
     LongReplay,
-    /// Its process cannot grow. This one stops all writes that add data, as long as the server lives.
+    /// The server's process cannot grow. This fault stops all writes that add data, as long as the server
+    /// runs.
     NoMemoryLeft,
-    /// It leads, its disk is full, and its link to the server that restarts is cut. Only the third server can reach a majority with room.
+    /// The server leads, its disk is full, and its link to the restarting server is cut. Only the third
+    /// server can reach a majority that has disk space.
     FullDiskAndCutLink,
 }
 
 impl Degradation {
-    /// Those that the cluster must hide from its clients.
+    /// The faults that the cluster must hide from its clients.
     pub const ALL: [Self; 10] = [
         Self::FullDisk,
         Self::LostName,
@@ -69,7 +71,7 @@ impl Degradation {
 }
 
 impl World {
-    /// One server has the ailment, another one restarts, and the healthy ones must serve.
+    /// Degrades one server and restarts a second one. The healthy servers must serve.
     pub(crate) fn endure(&mut self) -> Result<(), Violation> {
         let Some(ailment) = self.options.faults.ailment else { return Ok(()) };
         let (_, membership) = self.invariants.members.committed();
@@ -83,7 +85,8 @@ impl World {
         if ailment == Degradation::LongReplay {
             return self.restart_in_turn(&order);
         }
-        // A server with a damaged disk does not start again. If another one were ailing too, no majority might be left.
+        // A server with a damaged disk does not start again. If a different server were degraded too, no
+        // majority might be left.
         order.sort_by_key(|host| !self.hosts[*host].is_rotten);
         if ailment == Degradation::FullDiskAndCutLink {
             order.sort_by_key(|host| Some(*host) != self.leading());
@@ -94,7 +97,7 @@ impl World {
         }
         self.fall_ill(ailment, ailing, other);
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
-        // The ailing server may lead next.
+        // The degraded server may lead next.
         let leader = self.leading().filter(|leader| *leader != ailing && self.random.faults.chance(0.5));
         let restarted = if ailment == Degradation::FullDiskAndCutLink {
             other
@@ -125,13 +128,14 @@ impl World {
         // An election may come first, and then the wrong server could lead.
         let since = self.now() + ELECTED_AFTER;
         let late = |world: &Self| {
-            // If that server leads, the one that has restarted may need its snapshots again and again, too.
+            // If the distant server leads, the restarted server may need snapshots again and again, too.
             let is_led_from_afar = ailment == Degradation::FarAway && world.leading() == Some(ailing);
             world.unserved_except(since, is_led_from_afar.then_some(restarted))
         };
         self.run_until(self.now() + SERVES_WITHIN, |world| late(world).is_none())?;
         if late(self).is_some_and(|(host, _)| self.needs_snapshot(host)) {
-            // While it receives one, the clients write more than a simulated log can hold for it.
+            // Slow the clients down. Otherwise they write more during a snapshot transfer than a simulated
+            // log can keep.
             self.workload.calm_down(QUIET_PAUSE);
             self.run_until(self.now() + SERVES_WITHIN, |world| late(world).is_none())?;
         }
@@ -185,7 +189,7 @@ impl World {
                 self.crash_for_a_while(ailing, false);
             }
             Degradation::NoMemoryLeft => self.hosts[ailing].memory_left_bytes = Some(0),
-            // All have it from the beginning.
+            // All servers have this fault from the start of the run.
             Degradation::LongReplay => {}
         }
     }
@@ -193,7 +197,7 @@ impl World {
     fn recover_from(&mut self, ailment: Degradation, ailing: HostIndex) {
         self.make_room(ailing);
         let clock = &mut self.hosts[ailing].clock;
-        // It is corrected.
+        // Correct the wall clock.
         if ailment == Degradation::SlowClock {
             clock.offset_ms += HOUR_MS;
         } else if ailment == Degradation::FastClock {
@@ -210,8 +214,8 @@ impl World {
         self.announce_links(&opened);
     }
 
-    /// A member that has not accepted a write since then, and why. An earlier command may have removed one in the meantime, and
-    /// one with a damaged disk does not start again.
+    /// A member that has not accepted a write since `since`, and why. An earlier command may have removed a
+    /// member in the meantime, and a member with a damaged disk does not start again.
     pub(crate) fn unserved(&self, since: Micros) -> Option<(HostIndex, String)> {
         self.unserved_except(since, None)
     }
@@ -224,7 +228,7 @@ impl World {
         self.probes().find_map(|probe| probe.unserved(since, counts))
     }
 
-    /// When any server accepted a write of the probes.
+    /// When a server last accepted a write of the probes.
     pub(crate) fn last_served(&self) -> Micros {
         self.probes().map(ProbeClient::last_served).max().unwrap_or_default()
     }

@@ -1,5 +1,5 @@
-//! The order in which commands took effect. A state machine of the simulator applies the committed log, and
-//! tokens identify the writes.
+//! The order in which commands took effect. The simulator applies the committed log to a state machine of its
+//! own, and identifies each write by its *token*: a value that no other operation of the run contains.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,8 +27,8 @@ pub fn print_of(value: &[u8]) -> (usize, u64) {
 /// The executions of one write.
 #[derive(Clone, Debug, Default)]
 pub struct Ran {
-    /// Usually one. A resent command of a session can run several times, but only the first run may change
-    /// the key.
+    /// When the write ran; usually once. A retried command of a session can run several times, but only the
+    /// first run may change the key.
     pub at: Vec<EffectNumber>,
     /// How many executions changed the key.
     pub changes: usize,
@@ -64,7 +64,7 @@ fn named_in(command: &Command) -> Option<(Bytes, Option<Bytes>)> {
     Some((arguments.first().map(copy)?, arguments.get(1).map(copy)))
 }
 
-/// The token of a command without one: its session and sequence number.
+/// Makes a token from the session and sequence number, for a command that carries no token.
 pub fn name_of(session: SessionKey, seq: Seq) -> Bytes {
     Bytes::from(format!("{}-{}/{}", session.index, session.ordinal, seq.0))
 }
@@ -149,7 +149,7 @@ impl Record {
             let Item::Bundle(bundle) = item else { continue };
             for (seq, write) in (bundle.first.0..).zip(bundle.writes.into_iter().map(|it| it.write)) {
                 let place = self.writes.entry((bundle.session, Seq(seq)));
-                // The leader may refuse the copy of a write that it has just accepted in the same entry. A
+                // The leader may refuse a duplicate of a write that it has just accepted in the same entry. A
                 // refusal is answered with an error, so any other reply belongs to the write itself.
                 if matches!(write, LoggedWrite::Refused { .. } | LoggedWrite::Skipped { .. }) {
                     place.or_insert(write);

@@ -1,4 +1,5 @@
-//! Entries of a stream whose producers send them again until they have an answer. Each is stored once.
+//! Checks that a stream stores each entry exactly once, although producers retry an entry until they get a
+//! reply.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ pub const EVENTS: &str = "events";
 /// For how long a stream remembers what its producers have sent, in milliseconds of replicated time.
 const REMEMBERED_MS: u64 = 100_000;
 
-/// See the module.
+/// The stream entries that were acknowledged to their producers.
 #[derive(Debug, Default)]
 pub struct Events {
     /// The ids of the entries that were acknowledged.
@@ -27,12 +28,12 @@ fn time_of(id: &str) -> u64 {
 }
 
 impl Events {
-    /// A producer has got this answer.
+    /// Records that `event` was acknowledged with this id.
     pub fn added(&mut self, event: String, id: String) {
         self.added.insert(event, id);
     }
 
-    /// At the end of a run.
+    /// Checks at the end of a run that no acknowledged entry is lost, and that no entry is stored twice.
     pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
         let limits = Limits {
             key_bytes_max: u64::MAX,

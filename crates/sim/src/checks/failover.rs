@@ -1,5 +1,5 @@
-//! How long the cluster has no leader if the leader dies or is paused, with the default settings. Also: a
-//! slow disk must not cause an election.
+//! Measures how long a failover takes with the default settings if the leader dies or is paused. Also tests
+//! that a slow disk causes no election.
 
 use bytes::Bytes;
 use quorate_raft::Term;
@@ -122,7 +122,7 @@ fn a_leader_with_little_space_is_replaced_although_another_server_is_down() {
         let process = service.world.hosts[short].process.as_ref().expect("it leads");
         let reserve_bytes = process.replica.status().disk.map_or(0, |disk| disk.reserve_bytes);
         if reserve_bytes == 0 {
-            // It may go on.
+            // The server may keep leading.
             return Ok(false);
         }
         service.world.invariants.steady.disturbed();

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::report::jsonl::text;
 use crate::world::schedule::Micros;
 
-/// A place in the order of all calls and returns; each has its own.
+/// A place in the order of all calls and returns. No two of them share a stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
@@ -31,8 +31,8 @@ pub enum Action {
         #[serde(with = "text")]
         value: Bytes,
     },
-    /// `DEL` of one key, and if the client can, of a second key that never exists and identifies this
-    /// operation.
+    /// `DEL` of one key, and of a second key if the client supports that. The second key never exists, and
+    /// its name identifies this operation.
     Delete {
         #[serde(with = "text::or_none")]
         token: Option<Bytes>,
@@ -88,7 +88,7 @@ impl Action {
         Command::of(&words).expect("a valid command")
     }
 
-    /// What no other operation of the run contains.
+    /// A value that no other operation of the run contains.
     fn token(&self) -> Option<&Bytes> {
         match self {
             Self::Put { value, .. } | Self::Append { value } => Some(value),
@@ -173,17 +173,17 @@ pub struct Operation {
     #[serde(with = "text")]
     pub key: Bytes,
     pub action: Action,
-    /// What no other operation of the run contains; `None` for reads.
+    /// A value that no other operation of the run contains; `None` for reads.
     #[serde(with = "text::or_none")]
     pub token: Option<Bytes>,
     pub call: Stamp,
-    /// `None` without a reply.
+    /// The place of the return; `None` without a reply.
     pub returned: Option<Stamp>,
     /// `Unknown` without a reply.
     pub outcome: Outcome,
-    /// When it was called, in microseconds; for people.
+    /// The time of the call in microseconds. Only reports use it.
     pub call_at: Micros,
-    /// When it returned, or when it was called if it did not return.
+    /// The time of the return, or the time of the call if the operation did not return.
     pub returned_at: Micros,
 }
 
@@ -198,7 +198,7 @@ impl Operation {
     }
 }
 
-/// `c3 a1 append 3.17 = 42 (1.200000..1.210000)`.
+/// Prints, for example, `c3 a1 append 3.17 = 42 (1.200000..1.210000)`.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = |at: Micros| at as f64 / 1e6;
@@ -329,7 +329,7 @@ impl History {
         self.completed += usize::from(operation.is_complete());
     }
 
-    /// Sets the token of an operation that had none, or another one.
+    /// Sets or replaces the token of an operation.
     pub fn name(&mut self, id: OperationId, token: Bytes) {
         self.operations[id.0].token = Some(token);
     }
@@ -347,7 +347,7 @@ impl History {
         self.completed
     }
 
-    /// In the order of their calls.
+    /// All operations, in the order of their calls.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }

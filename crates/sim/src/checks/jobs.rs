@@ -1,4 +1,5 @@
-//! Elements of lists, and entries of a stream, for which clients wait: each goes to one client, or stays.
+//! Checks blocking reads of *jobs*, which are list elements or stream entries. Each job is either delivered
+//! to exactly one client or still stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +9,10 @@ use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 use crate::invariants::{Violation, violation};
 use crate::world::ClientIndex;
 
-/// The lists. Every client that waits waits for all of them.
+/// The keys of the lists. A waiting client always waits for all of these keys.
 pub const LISTS: [&str; 2] = ["jobs.0", "jobs.1"];
 
-/// The stream, whose consumers are one group.
+/// The key of the stream. Its consumers form one consumer group.
 pub const STREAM: &str = "jobs.s";
 pub const GROUP: &str = "workers";
 
@@ -19,7 +20,7 @@ fn text_of(reply: &Reply) -> Bytes {
     if let Reply::Value(value) = reply { Bytes::copy_from_slice(&value.to_bytes()) } else { Bytes::new() }
 }
 
-/// The jobs that the group has not got.
+/// The jobs that were not delivered to the consumer group.
 fn undelivered(read: &dyn Fn(&[&str]) -> Reply) -> Vec<Bytes> {
     // There is no stream if no client has used it.
     let Reply::Array(groups) = read(&["xinfo", "groups", STREAM]) else { return Vec::new() };
@@ -36,7 +37,7 @@ fn undelivered(read: &dyn Fn(&[&str]) -> Reply) -> Vec<Bytes> {
     jobs.collect()
 }
 
-/// See the module.
+/// The jobs that clients have added and received.
 #[derive(Debug, Default)]
 pub struct Jobs {
     /// Elements that were acknowledged.
@@ -56,12 +57,12 @@ impl Jobs {
         self.open += 1;
     }
 
-    /// It was told that there is nothing, so it has taken nothing.
+    /// A waiting client was told that there is no job, so it has taken none.
     pub fn has_nothing(&mut self) {
         self.open -= 1;
     }
 
-    /// It has received an element.
+    /// A waiting client has received a job.
     pub fn took(&mut self, client: ClientIndex, job: &Bytes) -> Result<(), Violation> {
         self.open -= 1;
         match self.taken.insert(job.clone(), client) {
@@ -76,7 +77,7 @@ impl Jobs {
         }
     }
 
-    /// At the end of a run.
+    /// Checks at the end of a run that the jobs are accounted for.
     pub fn check(&self, keyspace: &Keyspace) -> Result<(), Violation> {
         let mut left = BTreeSet::new();
         let limits = Limits {

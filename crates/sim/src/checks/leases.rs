@@ -1,5 +1,6 @@
-//! A key that expires, and is only set if it is missing. Each client sets it to a token of its own. As soon as one
-//! server no longer shows a token, no other server may show it: otherwise two clients could hold the lease.
+//! Checks that no two clients hold a lease at once. The lease is a key with a TTL, which each client sets to
+//! a token of its own if the key is missing. As soon as one server no longer shows a token, no other server
+//! may show that token.
 
 use std::collections::BTreeMap;
 

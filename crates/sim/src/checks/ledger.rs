@@ -1,4 +1,4 @@
-//! What each server has written, and what of it is durable. Shared by the invariants.
+//! What each server has written, and which part is durable. The invariants share this record.
 //!
 //! A *chain* is a hash over the beginning of a log. Two logs with the same chain at an index hold the same
 //! entries up to it. So comparing two prefixes takes one comparison.
@@ -79,7 +79,7 @@ impl LogModel {
         self.base.0.index
     }
 
-    /// In ascending order.
+    /// The memberships in the log, in ascending order of their indexes.
     pub fn memberships(&self) -> &[(Index, Arc<Membership>)] {
         &self.memberships
     }
@@ -138,7 +138,7 @@ pub struct HostLedger {
     /// The part of the log that is certainly on disk.
     pub durable_log: LogModel,
     pub durable_hard_state: HardState,
-    /// The log of the folder that the server has lost. It may have been acknowledged.
+    /// The log of the directory that the server has lost. The server may have acknowledged these entries.
     pub lost_log: LogModel,
     unsynced: VecDeque<Written>,
 }
@@ -191,20 +191,20 @@ impl Ledger {
         }
     }
 
-    /// A server has lost its folder.
+    /// A server has lost its data directory.
     pub fn wiped(&mut self, host: HostIndex) {
         let ledger = &mut self.hosts[host];
         *ledger = HostLedger { lost_log: std::mem::take(&mut ledger.durable_log), ..HostLedger::default() };
     }
 
-    /// A server returns to an older copy of its folder.
+    /// A server returns to an older copy of its data directory.
     pub fn put_back(&mut self, host: HostIndex, was: HostLedger) {
         let ledger = &mut self.hosts[host];
         *ledger = HostLedger { lost_log: std::mem::take(&mut ledger.durable_log), ..was };
     }
 
-    /// A server starts from this state. It must consist of everything durable, and possibly the first of the
-    /// later writes, in order.
+    /// A server starts from this state. The state must consist of everything durable, and possibly a prefix
+    /// of the later writes, in order.
     pub fn restarted(
         &mut self,
         host: HostIndex,
@@ -260,7 +260,7 @@ fn apply(log: &mut LogModel, hard_state: &mut HardState, written: &Written) {
     }
 }
 
-/// Whether `found` is the durable log followed by the first of the unsynced writes. The last of those may be
+/// Whether `found` is the durable log followed by a prefix of the unsynced writes. The last of those may be
 /// incomplete, because a large write consists of several records.
 fn matches(
     ledger: &HostLedger,

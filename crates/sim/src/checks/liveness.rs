@@ -23,7 +23,7 @@ pub const ELECTION_TIMEOUT: Micros = 500 * MS;
 /// Time limit for the cluster to serve again.
 const SERVES_WITHIN: Micros = 10 * ELECTION_TIMEOUT;
 
-/// How long one server that is not a member can delay a client: it waits for a leader.
+/// How long a server that is not a member can delay a client, while that server waits for a leader.
 const LOOKS_ELSEWHERE: Micros = 3 * SECOND;
 
 /// How long clients continue without faults.
@@ -34,11 +34,11 @@ const DRAINS_WITHIN: Micros = 25 * SECOND;
 
 /// Time limit for all servers to reach the same state.
 const CONVERGES_WITHIN: Micros = 10 * SECOND;
-/// What each entry that a server applies again after a start adds to that.
+/// What each entry that a server replays after a start adds to [`CONVERGES_WITHIN`].
 const CONVERGES_WITHIN_PER_ENTRY: Micros = MS / 4;
 
 impl World {
-    /// From the end of the faults to the last check. Returns how long it took until the cluster served.
+    /// Runs from the end of the faults to the last check. Returns how long it took until the cluster served.
     pub fn recover(&mut self) -> Result<Micros, Violation> {
         self.heal();
         let healed = self.now();

@@ -1,4 +1,5 @@
-//! One server has no memory left. The data must stop growing on all of them, and grow again when that server has room, or is dead.
+//! Checks a cluster in which one server has no memory left. The data must stop growing on all servers, and
+//! grow again when that server has free memory or is dead.
 
 use quorate_keyspace::view::FULL_DISK;
 use quorate_raft::{Payload, Term};
@@ -20,7 +21,7 @@ impl World {
         self.probe(|probe| probe.ask_at(voters));
         self.fall_ill(Degradation::NoMemoryLeft, ailing, others[0]);
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
-        // The next leader must know it, too.
+        // The next leader must know of the shortage, too.
         if let Some(leader) = self.leading().filter(|leader| *leader != ailing) {
             self.tell_to_stop(leader);
         }
@@ -52,7 +53,8 @@ impl World {
         Ok(())
     }
 
-    /// Single writes exceed the limit, and so do sessions. No leader may take that for the next limit.
+    /// Checks that the memory limit does not rise. Single writes and sessions can exceed the limit, and no
+    /// leader may take the resulting size as the next limit.
     fn check_that_limit_stays(&mut self, ailing: HostIndex) -> Result<(), Violation> {
         for _ in 0..WATCHED_SECONDS {
             let before = self.latest_memory_limit();
@@ -69,7 +71,8 @@ impl World {
         Ok(())
     }
 
-    /// The term of the leader, and the limit in its last entry. `None` before it has applied one of its own.
+    /// The term of the leader, and the limit in its last entry. `None` before the leader has applied an entry
+    /// of its own term.
     fn latest_memory_limit(&self) -> Option<(Term, u64)> {
         let leader = self.hosts[self.leading()?].process.as_ref()?.replica.raft()?;
         let Payload::Data(payload) = &leader.entry(leader.last().index)?.payload else { return None };

@@ -6,18 +6,20 @@ use crate::world::World;
 use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// An election fits into this, but not the replay of a long log.
+/// The longest time without an accepted write. An election fits into it, but the replay of a long log does
+/// not.
 const UNSERVED_MAX: Micros = 4 * SECOND;
-/// How long a step of a server takes that applies one entry, at most.
+/// The longest duration of a step in which a server applies one entry.
 const SLOW_STEP: Micros = 8 * MS;
-/// How long the longest log takes at the beginning, at most. Clients go on writing meanwhile, so that slow steps and a long log
-/// would make each replay twice as long as the one before.
+/// The longest time that the replay of the longest log may take when the rolling restart begins. Clients keep
+/// writing, so slow steps and a long log would make each replay twice as long as the previous replay.
 const REPLAY_MAX: Micros = 20 * SECOND;
 /// The longest pause of a client before its next operation.
 pub(super) const QUIET_PAUSE: Micros = 300 * MS;
 /// Time limit for a server with an empty log.
 const READY_WITHIN: Micros = 120 * SECOND;
-/// What each entry of its log adds to that. Clients write while it applies them, so it takes longer than one step.
+/// What each entry of the log adds to [`READY_WITHIN`]. Clients write during the replay, so an entry costs
+/// more than one step.
 const READY_WITHIN_PER_ENTRY: Micros = 2 * SLOW_STEP;
 
 impl World {
@@ -27,7 +29,7 @@ impl World {
         let host = &mut self.options.host;
         let steps = (host.wake_min, host.wake_max);
         (host.wake_min, host.wake_max) = (step / 2, step);
-        // One that has fallen behind catches up only if the others have less to do than they could.
+        // A server that has fallen behind catches up only if the load is below the cluster's capacity.
         self.workload.calm_down(QUIET_PAUSE);
         self.probe(|probe| probe.ask_at(voters));
         self.run_until(self.now() + READY_WITHIN, |world| world.unserved(0).is_none())?;
@@ -36,7 +38,8 @@ impl World {
             self.crash_for_a_while(*host, false);
             self.serve_until("is ready", limit, |world| world.is_ready(*host) || world.hosts[*host].is_gone)?;
             if self.hosts[*host].is_gone {
-                // It has found damage on its disk, and must not start. An operator replaces it before the next one restarts.
+                // The server has found damage on its disk, and must not start. An operator would replace it
+                // before the next restart.
                 break;
             }
         }
@@ -47,7 +50,7 @@ impl World {
         Ok(())
     }
 
-    /// What the server says before the next one restarts.
+    /// Whether the server reports that it is ready, so that the next server may restart.
     fn is_ready(&self, host: HostIndex) -> bool {
         self.hosts[host].process.as_ref().is_some_and(|process| process.replica.has_caught_up())
     }

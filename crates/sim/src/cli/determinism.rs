@@ -11,7 +11,7 @@ use quorate_sim::run::run;
 /// The run that is ahead hands over its trace in blocks of this many bytes.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// How many blocks it can be ahead.
+/// How many blocks that run can be ahead of the other run.
 const BLOCKS_AHEAD: usize = 4;
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ fn run_into(seed: u64, to: impl Write + 'static) {
     run(seed, Trace::streamed(to).with_all());
 }
 
-/// Runs both and compares their lines. Each run writes a line with a single call.
+/// Runs both closures and compares their lines. Each run writes a line with a single call.
 #[expect(clippy::disallowed_methods, reason = "two runs, one thread each")]
 fn run_both(first: impl FnOnce(Ahead) + Send, second: impl FnOnce(Behind)) -> Found {
     let (sender, receiver) = sync_channel(BLOCKS_AHEAD);

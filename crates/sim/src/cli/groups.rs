@@ -1,4 +1,4 @@
-//! `quorate-sim groups`.
+//! `quorate-sim groups`: runs seeds of a sharded cluster.
 
 use std::io;
 

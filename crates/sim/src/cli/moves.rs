@@ -1,10 +1,10 @@
-//! `quorate-sim moves`.
+//! `quorate-sim moves`: runs seeds of migrations.
 
 use std::io;
 
 use quorate_sim::migrations::{self, BUGS, SHARED_BUGS, Summary};
 
-/// Returns false if a seed fails. `is_shared`: two old servers compete for the same databases.
+/// Returns false if a seed fails. `is_shared`: two sources compete for the same databases.
 pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bool) -> io::Result<bool> {
     let run = if is_shared { migrations::run_shared } else { migrations::run };
     let mut all = Summary::default();

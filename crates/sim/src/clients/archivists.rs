@@ -1,7 +1,9 @@
-//! A program that archives the log: it asks one server after the other for the entries behind those that it has. Together they must be
-//! the committed log, with everything that was committed before the latest complete answer was requested.
+//! Simulates an archiver, which fetches the log piece by piece from changing servers, and checks that the
+//! pieces together are the committed log. The pieces must include everything that was committed before the
+//! archiver requested its latest complete reply.
 //!
-//! It also reports its progress. Now and then it stops, and the operator tells the cluster to forget the archive.
+//! The archiver (`Archivist` in the code) also reports its progress. Now and then it stops, and the operator
+//! tells the cluster to forget the archive.
 
 mod reports;
 
@@ -21,17 +23,17 @@ use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 use reports::{Reports, check_forgotten};
 
-/// How long it waits for a reply; longer than a server keeps a request open.
+/// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
 /// The longest pause between two requests.
 const PAUSE_MAX: Micros = 100 * MS;
 /// The most bytes to ask for.
 const PIECE_BYTES_MAX: u64 = 8 << 10;
-/// The probability that it goes on with another server.
+/// The probability that the archiver switches to another server.
 const MOVES_ON: f64 = 0.1;
-/// Each run chooses one of these as the longest time for which the archive goes on without an end.
+/// Each run chooses one of these values as the longest time until the operator ends the archive.
 const LIFETIMES_MAX: [Micros; 2] = [SECOND, 30 * SECOND];
-/// The longest time from the end of the archive until it goes on.
+/// The longest time from the end of the archive until the archiver resumes.
 const ENDED_MAX: Micros = SECOND;
 
 #[derive(Debug)]
@@ -39,7 +41,7 @@ pub struct Archivist {
     client: ClientIndex,
     prng: Prng,
     hosts: u64,
-    /// What it has.
+    /// The last entry that the archiver has.
     last: Position,
     chain: Chain,
     connection: Option<u64>,
@@ -48,14 +50,14 @@ pub struct Archivist {
     lifetime_max: Micros,
     /// When the operator ends the archive next.
     ends_at: Micros,
-    /// The cluster has forgotten the archive, and the archivist is silent until then.
+    /// The cluster has forgotten the archive, and the archiver sends nothing until this time.
     silent_until: Option<Micros>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Question {
     Log,
-    /// A write that shows that the server has passed on the report before it.
+    /// A write whose acknowledgement shows that the server has forwarded the preceding report.
     Round,
     Forget,
     /// The first request after the silence. It reports nothing, like an archiver that has just started.
@@ -67,7 +69,7 @@ struct Asked {
     question: Question,
     tag: u64,
     at: Micros,
-    /// The commit index at that time.
+    /// The commit index when the request was sent.
     committed: Index,
 }
 
@@ -157,7 +159,7 @@ impl Archivist {
     fn follow_report(&mut self, world: &mut World, connection: u64) {
         if world.now() >= self.ends_at {
             self.ends_at = world.now() + self.prng.between(MS, self.lifetime_max);
-            // Through another server, the command can overtake the report.
+            // If the command goes through another server, it can overtake the report.
             world.hang_up(connection);
             self.connection = None;
             self.ask(world, Question::Forget, Operation::Write(LoggedWrite::ForgetArchive));
@@ -171,7 +173,8 @@ impl Archivist {
             return violation("archive", format!("a piece of the log is {values:?}"));
         };
         if word == "gone" {
-            // No server may have more in memory. A real archive needs a snapshot then.
+            // The servers may no longer have the next entries in memory. A real archive needs a snapshot
+            // then.
             if last.index > self.last.index {
                 let Some(chain) = world.invariants.committed.chain_at(last.index) else {
                     return violation(

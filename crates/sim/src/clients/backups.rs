@@ -1,6 +1,7 @@
-//! A client that takes backups in pieces, from any server and over connections that break. Sometimes it dies
-//! in the middle. Each complete backup must equal the state that the log produces at its index, and include
-//! everything that was committed before the request.
+//! Simulates a client that takes backups, and checks each backup against the log. The client downloads a
+//! backup in pieces, from any server and over connections that break, and sometimes dies in the middle. Each
+//! complete backup must equal the state that the log produces at its index, and include everything that was
+//! committed before the request.
 
 use quorate_keyspace::Reply as Data;
 use quorate_raft::{Index, Position, Term};
@@ -16,7 +17,7 @@ use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// How long it waits for a reply; longer than a server keeps a request open.
+/// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
 /// The longest pause between two requests. The pause between two backups can be [`PAUSES_BETWEEN_MAX`] times
 /// longer.
@@ -24,7 +25,7 @@ const PAUSE_MAX: Micros = 100 * MS;
 const PAUSES_BETWEEN_MAX: u64 = 40;
 /// The most bytes in one piece.
 const PIECE_BYTES_MAX: u64 = 8 << 10;
-/// The probability that it dies before a request.
+/// The probability that the client dies before a request.
 const DEATH: f64 = 0.01;
 
 #[derive(Debug)]
@@ -40,9 +41,9 @@ pub struct BackupTaker {
 
 #[derive(Debug)]
 enum Stage {
-    /// It has not asked for a backup.
+    /// The client has not asked for a backup.
     Resting,
-    /// It has asked for a backup when everything up to this index was committed.
+    /// The client has asked for a backup. At that time, everything up to this index was committed.
     Begun {
         committed: Index,
     },
@@ -107,7 +108,7 @@ impl BackupTaker {
         };
         let call = match &self.stage {
             Stage::Resting => {
-                // Everything that a client knows by now was committed before.
+                // Everything that any client has seen until now is committed, so the backup must include it.
                 self.stage = Stage::Begun { committed: world.invariants.committed.index() };
                 BackupCall::Begin
             }
@@ -185,8 +186,8 @@ impl BackupTaker {
 }
 
 impl Reading {
-    /// The backup must equal the state of the simulator's own machine at this index. If the disk of its
-    /// server has rotted meanwhile, the damage must be detectable.
+    /// The backup must equal the state of the simulator's own state machine at this index. If the disk of its
+    /// server has had a bit flip meanwhile, the damage must be detectable.
     fn check(self, world: &mut World, client: ClientIndex, host: HostIndex) -> Result<(), Violation> {
         let Self { committed, position, cluster, bytes, .. } = self;
         let wrong =

@@ -1,5 +1,6 @@
-//! A Clerk on simulated connections, one to each server. The Clerk itself is the real state machine of the
-//! client library.
+//! Simulates an application that reads and writes keys through a Clerk, and records each call in the history,
+//! which is checked for linearizability and exactly-once execution. The Clerk is the real state machine of
+//! the client library, with one simulated connection to each server.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -42,7 +43,7 @@ pub struct ClerkClient {
     next_call_ms: u64,
     /// When the Clerk wants to be woken.
     wake_at_ms: Option<u64>,
-    /// When it will be woken.
+    /// The time of the scheduled wake-up.
     scheduled_ms: u64,
     connections: BTreeMap<HostIndex, u64>,
     attempts: BTreeMap<(u64, u64), (AttemptId, Question)>,
@@ -221,7 +222,8 @@ impl ClerkClient {
         if deletes.iter().any(|id| world.history.get(*id).token.as_ref() == Some(&name)) {
             return;
         }
-        // A deletion that was sent in another session is sent again in this one; it never ran in the other.
+        // A deletion that was sent in another session is sent again in this session, because it never ran in
+        // the other session.
         let session = session_in(&name);
         let is_named_here = |id: &OperationId| {
             world.history.get(*id).token.as_ref().is_some_and(|token| session_in(token) == session)
@@ -279,7 +281,7 @@ impl ClerkClient {
 
 fn host_named(server: &str) -> HostIndex {
     let digits: String = server.chars().filter(char::is_ascii_digit).collect();
-    // "n3:1"
+    // An address looks like "n3:1".
     digits[..1].parse::<usize>().expect("a server of this simulation") - 1
 }
 
@@ -306,7 +308,8 @@ pub fn operation(key: &Bytes, action: &Action) -> client::Operation {
     }
 }
 
-/// The operation that a server makes of a Clerk's request; `None` if it answers without its replica.
+/// Translates a Clerk's request as a server does. The operation is `None` if the server answers without its
+/// replica.
 fn translated(request: &client::Request) -> (Question, Option<Operation>) {
     match request {
         client::Request::OpenSession { ttl_ms } => {
@@ -344,7 +347,7 @@ fn session_of(session: &client::SessionId) -> Option<SessionId> {
     std::str::from_utf8(&session.0).ok()?.parse().ok()
 }
 
-/// What a Clerk reads in a server's reply.
+/// Translates a server's reply into the response that a Clerk reads.
 fn response(question: Question, reply: &Reply) -> client::Response {
     let reply = match (question, reply) {
         (_, Reply::Error(error)) => {

@@ -1,5 +1,6 @@
-//! A reader that rebuilds all keys from the feed of changes, on any server. Together with the changes, it reads some of the keys, which must
-//! be as it believes.
+//! Simulates a client that rebuilds all keys from the change feed of any server, and checks that its copy
+//! equals the real keys. With each batch of changes, the client also reads some keys and compares them. (This
+//! `Follower` follows the change feed; it is not the Raft role.)
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,12 +26,12 @@ struct Known {
     expires: bool,
 }
 
-/// See the module.
+/// The reader of the change feed, with its copy of the keys.
 #[derive(Debug, Default)]
 pub(super) struct Follower {
-    /// The last change that it knows; empty before the first one.
+    /// The last change that the reader knows; empty before the first one.
     position: String,
-    /// Changes were lost, so it has to ask for the names of all keys.
+    /// Changes were lost, so the reader has to ask for the names of all keys.
     has_lost: bool,
     /// `None` for a key that has to be read again.
     keys: BTreeMap<Key, Option<Known>>,
@@ -39,11 +40,11 @@ pub(super) struct Follower {
 /// The question that has no answer yet.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The changes, the names of all keys, and these keys. There can be more changes.
+    /// The changes, the names of all keys, and the values of the keys in `compared`. More changes may remain.
     Changes { compared: Vec<Key>, count: Option<u64> },
     /// The names of all keys, because changes were lost.
     Names,
-    /// These keys, to know them again.
+    /// The values of these keys, which the reader no longer knows.
     Keys(Vec<Key>),
 }
 
@@ -108,7 +109,7 @@ impl Follower {
                     match known {
                         Some((is_string, value)) => {
                             let content = value.to_bytes().into_owned();
-                            // Perhaps it expires: the changes do not say so again.
+                            // The key may have a TTL, which the change feed does not report again.
                             self.keys.insert(key, Some(Known { is_string, content, expires: true }));
                         }
                         None => drop(self.keys.remove(&key)),
@@ -176,7 +177,7 @@ impl Follower {
         }
         for (key, value) in values {
             let Some(Some(known)) = self.keys.get(key) else { continue };
-            // It can have got another type, or have expired.
+            // The key may have changed its type, or may have expired.
             let is_other =
                 matches!(value, Data::Nil | Data::Error(CommandError::Plain(ErrorText::WrongType)));
             if !is_other && bytes_of(value) != known.content {

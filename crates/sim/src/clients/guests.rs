@@ -1,7 +1,8 @@
-//! An administrator who gives permissions and takes them away, and a guest who uses them through any server.
+//! Simulates an administrator who grants and revokes the permissions of a user (the *guest*), and checks that
+//! a revocation holds on every server.
 //!
-//! After the administrator has learned that the permissions are gone, the guest must not read anything, and its key must
-//! never change again: not even by a write that was sent before.
+//! After the revocation is acknowledged, the guest must not read anything, and the guest's key must never
+//! change again, not even by a write that was sent earlier.
 
 use std::collections::VecDeque;
 
@@ -43,10 +44,11 @@ pub struct GuestClient {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Stage {
-    /// The permissions are to be given.
+    /// The permissions are not granted yet.
     New,
     Allowed,
-    /// The permissions are gone. The key had this value when it was first read, and is to be read as often again.
+    /// The permissions are revoked. Holds the value that the key had at the first read, and how many reads
+    /// remain.
     Gone {
         value: Option<Data>,
         reads: u32,

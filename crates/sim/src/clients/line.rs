@@ -1,4 +1,5 @@
-//! What an application has behind the proxy: a connection that never ends, because a [`Relay`] continues it on other servers.
+//! Simulates an application's connection through the proxy. The connection never ends, because a real
+//! [`Relay`] continues it on other servers. `relayed.rs` sends the commands and checks the replies.
 
 use std::mem::take;
 
@@ -18,7 +19,7 @@ use crate::world::{ClientIndex, Phase, World};
 /// How long a server may be silent.
 const PATIENCE: Micros = 5 * SECOND;
 
-/// See the module.
+/// An application's connection, with its relay and the relay's current connection to a server.
 #[derive(Debug)]
 pub(super) struct Line {
     client: ClientIndex,
@@ -122,7 +123,8 @@ impl Line {
         let was_over = self.relay.is_over();
         self.relay.give_up(&mut out);
         if self.relay.is_over() && !was_over {
-            // A setting was given up, so the application is disconnected, and connects again.
+            // The relay gave up on a command that sets connection state, so the application is disconnected,
+            // and connects again.
             self.relay = Relay::new(self.prng.between(2, 20));
         }
         answers.append(&mut out.client);
@@ -155,7 +157,8 @@ impl Line {
         out.client
     }
 
-    /// The same, but the relay believes that the server has crashed, which may be wrong.
+    /// Ends the connection like `lost`, but the relay believes that the server has crashed, which may be
+    /// wrong.
     pub(super) fn crashed(&mut self, connection: u64) -> Vec<Answer<Frame>> {
         if self.connection != Some(connection) || is_on("dead-servers-blamed") {
             return self.lost(connection);
@@ -209,7 +212,8 @@ impl Line {
             if let Err(Leave(reason)) = result {
                 world.hang_up(connection);
                 answers.extend(self.lost(connection));
-                // If the cluster was founded without its level, connections have no sessions until an operator raises it.
+                // If the cluster was founded at a format level without sessions for connections, there are
+                // none until an operator raises the level.
                 if world.phase == Phase::Draining && reason.ends_with(b"the level yet") {
                     answers.extend(self.give_up(world));
                 }
@@ -242,7 +246,7 @@ impl Line {
 }
 
 impl Bugs {
-    /// Deliberate bugs of a relay, in what it sends.
+    /// Applies the deliberate bugs of a relay to a command that the relay sends.
     fn spoil(&mut self, words: &mut Vec<String>) {
         let mut is_left_out = false;
         if words[0] == "SESSION" && words[1] == "USE" {
@@ -283,7 +287,7 @@ fn split(bytes: &mut BytesMut) -> Vec<Vec<String>> {
     commands
 }
 
-/// The same commands after a change.
+/// The commands in `bytes`, each after `change` was applied to it.
 fn replaced(bytes: &mut BytesMut, change: impl Fn(&mut Vec<String>)) -> BytesMut {
     let mut changed = BytesMut::new();
     for mut words in split(bytes) {

@@ -1,4 +1,4 @@
-//! Each subscriber gets a part of all messages without gaps.
+//! Checks that each subscriber receives a contiguous part of all published messages, without gaps.
 
 use quorate_resp::Frame;
 
@@ -9,7 +9,8 @@ use crate::world::{ClientIndex, World};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Messages {
     None,
-    /// The next message is one of the first ones that are not older than the subscription: at most this place in the order of all.
+    /// The next message is not known yet. Its place in the order of all messages is at most this one, so that
+    /// no message since the subscription is missed.
     FromAtMost(usize),
     /// The next message is the one at this place.
     From(usize),
@@ -31,7 +32,7 @@ impl Messages {
         let text = text.as_text().cloned().unwrap_or_default();
         let all = world.effects().map_or(&[][..], |effects| effects.published());
         let is_it = |at: &usize| all.get(*at).is_some_and(|message| message.text == text);
-        // All messages are different.
+        // Every message is unique, so its content identifies its place.
         let at = match self {
             Self::From(next) => Some(*next).filter(is_it),
             Self::FromAtMost(last) => (0..=*last).rev().find(is_it),

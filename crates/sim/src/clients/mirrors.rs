@@ -1,5 +1,6 @@
-//! The same elements in a list, a hash, a set and a sorted set. Transactions add and remove them, so all four always have the same
-//! size. Beside them, random members leave another set, and must be the same ones on all servers.
+//! Simulates transactions that add and remove the same elements in a list, a hash, a set and a sorted set,
+//! and checks that all four collections always have the same size. The workload also removes random members
+//! from a second set, and all servers must choose the same members.
 
 use quorate_keyspace::{Call, Command, Keyspace, Record, Reply as Data, Transaction};
 

@@ -1,5 +1,22 @@
-//! All clients of a run: Clerks, plain connections that pipeline, clients with transactions, guests with changing
-//! permissions, visitors, regulars and relayed clients that speak the protocol of Redis, and clients that take backups.
+//! The simulated clients of a run. Each file has one workload, often with checks of its own.
+//!
+//! | file | workload |
+//! |---|---|
+//! | `workload` | draws the operations of Clerks and pipelines |
+//! | `clerks` | reads and writes through a Clerk, with sessions and retries |
+//! | `pipelines` | pipelined commands on a plain connection, without retries |
+//! | `transactions` | transactions, scripts, `WATCH` and keys with a TTL |
+//! | `mirrors` | transactions that keep four collections equal |
+//! | `followers` | a copy of all keys, built from the change feed |
+//! | `guests` | a user whose permissions are granted and revoked |
+//! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
+//! | `regulars` | a Redis client with a session, which retries on other servers |
+//! | `relayed`, `line` | an application behind the proxy, and its connection |
+//! | `messages` | the check of the messages that a subscriber receives |
+//! | `backups` | downloads of backups |
+//! | `archivists` | an archiver that fetches the log |
+//! | `movers` | an import, and an application that writes too early |
+//! | `probes` | repeated writes that show whether a server serves |
 
 pub mod archivists;
 pub mod backups;
@@ -126,7 +143,7 @@ impl Client {
             Self::Transactions(client) => client.forget(),
             Self::Guests(client) => client.forget(world),
             Self::Visitor(client) => client.forget(),
-            // Its commands must have run once, so it is never replaced.
+            // These clients are never replaced: their checks need to follow each command to its end.
             Self::Regular(_)
             | Self::Relayed(_)
             | Self::Mover(_)
@@ -158,7 +175,7 @@ impl Client {
                 client.answered(world, connection, reply);
                 Ok(())
             }
-            // They get bytes.
+            // These clients receive bytes instead of replies.
             Self::Visitor(_) | Self::Regular(_) | Self::Relayed(_) | Self::Acting => Ok(()),
         }
     }
@@ -216,12 +233,12 @@ impl Client {
         }
     }
 
-    /// Whether it waits for no reply.
+    /// Whether the client waits for no reply.
     pub fn is_idle(&self) -> bool {
         match self {
             Self::Clerk(clerk) => clerk.is_idle(),
             Self::Pipelined(pipelined) => pipelined.is_idle(),
-            // Nobody needs the reply.
+            // No check needs the replies of these clients.
             Self::Backups(_)
             | Self::Transactions(_)
             | Self::Guests(_)

@@ -1,7 +1,9 @@
-//! A program that copies a running server, and an application that cannot wait for the end.
+//! Simulates an import from a running source, and checks that the import's keys do not expire early and that
+//! no other client can write to its database. An application tries to write there before the import has
+//! ended.
 //!
-//! The stream of the old server arrives late: a key gets a deadline that has passed, and the command that prolongs its life comes later. The key
-//! must still be there. Until the import ends, no one else may change its database.
+//! The replication stream of the source arrives late: a key gets a deadline that has already passed, and the
+//! command that extends the deadline comes later. The key must still exist then.
 
 use quorate_keyspace::{Command, Reply as Data};
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
@@ -17,9 +19,9 @@ use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// No other client of the simulator uses it.
+/// The database of the import. No other client of the simulator uses it.
 const DATABASE: u8 = 13;
-/// How long it waits for a reply; longer than a server keeps a request open.
+/// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
 /// The deadline that arrives late, and the one after it, in milliseconds since 1970.
 const PAST: &str = "1";
@@ -46,16 +48,16 @@ pub struct Mover {
     intrusions: Vec<(u64, u64)>,
 }
 
-/// What it asks next.
+/// The next request of the import.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
     Open,
-    /// Applications have perhaps written there since the last import.
+    /// Empty the database, because applications may have written there since the last import.
     Empty,
     Begin,
-    /// If it has begun in an earlier session.
+    /// Join the import, if it began in an earlier session.
     Join,
-    /// The key gets a value, a deadline, and a later one.
+    /// The key gets a value, then a deadline that has passed, then a later deadline.
     Set,
     Expire,
     Prolong,
@@ -113,7 +115,7 @@ impl Mover {
         self.asked = world.ask(connection, operation).map(|tag| (tag, now));
     }
 
-    /// The same request as before, if that has no answer.
+    /// The next request. If the previous request got no reply, this is a retry of it.
     fn next(&self) -> Operation {
         let key = format!("moved.{}.{}", self.number, self.copied);
         match (self.stage, self.session) {
@@ -203,9 +205,9 @@ impl Mover {
                 self.copied += 1;
                 self.goes_on(if self.copied.is_multiple_of(KEYS) { Stage::End } else { Stage::Set });
             }
-            // Its session has ended, too.
+            // The import's session has ended, too.
             (Stage::End, Reply::Data(_)) => (self.number, self.stage) = (self.number + 1, Stage::Open),
-            // Its session has ended, or memory is full.
+            // The import's session has ended, or memory is full.
             (_, Reply::Error(_)) => self.stage = Stage::Open,
             _ => {}
         }

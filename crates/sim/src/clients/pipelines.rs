@@ -1,5 +1,6 @@
-//! A plain client: one connection to one server, and commands without waiting for replies. If the connection
-//! breaks, the outcome of the open commands is unknown, and they are never sent again.
+//! Simulates a plain client that pipelines commands on one connection, and records them in the history, which
+//! is checked for linearizability and for the order within the connection. If the connection breaks, the
+//! outcome of the open commands is unknown, and they are never sent again.
 
 use std::collections::VecDeque;
 
@@ -81,7 +82,7 @@ impl PipelinedClient {
         }
     }
 
-    /// Sends this at once, to this server if there is no connection yet.
+    /// Sends an operation at once. Connects to `host` if there is no connection yet.
     pub(crate) fn submit(&mut self, world: &mut World, host: HostIndex, key: Bytes, action: Action) {
         let connection = match self.connection {
             Some(connection) => connection,

@@ -1,4 +1,5 @@
-//! A client of each server that must be served: it adds data through that server again and again.
+//! Simulates one client per server that writes again and again, so that checks can tell whether each server
+//! accepts writes that add data.
 
 use std::collections::BTreeMap;
 
@@ -36,12 +37,12 @@ impl ProbeClient {
         Self { client, probes: BTreeMap::new(), refused_at: 0 }
     }
 
-    /// From now on, these servers are asked.
+    /// From now on, the probes write through these servers.
     pub(crate) fn ask_at(&mut self, hosts: &[HostIndex]) {
         self.probes = hosts.iter().map(|host| (*host, Probe::default())).collect();
     }
 
-    /// One of these servers that has not added data since then, and its latest refusal.
+    /// One of these servers that has accepted no write since the given time, and its latest refusal.
     pub(crate) fn unserved(
         &self,
         since: Micros,
@@ -52,7 +53,7 @@ impl ProbeClient {
         late.map(|(host, probe)| (*host, probe.refusal.clone().unwrap_or_else(|| "no answer".to_owned())))
     }
 
-    /// When any of them has added data; 0 if none has.
+    /// When a server last accepted a write of a probe; 0 if none has.
     pub(crate) fn last_served(&self) -> Micros {
         self.probes.values().filter_map(|probe| probe.served_at).max().unwrap_or_default()
     }

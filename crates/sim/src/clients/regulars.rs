@@ -1,5 +1,6 @@
-//! A client that speaks the protocol of Redis, as the Rust client does: its [`Conversation`] continues on another connection when one has
-//! ended, and sends the commands that may have no answer again, as they are. Each of them must have run once.
+//! Simulates a Redis client with a session that retries on other servers, and checks that each command runs
+//! exactly once. As in the Rust client, a [`Conversation`] continues on a new connection when the old
+//! connection has ended, and resends unanswered commands unchanged.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::conversation::{Conversation, Received};
@@ -18,12 +19,12 @@ use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// How long it waits for all answers to what it has sent; longer than it waits for an element.
+/// How long the client waits for all outstanding replies; longer than a blocking read waits.
 const PATIENCE: Micros = 5 * SECOND;
-/// The longest time for which it waits for an element, in milliseconds.
+/// The longest timeout of a blocking read, in milliseconds.
 const WAIT_MS_MAX: u64 = 1_500;
 
-/// See the module.
+/// A Redis client with a session, which retries its commands on other connections.
 #[derive(Debug)]
 pub struct Regular {
     client: ClientIndex,
@@ -37,17 +38,18 @@ pub struct Regular {
     sent_at: Micros,
     patience: Micros,
     jobs: u64,
-    /// Whether it has created the group of consumers, or found that it exists.
+    /// Whether the client has created the consumer group, or found that it exists.
     has_group: bool,
-    /// Its own counter of each pair, unless it has lost count.
+    /// The value of the client's own counter in each pair; `None` if the client no longer knows it.
     counted: [Option<i64>; SUMS.len()],
 }
 
-/// What its commands are for.
+/// The purpose of the commands in flight.
 #[derive(Debug)]
 enum Goal {
     Nothing,
-    /// The answer to the last command contains the value of its own counter of this pair, perhaps in a transaction.
+    /// The answer to the last command contains the value of the client's own counter of this pair, perhaps in
+    /// a transaction.
     Count(usize),
     /// Adds elements.
     Push(Vec<String>),
@@ -55,7 +57,7 @@ enum Goal {
     Take,
     /// Waits for an entry of the stream.
     Consume,
-    /// Creates the group of consumers.
+    /// Creates the consumer group.
     Group,
     /// Reads the watched counter.
     Watch,
@@ -117,7 +119,7 @@ impl Regular {
         }
     }
 
-    /// Whether all its commands have run.
+    /// Whether all commands of the client have run.
     pub(crate) fn is_idle(&self) -> bool {
         self.conversation.is_idle()
     }
@@ -152,7 +154,7 @@ impl Regular {
                 (Goal::Count(0), vec![words(&["get", &own]), words(&["eval", script, "2", counted, &own])])
             }
             3 => {
-                // Fewer than are taken, so that clients wait.
+                // Add fewer jobs than clients take, so that clients have to wait.
                 let count = self.prng.between(1, 2);
                 let jobs: Vec<String> =
                     (1..=count).map(|job| format!("{}.{}", self.client, self.jobs + job)).collect();
@@ -232,7 +234,8 @@ impl Regular {
         let mut answers = match received {
             Received::Nothing => return Ok(()),
             Received::Answers { answers, .. } => answers,
-            // If the cluster was founded without its level, connections have no sessions until an operator raises it.
+            // If the cluster was founded at a format level without sessions for connections, there are none
+            // until an operator raises the level.
             Received::Unavailable(error)
                 if world.phase == Phase::Draining && error.ends_with(b"the level yet") =>
             {
@@ -294,7 +297,8 @@ impl Regular {
         Ok(())
     }
 
-    /// Its own counter was increased, or nothing has happened because a watched key has changed.
+    /// Checks the reply to an increment: either the client's own counter has increased, or nothing has
+    /// happened because a watched key changed.
     fn count(&mut self, pair: usize, answer: &Frame) -> Result<(), Violation> {
         if pair == 1 && *answer == Frame::Null {
             return Ok(());
@@ -311,7 +315,7 @@ impl Regular {
         Ok(())
     }
 
-    /// It cannot know whether its last commands have run.
+    /// Starts over, because the client cannot know whether its last commands have run.
     fn begin_again(&mut self, world: &mut World) {
         self.hang_up(world);
         self.conversation.give_up();

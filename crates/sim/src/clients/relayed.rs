@@ -1,6 +1,9 @@
-//! An application behind the proxy. It knows the answers to its commands in advance, because its counters are its own: each increment has run
-//! once, in the database that it has chosen. It also listens to messages, keeps a value until it hears of a change, and waits for entries that
-//! are newer than its command.
+//! Simulates an application behind the proxy, and checks that each of its increments runs exactly once, in
+//! the database that it selected. No other client writes its counters, so the application knows each reply in
+//! advance.
+//!
+//! The application also subscribes to messages, caches a value until the cluster invalidates it, and blocks
+//! for stream entries that are newer than its command.
 
 use std::collections::VecDeque;
 
@@ -20,31 +23,31 @@ use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::subscribers::NEWS;
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// Databases and keys in which it counts.
+/// The number of databases, and of keys in each, that hold the application's counters.
 const DATABASES: u64 = 2;
 const KEYS: u64 = 2;
 
-/// See the module.
+/// An application behind the proxy, with the replies that it expects.
 #[derive(Debug)]
 pub struct Relayed {
     client: ClientIndex,
     hosts: u64,
     prng: Prng,
     line: Line,
-    /// Adds the entries that the first one waits for.
+    /// A second connection, which adds the entries that the first connection waits for.
     other: Line,
     role: Role,
     /// What the next answers must be.
     expected: VecDeque<Expected>,
     begun_at: Micros,
     counters: [Counter; (DATABASES * KEYS) as usize],
-    /// `None` if that is not certain.
+    /// The selected database; `None` if the selection is not certain.
     database: Option<u64>,
     entries: u64,
     has_added: bool,
-    /// The cluster reports changes of the value that it keeps.
+    /// The cluster reports changes of the cached value.
     is_tracked: bool,
-    /// Found when it could not be reported.
+    /// A violation that was found at a point where it could not be returned.
     violation: Option<Violation>,
 }
 
@@ -52,7 +55,7 @@ pub struct Relayed {
 enum Role {
     Counts,
     Listens(Messages),
-    /// The value that it keeps.
+    /// The application caches this value.
     Keeps(Option<i64>),
 }
 
@@ -69,9 +72,10 @@ enum Expected {
     },
     /// The entry that is added after the command.
     Entry,
-    /// A counter that others increase, to keep it.
+    /// The value of a counter that other clients increase. The application caches it.
     Keep,
-    /// Anything. When that counter was at least this, the answer comes after the message that the kept value is old.
+    /// Any reply. The counter had at least this value when the command was sent, so the invalidation of an
+    /// older cached value must arrive first.
     Refresh(i64),
 }
 
@@ -107,7 +111,7 @@ impl Relayed {
         }
     }
 
-    /// Whether it has all answers.
+    /// Whether the application has all replies.
     pub(crate) fn is_idle(&self) -> bool {
         self.expected.is_empty() && self.violation.is_none()
     }
@@ -120,7 +124,7 @@ impl Relayed {
         self.check_later(world, answers);
         self.other.tend(world, true);
         if self.line.relay().is_over() && matches!(self.role, Role::Listens(_)) {
-            // It was disconnected, because it has missed messages.
+            // The application was disconnected, because it has missed messages.
             self.line = Line::new(self.client, self.hosts, self.prng.fork());
             self.expected.clear();
             if is_on("missed-messages-forgiven") {
@@ -188,7 +192,7 @@ impl Relayed {
                 self.expect(world, Expected::Next(counter(chosen)), &["incr", &name]);
             }
             1 => {
-                // The choice holds for the rest of the transaction, and after it.
+                // The selection of the database holds for the rest of the transaction, and after it.
                 self.database = Some(chosen);
                 self.expect(world, Expected::Text("OK"), &["multi"]);
                 for words in [&["select", &chosen_text], &["incr", &name], &["incr", &name]] {
@@ -259,7 +263,8 @@ impl Relayed {
 
     pub(crate) fn lost(&mut self, world: &World, connection: u64) {
         self.other.lost(connection);
-        // Some of these servers are well, so commands are stopped that have run, or are still on their way.
+        // Some of the servers that are taken for crashed are healthy. So the relay stops commands that have
+        // run, or are still on their way.
         let is_crash = connection.is_multiple_of(2);
         let answers = if is_crash { self.line.crashed(connection) } else { self.line.lost(connection) };
         self.check_later(world, answers);
@@ -353,7 +358,7 @@ fn has_not_run(error: &[u8]) -> bool {
 }
 
 impl Expected {
-    /// What it does to a counter.
+    /// The counter that the command increments, and how often.
     fn increments(&self) -> Option<(usize, i64)> {
         match self {
             Self::Next(counter) => Some((*counter, 1)),

@@ -1,15 +1,17 @@
-//! A client that uses transactions, `WATCH`, counters and keys with lifetimes. Its checks need no search: each
-//! read must show a state that all complete transactions together could have produced.
+//! Simulates a client that uses transactions, `WATCH`, scripts and keys with a TTL, and checks that
+//! transactions are atomic and isolated. The checks need no search: each read must show a state that complete
+//! transactions could have produced.
 //!
-//! - A transaction increments a common counter and the client's own one. So the common counter is always the sum
-//!   of the others.
-//! - The same with a common counter that is read, increased here, and set in a transaction that watches it. A
-//!   lost update would make it smaller than the sum.
-//! - The same in a script, which sometimes exceeds its budget after the first increment. What it stores also depends on the order
-//!   of a table and on a random number.
-//! - The same elements are in a list, a hash, a set and a sorted set. See `mirrors.rs`.
-//! - It follows the changes of all keys. See `followers.rs`.
-//! - Clients compete for a lease: a key that is only set if it is missing, and that expires. See [`crate::checks::leases`].
+//! - A transaction increments a shared counter and the client's own counter. So the shared counter is always
+//!   the sum of the clients' counters.
+//! - A second shared counter is read, increased in the client, and set in a transaction that watches it. A
+//!   lost update would make this counter smaller than the sum.
+//! - A script increments a third pair of counters, and sometimes exceeds its budget after the first
+//!   increment. What the script stores also depends on the order of a table and on a random number.
+//! - A list, a hash, a set and a sorted set hold the same elements (`mirrors.rs`).
+//! - The client follows the change feed of all keys (`followers.rs`).
+//! - Clients compete for a lease: a key with a TTL that is only set if it is missing
+//!   ([`crate::checks::leases`]).
 
 use std::collections::VecDeque;
 
@@ -27,18 +29,18 @@ use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// How long it waits for a reply; longer than a server keeps a request open.
+/// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
-/// The longest lifetime of a lease or a cached value, in milliseconds.
+/// The longest TTL of a lease or a cached value, in milliseconds.
 const LIFETIME_MS_MAX: u64 = 1_500;
 /// Keys of the cache. Its values fill the memory, so that keys must be evicted.
 const CACHE_KEYS: u64 = 50;
 
 const LEASE: &str = "lease";
-/// Pairs of a common counter and the beginning of the clients' own ones.
+/// For each kind of counter: the key of the shared counter, and the prefix of the clients' own keys.
 pub(super) const SUMS: [(&str, &str); 3] =
     [("counted", "counted."), ("watched", "watched."), (SCRIPTED, "scripted.")];
-/// The common counter of the scripts.
+/// The shared counter of the scripts.
 pub(crate) const SCRIPTED: &str = "scripted";
 /// Increments two counters.
 const SCRIPT: &str = "
@@ -152,7 +154,7 @@ impl TransactionClient {
                 self.write(world, Command::Single(script));
             }
             2 | 3 => {
-                // In one go, so that both reads may be answered in the middle of an entry.
+                // Send both reads together, so that they may be answered in the middle of an entry.
                 if self.prng.chance(0.5) {
                     self.write(world, self.count());
                 }
@@ -195,7 +197,7 @@ impl TransactionClient {
         }
     }
 
-    /// Increments the first common counter and the client's own one.
+    /// Increments the first shared counter and the client's own counter.
     fn count(&self) -> Command {
         let (common, own) = SUMS[0];
         transaction(

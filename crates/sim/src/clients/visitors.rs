@@ -1,6 +1,8 @@
-//! A client that speaks the protocol of Redis, so that its commands go through the client side of a server. It waits for elements of
-//! lists, receives messages, runs transactions that watch a key, keeps a value in its own memory until it hears of a change, or adds entries
-//! to a stream, again and again until it has an answer.
+//! Simulates a Redis client without a session, to check the server's frontend: blocking reads, subscriptions,
+//! `WATCH`, client-side caching and idempotent stream writes.
+//!
+//! The client waits for list elements, receives messages, runs transactions that watch a key, caches a value
+//! until the server invalidates it, or retries a stream entry until it gets a reply.
 
 use std::collections::VecDeque;
 
@@ -19,14 +21,15 @@ use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::subscribers::NEWS;
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// How long it waits for an answer; longer than a server keeps a request open, and than it waits for an element.
+/// How long the client waits for a reply; longer than a server keeps a request open, and than a blocking read
+/// waits.
 const PATIENCE: Micros = 14 * SECOND;
-/// For how long it pauses the writes of a server's clients.
+/// For how many milliseconds the client pauses the writes of a server's clients.
 const PAUSE_MS: &str = "50";
-/// The longest time for which it waits for an element, in milliseconds.
+/// The longest timeout of a blocking read, in milliseconds.
 const WAIT_MS_MAX: u64 = 2_000;
 
-/// See the module.
+/// A Redis client without a session.
 #[derive(Debug)]
 pub struct Visitor {
     client: ClientIndex,
@@ -38,14 +41,14 @@ pub struct Visitor {
     /// Commands without an answer, and when each was sent.
     asked: VecDeque<(Question, Micros)>,
     jobs: u64,
-    /// The entries that it has sent, …
+    /// How many stream entries the client has sent.
     events: u64,
-    /// … and whether the last one has no answer.
+    /// The last stream entry got no reply, so the client retries it.
     sends_again: bool,
     messages: Messages,
-    /// The value that it keeps, if it is such a client.
+    /// The cached value; `None` if this client does not cache.
     cache: Option<Option<i64>>,
-    /// The last number that a key of its own was set to.
+    /// The last number to which the client set its own key.
     own: i64,
 }
 
@@ -62,13 +65,14 @@ enum Question {
     /// The watched counter.
     Watched,
     Subscribe,
-    /// A counter, to keep it.
+    /// Reads a counter, to cache it.
     Keep,
-    /// Sets a key of its own to this number.
+    /// Sets the client's own key to this number.
     Set(i64),
-    /// That key.
+    /// Reads the client's own key.
     Own,
-    /// Anything. When the counter was at least this, the answer comes after the message that the kept one is old.
+    /// Any reply. The counter had at least this value when the command was sent, so the invalidation of an
+    /// older cached value must arrive first.
     Refresh(i64),
 }
 
@@ -271,7 +275,7 @@ impl Visitor {
                     return violation("client-side caching", details);
                 }
             }
-            // An error, or nothing follows.
+            // The reply is an error, or there is nothing to check.
             _ => {}
         }
         Ok(())

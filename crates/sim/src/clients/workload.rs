@@ -1,5 +1,6 @@
-//! The operations of the clients. They use few keys, some of them only for appends. Every write carries a
-//! unique token, so that a lost, duplicated or misplaced effect is visible.
+//! Draws the operations of Clerks and pipelines, for the history checks. The operations use few keys, and
+//! some keys are only for appends. Every write carries a unique token, so that a lost, duplicated or
+//! misplaced effect is visible.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;
@@ -36,7 +37,7 @@ impl Workload {
         Self { options, prng, appends, tokens: 0 }
     }
 
-    /// Clients wait longer from now on, if they did not already.
+    /// Raises the longest pause between operations to `think_max`, unless it is longer already.
     pub(crate) fn calm_down(&mut self, think_max: u64) {
         self.options.think_max = self.options.think_max.max(think_max);
     }

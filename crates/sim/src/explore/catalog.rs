@@ -22,7 +22,7 @@ pub(super) type Names = [u32; RENAMINGS.len()];
 pub(super) enum Event {
     Act(Act),
     Deliver(u32),
-    /// A message to it is lost.
+    /// A message to the node is lost.
     Lose(u32),
 }
 

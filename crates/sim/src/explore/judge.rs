@@ -138,7 +138,7 @@ impl History {
         Ok(())
     }
 
-    /// Everything as numbers.
+    /// The history as a list of numbers, with the node ids renamed.
     pub(super) fn words(&self, rename: &dyn Fn(NodeId) -> NodeId) -> Vec<u64> {
         let mut words = vec![self.leaders.len() as u64];
         words.extend(self.leaders.iter().map(|leader| leader.map_or(0, |id| rename(id).get())));

@@ -1,5 +1,5 @@
-//! One node with its disk and its queued writes, and the effect of one event on it. It knows neither other
-//! nodes nor earlier events.
+//! One node with its disk and its queued writes, and the effect of one event on it. This module knows neither
+//! other nodes nor earlier events.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -104,7 +104,7 @@ pub(super) struct Local {
     pub(super) node: Node,
     pub(super) disk: Disk,
     pub(super) pending: VecDeque<Persist>,
-    /// The snapshot that it was told to request last.
+    /// The snapshot that the node was told to request last.
     fetched: Option<Position>,
 }
 
@@ -272,7 +272,7 @@ impl Local {
         Ok(outcome)
     }
 
-    /// Everything that affects its future, as numbers.
+    /// Everything that affects the node's future behaviour, as a list of numbers.
     pub(super) fn words(&self, rename: &dyn Fn(NodeId) -> NodeId) -> Vec<u64> {
         let mut words = self.node.encode_state(rename);
         words.extend(hard_state_words(self.disk.hard_state, rename));
@@ -344,10 +344,10 @@ impl Packet {
         match self.message.body {
             Body::PreVoteReply { .. } | Body::VoteReply { granted: false } => durable >= term,
             Body::VoteReply { granted: true } => durable >= term && !asks(Role::Candidate),
-            // It only shows that the sender is alive, which matters only if time passes.
+            // This reply only shows that the sender is alive, which matters only if time passes.
             Body::HeartbeatReply { round: Round(0), .. } if bounds.heartbeats == 0 => durable >= term,
-            // The first heartbeat of a term asks for the clock. Everything else is in the append that leaves with it,
-            // so this search assumes that it is lost.
+            // The first heartbeat of a term asks for the clock. Everything else is in the append that leaves
+            // with it, so this search assumes that the heartbeat is lost.
             Body::Heartbeat { round: Round(0), commit: Index::ZERO } if bounds.heartbeats == 0 => true,
             // A candidate may still become leader, and may get a reply in this term to a request from the
             // previous one.

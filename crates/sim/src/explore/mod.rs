@@ -1,7 +1,8 @@
 //! Exhaustive search: three real `quorate_raft::Node`s, and **every** order in which timeouts, messages,
 //! syncs, crashes and proposals can happen within bounds. `world` draws single random runs; this module tries
-//! all of them, but only for elections and replication. By hand, up to 7 million states (three terms) were explored without a violation.
-//! Figure 8 of the Raft paper takes four terms; the seeds reach it.
+//! all of them, but only for elections and replication. In searches that were started by hand, up to 7
+//! million states (three terms) were explored without a violation. Figure 8 of the Raft paper takes four
+//! terms; the seeds reach it.
 //!
 //! # Events
 //!
@@ -145,7 +146,7 @@ pub fn run(bounds: &Bounds) -> Report {
     search::search(bounds, None)
 }
 
-/// The same with a deliberate bug.
+/// Searches all states within the bounds, with a deliberate bug switched on.
 pub fn run_sabotaged(bounds: &Bounds, sabotage: Sabotage) -> Report {
     search::search(bounds, Some(sabotage))
 }

@@ -1,4 +1,4 @@
-//! The decoders of the Redis protocol, with any bytes in pieces of any size.
+//! Fuzzes the decoders of the Redis protocol with arbitrary bytes, in pieces of any size.
 
 use std::fmt::Debug;
 

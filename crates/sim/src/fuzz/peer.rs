@@ -1,5 +1,5 @@
-//! Messages of other servers to a member of a cluster: any bytes with a correct checksum. Both other servers
-//! are hostile.
+//! Fuzzes a server with messages from other servers: arbitrary bytes with a correct checksum. Both other
+//! servers are hostile.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Recovery from a data folder with any content, or from a valid folder that was changed.
+//! Fuzzes recovery, from a data directory with arbitrary content or from a valid data directory that was
+//! changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ const IDENTITY_FILE: &str = "identity";
 const CHANGES_MAX: usize = 8;
 const STEPS_MAX: u8 = 48;
 
-/// Opens a folder with any bytes, or a valid folder with changes, with or without correct checksums. Recovery
-/// must return a state that was really written, with everything that the intact part proves to be synced, and
-/// the log must be usable.
+/// Opens a directory with any bytes, or a valid directory with changes, with or without correct checksums.
+/// Recovery must return a state that was really written, with everything that the intact part proves to be
+/// synced, and the log must be usable.
 pub fn recovery(data: &[u8]) {
     let mut input = Input(data);
     match input.byte() % 4 {
@@ -118,7 +119,7 @@ fn arbitrary(input: &mut Input<'_>) {
     }
 }
 
-/// A valid folder with malicious changes: every checksum is correct.
+/// A valid directory with malicious changes: every checksum is correct.
 fn forged(input: &mut Input<'_>) {
     let written = Written::by(input);
     change(&written.disk, input);
@@ -132,7 +133,7 @@ fn forged(input: &mut Input<'_>) {
     }
 }
 
-/// A valid folder with the changes that damaged media cause.
+/// A valid directory with the changes that damaged media cause.
 fn changed(input: &mut Input<'_>) {
     let written = Written::by(input);
     let before = contents(&written.disk);

@@ -1,5 +1,5 @@
-//! The content of a snapshot: any bytes with correct checksums. The digest is corrected, so that a valid
-//! state is really used.
+//! Fuzzes the loading of a snapshot: arbitrary content with correct checksums. The target corrects the
+//! digest, so that a valid state is really loaded and used.
 
 use bytes::Bytes;
 use quorate_keyspace::Command;

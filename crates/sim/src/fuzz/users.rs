@@ -1,4 +1,4 @@
-//! Any rules for users: each change either fails or leaves users that a snapshot keeps.
+//! Fuzzes the rules of users: each change either fails, or leaves users that survive a snapshot.
 
 use bytes::Bytes;
 use quorate_keyspace::Command;

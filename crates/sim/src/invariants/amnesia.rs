@@ -1,7 +1,7 @@
-//! A server with an empty folder, or with an older copy of its folder, has forgotten its promises. So no
-//! other server may count its replies (thesis §3.8), unless a membership names its new folder. And no server
-//! that remembers its promises is refused. (A server may wrongly consider itself removed for a while;
-//! [`crate::checks::liveness`] checks that it serves in the end.)
+//! A server with an empty data directory, or with an older copy of its data directory, has forgotten its
+//! promises. So no other server may count its replies (thesis §3.8), unless a membership names its new
+//! directory. And no server that remembers its promises is refused. (A server may wrongly consider itself
+//! removed for a while; [`crate::checks::liveness`] checks that it serves in the end.)
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct Counted {
     from: HostIndex,
     incarnation: Incarnation,
     start: Boot,
-    /// Whether a membership of this step names this folder.
+    /// Whether a membership of this step names this directory.
     is_named: bool,
 }
 
@@ -62,7 +62,8 @@ pub fn look(
     Ok(seen.collect())
 }
 
-/// No server counts replies from a server that has forgotten its promises, or the other way round.
+/// No server counts replies from a server that has forgotten its promises, and such a server counts no
+/// replies from a server that remembers.
 pub fn check(hosts: &[Host], host: HostIndex, counted: &[Counted]) -> Result<(), Violation> {
     // Followers ignore replies. Late ones belong to the previous process, which remembered its promises.
     let raft =

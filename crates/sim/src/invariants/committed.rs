@@ -2,7 +2,7 @@
 //! them committed (Raft paper §5.3, §5.4; thesis §3.6, §3.8).
 //!
 //! A write is acknowledged only after it is committed. So this also checks that acknowledged writes are
-//! durable, at the earliest possible moment.
+//! durable, as early as possible.
 
 use std::sync::Arc;
 
@@ -55,15 +55,17 @@ impl Committed {
             };
             self.chains.push(chain);
         }
-        // A membership decides about its own entry and about the entries up to the next membership. (That one
-        // may already be in the log, because a leader appends it in the step in which this one is committed.)
+        // A membership decides about its own entry and about the entries up to the next membership. (The next
+        // membership may already be in the log, because a leader appends it in the step in which the previous
+        // membership is committed.)
         let fresh = log.memberships().iter().filter(|(index, _)| *index > before && *index <= view.commit);
         for (index, membership) in fresh {
             self.check_decided(view, *index, &[membership], ledger, members)?;
         }
         let mut may_decide = members.latest_of_log(log, view.commit);
         if view.role != Role::Leader {
-            // The leader has committed it first, possibly by a membership after the end of this log.
+            // The leader has committed the entry first, possibly under a membership that lies after the end
+            // of this log.
             may_decide.extend(members.to_count(ledger));
         }
         self.check_decided(view, view.commit, &may_decide, ledger, members)

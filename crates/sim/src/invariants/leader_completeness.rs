@@ -47,7 +47,8 @@ impl LeaderCompleteness {
             Ok(at) => self.committed[at].1 = self.committed[at].1.max(view.commit),
             Err(at) => {
                 let before = at.checked_sub(1).map_or(Index::ZERO, |at| self.committed[at].1);
-                // Everything that it knew as committed when it was elected was committed in an earlier term.
+                // Everything that the leader knew as committed when it was elected was committed in an
+                // earlier term.
                 self.committed.insert(at, (view.term, before.max(view.commit)));
             }
         }

@@ -2,7 +2,8 @@
 //! common voter; a leader has at most one uncommitted change; each server uses the latest membership of its
 //! snapshot and log; and leadership is transferred only to a server with the complete log.
 //!
-//! A voter is an id **and** the data folder named for it. The same id with a new folder is a different voter.
+//! A voter is an id **and** the data directory named for it. The same id with a new directory is a different
+//! voter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,17 +18,17 @@ use crate::checks::ledger::{HostLedger, Ledger, LogModel};
 use crate::world::host::{host_of, node_id};
 use crate::world::network::HostIndex;
 
-/// The id of a voter and its folder.
+/// The id of a voter and its data directory.
 type Voter = (NodeId, Option<u64>);
 
 #[derive(Debug)]
 pub struct Members {
     founding: Arc<Membership>,
-    /// In ascending order.
+    /// The committed memberships, in ascending order of their indexes.
     committed: Vec<(Index, Arc<Membership>)>,
-    /// Committed or not.
+    /// All memberships that were written, committed or not.
     written: Vec<Arc<Membership>>,
-    /// The position of each of them.
+    /// The position of each written membership.
     seen: BTreeSet<Position>,
     /// The membership that has just ended a joint configuration, and the term of its entry.
     settled: Option<(Term, Arc<Membership>)>,
@@ -40,14 +41,14 @@ impl Members {
         Self { founding, committed: Vec::new(), written, seen: BTreeSet::new(), settled: None }
     }
 
-    /// The cluster is founded, and the folders of its members are known.
+    /// The cluster is founded, and the directories of its members are known.
     pub fn founded(&mut self, membership: &Membership) {
         if self.committed.is_empty() {
             self.founding = Arc::new(membership.clone());
         }
     }
 
-    /// The founding one first.
+    /// All memberships that were written, beginning with the founding membership.
     pub fn written(&self) -> &[Arc<Membership>] {
         &self.written
     }
@@ -170,7 +171,7 @@ impl Members {
         violation("membership", details)
     }
 
-    /// Whether all majorities that this membership needs hold something.
+    /// Whether `holds` is true for a majority of each set of voters in this membership.
     pub fn decides(&self, membership: &Membership, holds: impl Fn(HostIndex) -> bool) -> bool {
         components(membership)
             .iter()
@@ -192,7 +193,8 @@ pub fn hands_over(
     let log = &ledger.host(host).log;
     let HostLedger { durable_log, lost_log, durable_hard_state, .. } = ledger.host(host_of(envelope.to));
     let chain = log.chain_at(last.index);
-    // At the time of the transfer. Since then it may have followed a later leader or lost its folder.
+    // The target must have held the log at the time of the transfer. Since then it may have followed a later
+    // leader or lost its data directory.
     let holds = |other: &LogModel| other.last().index >= last.index && other.holds(last.index, chain);
     if durable_hard_state.term > *term || holds(durable_log) || holds(lost_log) {
         return Ok(());

@@ -4,8 +4,7 @@
 //! |---|---|
 //! | `election_safety` | one leader per term (thesis, figure 3.2) |
 //! | `log_matching` | one position identifies one entry and everything before it (thesis, figure 3.2) |
-//! | `leader_completeness` | a leader holds everything that was committed before its term (thesis, figure
-//! 3.2) |
+//! | `leader_completeness` | a leader holds everything that was committed before its term (thesis, figure 3.2) |
 //! | `committed` | committed entries never change and are on the disks of a majority (thesis §3.6) |
 //! | `state_machine` | equal applied indexes, equal states (thesis, figure 3.2) |
 //! | `false_alarm` | no correct server is reported as different |
@@ -13,10 +12,10 @@
 //! | `monotonic` | commit index, applied index, term and vote never go back (thesis §3.8) |
 //! | `promise` | votes, acknowledgements and terms are durable before they are sent (thesis §3.8) |
 //! | `recovery` | a disk returns everything that was synced (thesis §3.8) |
-//! | `replicated_time` | passes as true time does, so no deadline is early or late |
-//! | `time_handover` | a leader does not leave the cluster with the only knowledge of that time |
-//! | `amnesia` | no server counts replies of a server that has lost its folder |
-//! | `steady` | no election without a reason; a slow disk is none |
+//! | `replicated_time` | replicated time passes as true time does, so no deadline is early or late |
+//! | `time_handover` | a leader does not leave the cluster while it alone knows the replicated time |
+//! | `amnesia` | no server counts replies of a server that has lost its data directory |
+//! | `steady` | no election without a reason; a slow disk is no reason |
 //! | `answered` | every request gets a reply in time |
 //! | `exactly_once` | every acknowledged write takes effect once (thesis §6.3) |
 //! | `connection_order` | commands of a connection take effect in the order sent |
@@ -100,7 +99,7 @@ impl View {
     }
 }
 
-/// `n2@5 leader commit=9 applied=8`, as in the traces.
+/// Prints `n2@5 leader commit=9 applied=8`, as in the traces.
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, role, term, commit, applied, last, digest: _ } = self;

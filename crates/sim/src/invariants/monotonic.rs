@@ -1,6 +1,6 @@
 //! Commit index, applied index and term never go back while a process lives. Term and vote never go back on a
-//! disk: the next write has a higher term, or the same term and the same vote, or a vote where there was none
-//! (Raft paper, figure 2; thesis §3.8).
+//! disk: the next write has a higher term, or the same term and the same vote, or the term's first vote (Raft
+//! paper, figure 2; thesis §3.8).
 
 use quorate_raft::HardState;
 

@@ -21,8 +21,8 @@ pub fn check(host: HostIndex, ledger: &HostLedger, envelope: &PeerEnvelope) -> R
             (!stands).then(|| format!("a vote for itself in term {term}"))
         }
         Body::Appended { matched } => {
-            // At the time of the promise. A later leader may have replaced the entry since then, in a later
-            // term.
+            // The disk must have held the entry at the time of the promise. A later leader may have replaced
+            // the entry since then, in a later term.
             let holds = ledger.durable_log.last().index >= *matched || durable.term > *term;
             let stands = durable.term >= *term && holds;
             (!stands).then(|| format!("an acknowledgement up to {matched} in term {term}"))

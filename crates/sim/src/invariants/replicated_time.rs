@@ -1,6 +1,6 @@
-//! Replicated time passes as true time does, whatever the wall clocks show. So no deadline is early, and none is late by more
-//! than an election and the drift of one clock: a deadline is a timestamp plus a lifetime. Wall clocks may slow the time
-//! down a little, but never speed it up.
+//! Replicated time passes as true time does, whatever the wall clocks show. So no deadline is early, and none
+//! is late by more than an election and the drift of one clock: a deadline is a timestamp plus a TTL. Wall
+//! clocks may slow the time down a little, but never speed it up.
 //!
 //! The exception: if a majority of the servers has just started, only the wall clocks know for how long they were off. Then
 //! the time may jump, but not beyond what a majority of these clocks has reached, so that one clock that is years ahead
@@ -28,28 +28,30 @@ const COMPARED_MS: u64 = 2 * TICK_MS;
 /// How late a new leader may continue, besides the time for which the latest entry was on its way.
 const ELECTION: Micros = 1_000 * MS;
 
-/// See the module.
+/// Compares the timestamps of committed entries with true time and with the servers' wall clocks.
 #[derive(Debug)]
 pub struct ReplicatedTime {
-    /// The most by which the servers' steady clocks differ from true time, in microseconds per second.
+    /// The most by which the servers' monotonic clocks differ from true time, in microseconds per second.
     drift_ppm: u64,
-    /// The latest time that each server's wall clock has shown, and when. It goes on while the server is off. A clock can jump back, but its
-    /// earlier time may already have been sent.
+    /// The latest time that each server's wall clock has shown, and when. A clock keeps running while the
+    /// server is off. A clock can jump back, but its earlier time may already have been sent.
     shown: Vec<(u64, Micros)>,
     /// Each server's wall clock at its last step: the time that it reports to a leader. 0 before its first one.
     stepped_ms: Vec<u64>,
     /// The servers that know how much time has passed since the latest entry.
     knows: Vec<bool>,
-    /// Whether a majority does not know it.
+    /// Whether a majority does not know the elapsed time.
     is_unknown: bool,
-    /// When a majority last did not know it.
+    /// When a majority last did not know the elapsed time.
     unknown_at: Micros,
     /// The terms since the latest timestamp.
     terms: BTreeMap<Term, Began>,
-    /// When each uncommitted entry was written first, by its leader in the step that made it, and when last, by another server.
+    /// For each uncommitted entry: when its leader wrote it, in the step that created the entry, and when
+    /// another server last wrote it.
     made: BTreeMap<Position, (Micros, Micros)>,
     latest: Option<Stamp>,
-    /// The lowest difference between replicated and true time so far, the latter at its fastest.
+    /// The lowest value of replicated time minus true time that was seen. True time counts here as the
+    /// fastest clock measures it.
     lowest_lead: i64,
 }
 
@@ -65,7 +67,7 @@ struct Began {
 struct Stamp {
     position: Position,
     made: Micros,
-    /// When the last server wrote it so far.
+    /// When a server last wrote the entry.
     arrived: Micros,
     stamp_ms: u64,
 }
@@ -86,7 +88,7 @@ impl ReplicatedTime {
         }
     }
 
-    /// The steady clocks of the servers drift by this much, in microseconds per second.
+    /// The monotonic clocks of the servers drift by this much, in microseconds per second.
     pub fn drifts_by(&mut self, ppm: u64) {
         self.drift_ppm = ppm;
     }
@@ -109,7 +111,8 @@ impl ReplicatedTime {
         self.terms.values_mut().for_each(|began| began.lowest_ms = wall_ms.min(began.lowest_ms));
     }
 
-    /// Whether this server knows how much time has passed since the latest entry. One that has just started does not.
+    /// Records whether this server knows how much time has passed since the latest entry. A server that has
+    /// just started does not know.
     pub fn knows(&mut self, host: HostIndex, knows: bool, now: Micros, members: &Members) {
         let is_lost = |knows: &[bool], membership: &Membership| {
             membership.reached(|id| knows.get(host_of(id)).is_none_or(|knows| !knows))
@@ -150,7 +153,8 @@ impl ReplicatedTime {
     /// # Errors
     /// If the replicated time was faster or slower than it may be.
     pub fn stamped(&mut self, position: Position, stamp_ms: u64, members: &Members) -> Result<(), Violation> {
-        // Leaders that have written no timestamps since the latest one may have asked the wall clocks. The time continues from theirs.
+        // Leaders that have written no timestamps since the latest one may have asked the wall clocks. The
+        // time continues from the time that those leaders chose.
         let latest = self.latest.map_or(Position::default(), |latest| latest.position);
         // An entry of an earlier term with a higher index is lost.
         let is_since = |other: &Position| latest < *other && other.index <= position.index;
@@ -209,8 +213,9 @@ impl ReplicatedTime {
         Ok(())
     }
 
-    /// The time goes on as before, or has jumped to one that the wall clocks of a majority have reached. Some membership must
-    /// have had such a majority: time continues from an earlier one, even if the clocks of newer members are behind.
+    /// Checks that the time continues as before, or has jumped to a value that the wall clocks of a majority
+    /// have reached. Some membership must have had such a majority: time continues from an earlier
+    /// membership, even if the clocks of newer members are behind.
     fn check_wall_clocks(
         &self,
         stamp: Stamp,
@@ -227,8 +232,8 @@ impl ReplicatedTime {
             .iter()
             .map(|members| members.reached(|id| self.latest_shown(host_of(id), made)));
         let reached_ms = reached.max().unwrap_or_default();
-        // A leader that has stopped before a write asks the wall clocks long before its next entry. Its steady clock may have been fast
-        // since then, and the clocks of the majority slow.
+        // A leader that has stopped before a write asks the wall clocks long before its next entry. Its
+        // monotonic clock may have been fast since then, and the clocks of the majority slow.
         let drifted_ms = made.saturating_sub(began.at) * 2 * self.drift_ppm / 1_000_000 / MS;
         if stamp_ms > continued_ms.max(reached_ms + COMPARED_MS + drifted_ms) {
             let details = format!(

@@ -9,7 +9,7 @@ use super::{View, Violation, violation};
 
 #[derive(Debug, Default)]
 pub struct StateMachineSafety {
-    /// The first one belongs to entry 1.
+    /// The digest after each entry, beginning with entry 1.
     digests: Vec<u64>,
 }
 

@@ -7,11 +7,11 @@ use super::{View, Violation, violation};
 use crate::run::options::{FaultOptions, Options};
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// A new leader may still be replaced for so long, because of earlier events.
+/// A new leader may still be replaced during this time, because of earlier events.
 const SETTLED_AFTER: Micros = 2 * SECOND;
 /// A step that waits longer for the processor can cause an election.
 const WAKE_MAX: Micros = 5 * MS;
-/// So can a message that takes longer.
+/// A message that takes longer can cause an election.
 const DELAY_MAX: Micros = 20 * MS;
 /// Broken links are harmless if they are this rare on average. Otherwise both links of a leader may break at
 /// once.
@@ -63,7 +63,7 @@ fn has_no_reason(options: &Options) -> bool {
         slow_disk: faults.slow_disk,
         clock_jump: faults.clock_jump,
         link_reset: faults.link_reset.filter(|every| *every >= RESETS_APART),
-        // And these are not faults.
+        // These options are not faults.
         clock_jump_ms: faults.clock_jump_ms,
         lasts_min: faults.lasts_min,
         lasts_max: faults.lasts_max,

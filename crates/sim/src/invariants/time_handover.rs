@@ -12,7 +12,8 @@ use crate::world::host::{host_of, node_id};
 use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros};
 
-/// After two seconds of its term, a leader may take a follower that does not report the time for an older program, which never will.
+/// After two seconds of its term, a leader may assume that a follower which does not report the time runs an
+/// older version, and never will report it.
 const PATIENCE: Micros = 1_500 * MS;
 
 /// Which servers know the replicated time, and which have known it until when.

@@ -49,7 +49,7 @@ impl Figure {
     }
 }
 
-/// `election messages 14 (lab 30, ours 20)`.
+/// Prints, for example, `election messages 14 (lab 30, ours 20)`.
 impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, measured, lab, ours, at_least } = self;

@@ -13,9 +13,9 @@ const fn test(
     Scenario { name, servers, details, script }
 }
 
-/// One line of the list each.
+/// The tests, with one row for each.
 pub const SCENARIOS: &[Scenario] = &[
-    // This one is first, because later the process holds memory that it does not use.
+    // This test is first, because later the process holds memory that it does not use.
     test(
         "kvsrv-MemPutManyClients",
         1,
@@ -134,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         part_2d::all_crash,
     ),
     test("SnapshotInit2D", 3, "all servers crash twice after a snapshot", part_2d::init),
-    // Part 3A: 3 rounds of 5 s of load where no more is said.
+    // Part 3A: 3 rounds of 5 s of load unless the description says otherwise.
     test("Basic3A", 5, "1 client", part_3a::basic),
     test("Speed3A", 3, "1 client sends 1,000 appends one after the other", part_3a::speed),
     test("Concurrent3A", 5, "5 clients", part_3a::concurrent),

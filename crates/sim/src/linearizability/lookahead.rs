@@ -12,7 +12,7 @@ use super::ring::Ring;
 use super::values::{State, Values};
 use crate::checks::history::Stamp;
 
-/// How many replies it looks ahead.
+/// How many replies the search looks ahead.
 const ANSWERS_AHEAD: usize = 32;
 
 pub(super) struct Lookahead {

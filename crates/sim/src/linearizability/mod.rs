@@ -1,5 +1,6 @@
-//! Is there one order of a key's operations that explains every reply and respects real time? A depth-first
-//! just-in-time search with memoization (Wing & Gong 1993, Lowe 2017). It knows only the history.
+//! Checks whether the history of a key is linearizable: some order of its operations must explain every reply
+//! and respect real time. The checker is a depth-first just-in-time search with memoization (Wing & Gong
+//! 1993, Lowe 2017), and reads only the history. An operation is *open* if its outcome is unknown.
 //!
 //! The search builds an order from the front. The next operation can be any that was called before the first
 //! return among the remaining ones. These rules keep it fast and never lose an order:
@@ -11,12 +12,12 @@
 //!   (`lookahead`).
 //! - An operation with an unknown outcome is placed only if it changes the state, and only after all others
 //!   were tried, because it may never have run. Such operations are *hinted* if they lead to a value that is
-//!   seen later. The search is repeated with a growing allowance of unhinted ones in a row. It rejects a
-//!   history only if the allowance made no difference.
+//!   seen later. The search is repeated with a growing allowance of unhinted operations in a row. It rejects
+//!   a history only if the allowance made no difference.
 //! - Of open operations that are interchangeable, only the first is tried. An append that no reply shows is
 //!   preferred to one of the same length that a reply shows, if neither will be seen.
-//! - Of two branches with the same state and the same completed operations, the one that has used fewer
-//!   unknown operations can do everything that the other can.
+//! - Of two branches with the same state and the same completed operations, the branch that has used fewer
+//!   open operations can do everything that the other branch can.
 //!
 //! A caller that knows more, such as the order of the log, can suggest it as *ranks*. They only decide what
 //! is tried first, so they cannot change the result.

@@ -116,7 +116,7 @@ pub(super) enum Placed {
 
 #[derive(Debug)]
 pub(super) struct Known {
-    /// Its index in the input.
+    /// The operation's index in the input.
     pub(super) input: usize,
     pub(super) call: Stamp,
     pub(super) returned: Stamp,

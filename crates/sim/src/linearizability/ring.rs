@@ -1,4 +1,4 @@
-//! The rest of a numbered list, in order. Removing and restoring an item take constant time.
+//! The remaining items of a numbered list, in order. Removing and restoring an item take constant time.
 
 /// Items must be restored in the opposite order of their removal.
 pub(super) struct Ring {

@@ -1,4 +1,4 @@
-//! The search for an order.
+//! The depth-first search for an order of one key's operations that explains every reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 

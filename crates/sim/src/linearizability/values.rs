@@ -12,13 +12,13 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum State {
     Absent,
-    /// The values from `first` to before `end` begin with it.
+    /// The values from `first` to before `end` begin with the key's value.
     Seen {
         first: usize,
         end: usize,
         bytes: usize,
     },
-    /// No reply contains it or anything that appending could make of it.
+    /// No reply contains the key's value, or any value that appends could turn it into.
     Unseen {
         bytes: usize,
     },
@@ -32,7 +32,7 @@ impl State {
         }
     }
 
-    /// Whether the value at this index begins with it.
+    /// Whether the value at this index begins with the key's value.
     pub(super) fn leads_to(self, place: usize) -> bool {
         match self {
             Self::Seen { first, end, .. } => (first..end).contains(&place),
@@ -55,7 +55,7 @@ impl Values {
         self.0.len()
     }
 
-    /// Its index in the list.
+    /// The index of `value` in the list.
     pub(super) fn place(&self, value: &Bytes) -> usize {
         self.0.binary_search(value).expect("every answered value is in the list")
     }
@@ -87,7 +87,7 @@ impl Values {
         if bytes.is_empty() {
             return true;
         }
-        // A value that the next one begins with needs no search of its own.
+        // If the next value begins with this value, a search in the next value covers both.
         let longest = |at: usize| self.0.get(at + 1).is_none_or(|next| !next.starts_with(&self.0[at]));
         (0..self.0.len())
             .filter(|at| longest(*at))

@@ -1,4 +1,5 @@
-//! Applications write unique numbers on the side that accepts them, and remember those that are confirmed.
+//! Simulated applications, which write unique numbers to the side that accepts writes, and remember the
+//! confirmed numbers.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use super::old::Pair;
 #[derive(Debug, Default)]
 pub(super) struct Applications {
     last: u64,
-    /// In the old server, but no replica has it yet.
+    /// Numbers that the source has, but no replica has yet.
     open: Vec<(u64, usize)>,
     pub(super) confirmed: BTreeSet<u64>,
 }
@@ -22,7 +23,8 @@ impl Applications {
             master.log.push(number);
             self.open.push((number, master.log.len()));
         } else if master.is_paused(now_ms) && number.is_multiple_of(10) {
-            // The others give up, and ask where the database is.
+            // This write waits for the end of the pause. Other applications give up, and ask which side
+            // serves.
             master.waiting.push(number);
         } else if cluster.has_taken_over() && is_served && cluster.push(now_ms, number) {
             self.confirmed.insert(number);
@@ -51,7 +53,7 @@ impl Applications {
         });
     }
 
-    /// Their connections to the old server have ended.
+    /// The applications' connections to the source have ended.
     pub(super) fn disconnect(&mut self) {
         self.open.clear();
     }

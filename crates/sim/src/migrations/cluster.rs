@@ -1,4 +1,4 @@
-//! The cluster: its real state machine, to which every write goes at once.
+//! The cluster in a simulated migration: the real state machine, which applies every write at once.
 
 use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::view::{Context, Limits};
@@ -89,7 +89,7 @@ impl Cluster {
                     return reply;
                 }
             }
-            // The first one, or it has expired.
+            // Open a session, because there is none yet or it has expired.
             self.openings += 1;
             let node = NodeId::new(1).expect("not 0");
             let open = entry::open_gateway(node, 1, self.openings);
@@ -108,7 +108,7 @@ impl Cluster {
         self.write(now_ms, &LoggedWrite::Migration(Box::new(step)))
     }
 
-    /// The only move.
+    /// The only migration.
     pub(crate) fn state(&self) -> Option<Migration> {
         self.machine.moves().last().cloned()
     }
@@ -164,7 +164,8 @@ impl Cluster {
         )
     }
 
-    /// A run writes numbers and its position in one transaction. `replaces`: instead of all numbers before. Returns whether it still may.
+    /// A run writes numbers and its position in one transaction. With `replaces`, the numbers replace all
+    /// earlier numbers. Returns whether the run is still allowed to write.
     pub(crate) fn copy(
         &mut self,
         now_ms: u64,

@@ -1,10 +1,12 @@
-//! Moves between an old server and a cluster: commands of `quorate import` and `quorate export` that crash, sleep, come late and are repeated at every
-//! step, while applications write unique numbers on the side that accepts them.
+//! Simulates migrations between a source and a cluster, and checks that no confirmed write is lost or
+//! duplicated. The commands `quorate import` and `quorate export` crash, sleep, come late and are repeated at
+//! every step. Meanwhile, applications write unique numbers to the side that accepts writes.
 //!
-//! The order of steps is the real one ([`quorate_cutover`]), and so is the state machine of the cluster. The old server, its replica and the copying of
-//! data are simulated. After each event, at most one side may accept writes. At the end, each confirmed number is there once.
+//! The order of steps is the real one ([`quorate_cutover`]), and so is the state machine of the cluster. The
+//! source, its replica and the copying of data are simulated. After each event, at most one side may accept
+//! writes. At the end, each confirmed number is there once.
 //!
-//! A second scene ([`run_shared`]) has two old servers that compete for the same databases, and users.
+//! A second scenario ([`run_shared`]) has two sources that compete for the same databases, and users.
 
 mod applications;
 pub(crate) mod cluster;
@@ -65,11 +67,11 @@ impl fmt::Display for Violation {
 /// How much has happened in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Numbers that applications have written, and how often each side has taken over.
+    /// Numbers that applications have written, and the number of cutovers in each direction.
     pub confirmed: usize,
     pub taken_over: usize,
     pub given_back: usize,
-    /// How often a move has taken a database from another one.
+    /// How often a migration has taken a database from another migration.
     pub handed_over: usize,
 }
 
@@ -81,7 +83,7 @@ pub fn run(seed: u64) -> Result<Summary, Violation> {
     scene::Scene::new(seed).run()
 }
 
-/// Runs one seed with two old servers.
+/// Runs one seed with two sources.
 ///
 /// # Errors
 /// If a property does not hold.
@@ -94,7 +96,7 @@ pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
     hunt_in(run, bug, from)
 }
 
-/// Tries seeds with two old servers until one fails with the bug and passes without it.
+/// Tries seeds with two sources until one fails with the bug and passes without it.
 pub fn hunt_shared(bug: &'static str, from: u64) -> Option<u64> {
     hunt_in(run_shared, bug, from)
 }

@@ -1,4 +1,5 @@
-//! An old server with a replica, of which a Sentinel promotes the better one. It has as much of Redis as a move needs.
+//! A simulated source: a Redis master with a replica, and a Sentinel that promotes the better of the two. The
+//! model has only as much of Redis as a migration needs.
 
 use quorate_raft::sabotage::is_on;
 
@@ -12,17 +13,18 @@ pub(super) type ConnectionId = u64;
 pub(super) struct Server {
     /// All numbers that were written, in their order.
     pub(super) log: Vec<u64>,
-    /// Changes when another server goes on without the end of the log, or when the data is lost.
+    /// The name of the history. It changes when another server continues without the end of the log, or when
+    /// the data is lost.
     pub(super) history: u64,
-    /// The name before, and the length of the log that both share.
+    /// The previous name of the history, and the length of the log that both histories share.
     pub(super) before: Option<(u64, usize)>,
     pub(super) is_up: bool,
     pub(super) is_replica: bool,
-    /// It has followed its master since it is a replica. Otherwise, no Sentinel promotes it.
+    /// The server has followed its master since it became a replica. Otherwise, no Sentinel promotes it.
     has_followed: bool,
     pub(super) process: u64,
     paused_until_ms: u64,
-    /// `min-replicas-to-write 99`, now and in its file.
+    /// Whether `min-replicas-to-write 99` is set, in the running server and in its configuration file.
     refuses: bool,
     stored: bool,
     pub(super) connections: Vec<ConnectionId>,
@@ -43,13 +45,14 @@ impl Server {
         self.refuses || self.paused_until_ms == u64::MAX
     }
 
-    /// `can_refuse`: it has the setting. Otherwise, writes wait until it ends.
+    /// Stops accepting writes. With `can_refuse`, the server has a setting that refuses them. Otherwise,
+    /// writes wait until the server stops.
     pub(super) fn close(&mut self, now_ms: u64, can_refuse: bool) {
         self.paused_until_ms = if can_refuse { now_ms + PAUSE_MS } else { u64::MAX };
         (self.refuses, self.stored) = (can_refuse, can_refuse);
     }
 
-    /// The same for a replica, without a pause.
+    /// Makes a replica refuse writes, without a pause.
     pub(super) fn close_replica(&mut self) {
         (self.refuses, self.stored) = (true, true);
     }
@@ -62,7 +65,7 @@ impl Server {
         (self.refuses, self.stored) = (false, false);
     }
 
-    /// The pause is gone, and the settings are those of its file.
+    /// Restarts the server: the pause ends, and the settings come from its configuration file.
     pub(super) fn restart(&mut self) {
         self.process += 1;
         self.refuses = self.stored;
@@ -147,7 +150,7 @@ impl Pair {
         self.new_history(shared);
     }
 
-    /// Both come back without data.
+    /// Both servers come back without data.
     pub(super) fn lose(&mut self) {
         self.servers.iter_mut().for_each(|server| {
             server.restart();

@@ -1,4 +1,4 @@
-//! Runs of commands: what each step does to the two sides.
+//! Runs of `quorate import` and `quorate export`: what each step does to the source and to the cluster.
 
 use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run};
 use quorate_raft::sabotage::is_on;
@@ -10,7 +10,7 @@ use super::old::{ConnectionId, Pair};
 
 /// All runs copy the same server.
 const SOURCE: &str = "old:6379";
-/// How long the last change may need on the way back.
+/// How long the last change may need when migrating back.
 const LAST_CHANGE_MS: u64 = 10_000;
 
 /// Why a step has failed, and whether it may run later.
@@ -21,11 +21,11 @@ pub(super) struct Actor {
     pub(super) command: Command,
     pub(super) run: Run,
     pub(super) session: Option<SessionKey>,
-    /// The number of its last write.
+    /// The number of the run's last write.
     seq: u64,
     connection: Option<(usize, ConnectionId)>,
     process: u64,
-    /// What it has received of the old server: the name of its history, and the position.
+    /// What the run has received from the source: the name of the history, and the position.
     stream: (u64, usize),
     snapshot: Vec<u64>,
     end: usize,
@@ -39,7 +39,7 @@ pub(super) struct Actor {
 pub(super) struct Sent {
     pub(super) actor: usize,
     pub(super) act: Act,
-    /// For the cluster.
+    /// The request for the cluster, if the step has one.
     pub(super) step: Option<MigrationStep>,
 }
 
@@ -48,10 +48,10 @@ pub(super) struct Sides<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) old: &'a mut Pair,
     pub(super) now_ms: u64,
-    /// The old server has a setting that refuses writes.
+    /// The source has a setting that refuses writes.
     pub(super) can_refuse: bool,
     pub(super) next_connection: &'a mut ConnectionId,
-    /// The old server follows the cluster.
+    /// The source follows the cluster.
     pub(super) mirrors: &'a mut bool,
 }
 
@@ -73,7 +73,7 @@ impl Actor {
         }
     }
 
-    /// The position up to which it has the writes of the old server.
+    /// The position up to which the run has the writes of the source.
     pub(super) fn position(&self) -> usize {
         self.stream.1
     }
@@ -88,7 +88,7 @@ impl Actor {
         RunName { number: self.run.number(), by: by.into(), source: SOURCE.into() }
     }
 
-    /// What the cluster gets for this act. It can arrive after the run has ended.
+    /// What the cluster gets for this act. The step can arrive after the run has ended.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the other side")]
     pub(super) fn step(&self, act: Act, replaces: bool) -> Option<MigrationStep> {
         let (session, run) = (self.session?, self.name());
@@ -107,13 +107,13 @@ impl Actor {
         })
     }
 
-    /// Another sign that it lives.
+    /// A step that only tells the cluster that this run is still alive.
     pub(super) fn keepalive(&self) -> Option<MigrationStep> {
         let after = self.run.state().filter(|now| now.run == self.run.number())?.run;
         self.step(Act::Join { after }, false)
     }
 
-    /// Does what was sent. `None`: it goes on, and has no answer yet.
+    /// Executes what was sent. Returns `None` if the act is still in progress.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the other side")]
     pub(super) fn perform(&mut self, sent: &Sent, sides: &mut Sides<'_>) -> Option<Result<Answer, Failure>> {
         if let Some(step) = &sent.step {
@@ -164,7 +164,7 @@ impl Actor {
         Ok(Answer::Done)
     }
 
-    /// Only over its own connection.
+    /// Changes the source. A run can do so only over its own connection.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the other side")]
     fn change_old(&self, act: Act, sides: &mut Sides<'_>) -> Result<(), Failure> {
         let Some((place, connection)) = self.connection else {
@@ -215,7 +215,7 @@ impl Actor {
         self.end = sides.old.master().log.len();
     }
 
-    /// Whether the old server has everything since the record.
+    /// Whether the source has everything since the record.
     fn receive(&mut self, sides: &mut Sides<'_>) -> Result<bool, Failure> {
         let master = sides.old.master();
         if !master.is_up || master.is_replica {
@@ -251,7 +251,7 @@ impl Actor {
         self.write(sides, (true, &snapshot), Some(self.stream))
     }
 
-    /// Runs what the old server has written, in the same transaction as the new position.
+    /// Runs what the source has written, in the same transaction as the new position.
     fn transfer(&mut self, sides: &mut Sides<'_>) -> Result<(), Failure> {
         let master = sides.old.master();
         if !master.is_up || master.history != self.stream.0 || master.log.len() < self.stream.1 {
@@ -276,7 +276,7 @@ impl Actor {
         Ok(())
     }
 
-    /// What it does itself with an answer of the old server.
+    /// Updates the run's own state after a reply of the source.
     pub(super) fn note(&mut self, act: Act, sides: &mut Sides<'_>) {
         if act == Act::ReadEnd {
             self.read_end(sides);

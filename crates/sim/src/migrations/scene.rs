@@ -1,4 +1,4 @@
-//! The order of events of a seed, its faults, and what must hold.
+//! One seed of a simulated migration: the order of events, the faults and the checks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -13,9 +13,10 @@ use super::{Summary, Violation};
 use crate::world::prng::Prng;
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
-/// Faults and commands come for so long.
+/// How long faults and commands keep coming.
 const LASTS_MS: u64 = 300_000;
-/// After that, one command after the other must lead to one open side.
+/// Time limit after the faults. Within it, commands that run one at a time must leave one side accepting
+/// writes.
 const ENDS_MS: u64 = 300_000;
 /// For how long a step is sent again if the cluster does not answer.
 const PATIENCE_MS: u64 = 60_000;
@@ -46,13 +47,13 @@ pub(super) struct Scene {
     applications: Applications,
     actors: Vec<Actor>,
     next_connection: ConnectionId,
-    /// See [`Sides`].
+    /// The source has a setting that refuses writes.
     can_refuse: bool,
     mirrors: bool,
-    /// The cluster has no majority until then.
+    /// The cluster has no majority until this time.
     outage_until_ms: u64,
     has_lost_data: bool,
-    /// When someone has last aborted an import.
+    /// When an import was last aborted.
     aborted_ms: u64,
     trace: VecDeque<String>,
     summary: Summary,
@@ -145,7 +146,7 @@ impl Scene {
         match event {
             Event::Applications => {
                 let is_served = now_ms >= self.outage_until_ms;
-                // No one writes into an empty server.
+                // Applications do not write to a source that has lost its data.
                 if !self.is_ending() && !self.has_lost_data {
                     self.applications.write(&mut self.cluster, &mut self.old, (now_ms, is_served));
                 }
@@ -224,7 +225,8 @@ impl Scene {
                     self.outage_until_ms - self.now_ms
                 ));
             }
-            // Without a setting, a restart opens it: the command says that it must be stopped.
+            // Without that setting, a restart makes the source writable again. The command tells the operator
+            // to stop the source.
             2 | 3 if self.can_refuse || !is_closed => {
                 self.old.master().restart();
                 self.applications.disconnect();
@@ -236,7 +238,7 @@ impl Scene {
                 self.note("the replica takes the place of the old server");
             }
             6 if !self.mirrors && !self.has_lost_data && self.has_copy() => {
-                // What the copy has must survive.
+                // The numbers that the cluster has already copied must survive.
                 self.has_lost_data = true;
                 let copied: BTreeSet<u64> = self.cluster.numbers().into_iter().collect();
                 self.applications.confirmed.retain(|number| copied.contains(number));
@@ -248,7 +250,8 @@ impl Scene {
         }
     }
 
-    /// The cluster has a complete copy, the old server is the one that counts, and no one has decided to delete the copy.
+    /// The cluster has a complete copy, the source is still authoritative, and no one has decided to delete
+    /// the copy.
     fn has_copy(&self) -> bool {
         if self.now_ms < self.aborted_ms + 3 * PATIENCE_MS {
             return false;
@@ -258,12 +261,12 @@ impl Scene {
             && self.cluster.numbers().len() > 4
     }
 
-    /// Someone repeats the last command until one side is open.
+    /// Ends the faults. The operator repeats the last command until one side accepts writes.
     fn end_faults(&mut self) {
         self.outage_until_ms = 0;
         for actor in &mut self.actors {
             actor.asleep_until_ms = 0;
-            // Otherwise, each of them waits until the one before it has ended.
+            // End the imports. Otherwise, each import waits until the previous import has ended.
             actor.is_dead |= actor.command == Command::Import;
         }
         if self.actors.iter().any(|actor| !actor.is_dead) {
@@ -271,7 +274,7 @@ impl Scene {
         }
         let source_is_lost = self.has_lost_data;
         if source_is_lost {
-            // People have looked at it, and switched it off.
+            // The operator has inspected the source and switched it off.
             self.old.servers.iter_mut().for_each(|server| server.is_up = false);
         }
         self.start(Command::Switch { source_is_lost });
@@ -282,7 +285,7 @@ impl Scene {
         is_idle && self.cluster.has_taken_over()
     }
 
-    /// Each confirmed number is there once.
+    /// Checks that each confirmed number is stored exactly once.
     fn judge(mut self) -> Result<Summary, Violation> {
         let mut numbers = self.cluster.numbers();
         numbers.sort_unstable();
@@ -320,7 +323,7 @@ impl Scene {
             Err(ending) => return self.end(actor, &ending),
         };
         it.begins(now_ms);
-        // Some users always replace.
+        // Some operators always ask to replace the data.
         let (step, replaces) = (it.command, !actor.is_multiple_of(3));
         let sent = Sent { actor, act, step: it.step(act, replaces) };
         if !matches!(act, Act::Look | Act::Wait) {
@@ -334,7 +337,7 @@ impl Scene {
         if sent.step.is_none() {
             return self.after(delay, Event::Arrives(sent, true));
         }
-        // An answer can be lost, and the step comes late, perhaps once more.
+        // A reply can be lost. The step then arrives late, and perhaps twice.
         let is_late = !is_ending && self.prng.chance(0.03);
         let late = if is_late { self.prng.below(2 * PATIENCE_MS) } else { 0 };
         let delay = delay.max(self.outage_until_ms.saturating_sub(now_ms) + 1) + late;
@@ -361,7 +364,7 @@ impl Scene {
         self.actors[actor].note(act, &mut sides);
         let is_switching = self.cluster.state().is_some_and(|now| now.phase == Phase::Switching);
         if act == Act::ReadEnd && is_switching && !self.can_refuse && self.prng.chance(0.03) {
-            // Its pause is gone.
+            // A restart ends the source's pause.
             self.old.master().restart();
             self.applications.disconnect();
             self.note("the old server restarts during the switch");
@@ -376,7 +379,7 @@ impl Scene {
             return;
         }
         let Some(result) = result else {
-            // It is at it.
+            // The run is still at work.
             let pause = self.prng.between(50, 1_000);
             if self.prng.chance(0.01) || self.is_ending() {
                 self.actors[actor].is_dead = true;

@@ -1,5 +1,7 @@
-//! Two old servers move into one cluster and back, and compete for three databases. Applications fill and empty lists, so a database is often free for
-//! the other move. Administrators change and delete users on the side that is in use. Commands die, sleep and are repeated, and their steps come late.
+//! Simulates two sources that migrate into one cluster and back, and compete for three databases.
+//! Applications fill and empty lists, so a database is often free for the other migration. Administrators
+//! change and delete users on the side that is in use. Commands die, sleep and are repeated, and their steps
+//! come late.
 //!
 //! After each event, the side that is in use must have exactly the numbers and the users that were confirmed: none is lost, and none comes back.
 
@@ -24,7 +26,7 @@ const BEGIN_MS: u64 = 1_800_000_000_000;
 const EVENTS: u64 = 2_500;
 const EVENT_MS: u64 = 100;
 const DATABASES: u8 = 3;
-/// The addresses of the old servers. Each is also the key of the server's list in every database.
+/// The addresses of the sources. Each is also the key of the server's list in every database.
 const SOURCES: [&str; 2] = ["first", "second"];
 const USERS_EACH: u64 = 3;
 /// Commands that are awake at the same time.
@@ -47,12 +49,12 @@ struct Source {
     first_connection: u64,
 }
 
-/// What the applications and administrators of one old server were told.
+/// What the applications and administrators of one source were told.
 #[derive(Default)]
 struct Confirmed {
     lists: Lists,
     users: UserVersions,
-    /// The cluster has taken over, and has not given the data back since.
+    /// The cutover has happened, and the data has not migrated back since.
     is_in_cluster: bool,
 }
 
@@ -72,7 +74,7 @@ impl Sides {
         std::array::from_fn(|database| self.cluster.list(database as u8, SOURCES[source]))
     }
 
-    /// The users of this old server that the cluster has, with the versions that their rules show.
+    /// The users of this source that the cluster has, with the versions that their rules show.
     fn users_of(&self, source: usize) -> UserVersions {
         let users = self.cluster.machine().users().iter();
         let own = users.filter(|(name, _)| name.starts_with(SOURCES[source].as_bytes()));
@@ -94,13 +96,13 @@ pub(super) struct Scene {
     event: u64,
     sides: Sides,
     confirmed: [Confirmed; 2],
-    /// The databases that the applications of each old server use, one bit for each.
+    /// The databases that the applications of each source use, one bit for each.
     wanted: [u64; 2],
     /// Each command, with the event at which it wakes up.
     actors: Vec<(Actor, u64)>,
     /// Steps for which no command waits any more, with the event at which they arrive.
     late: Vec<(MigrationStep, u64)>,
-    /// The old server whose move had each database last, if the move still exists.
+    /// The source whose migration had each database last, if the migration still exists.
     owners: [Option<usize>; DATABASES as usize],
     trace: VecDeque<String>,
     summary: Summary,
@@ -270,7 +272,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Notes which side is in use, and which databases have changed hands.
+    /// Notes which side is in use, and which databases have passed to the other migration.
     fn follow(&mut self, source: usize, now: Option<&Migration>) {
         let (old, confirmed) = (&self.sides.old[source], &mut self.confirmed[source]);
         match now.map(|now| now.phase) {

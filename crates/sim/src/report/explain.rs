@@ -99,14 +99,14 @@ impl Minimizer<'_> {
         matches!(verdict, Err(Refused::NoOrder { .. }))
     }
 
-    /// An operation as far as it still counts.
+    /// The operation as the check sees it, after parts of the history were ignored.
     fn left_of(&self, at: usize) -> Operation {
         let operation = self.operations[at].clone();
         if self.ignored[at] {
             return Operation { returned: None, outcome: Outcome::Unknown, ..operation };
         }
         match (&operation.outcome, self.known == Some(at)) {
-            // At that moment the key had the value that was read, as if it had just been set.
+            // At that time the key had the value that was read, as if it had just been set.
             (Outcome::Value(value), true) => {
                 let put = Action::Put { value: value.clone(), condition: Condition::Always, get: false };
                 Operation { action: put, outcome: Outcome::Ok, ..operation }
@@ -232,7 +232,7 @@ fn leaves(operation: &Operation, value: &Bytes) -> bool {
     }
 }
 
-/// How long before something else.
+/// A time span, printed as how much earlier something happened.
 struct Before(Micros);
 
 impl fmt::Display for Before {

@@ -6,7 +6,7 @@
 //! | `key`, `action` | `"get"`, `"length"`, `{"append":{"value":…}}`, `{"put":{"value":…,"condition":…,"get":…}}` or `{"delete":{"token":…}}` |
 //! | `token` | a value that no other operation carries |
 //! | `call`, `returned` | positions in the common order of all calls and returns; `returned` is null if there was no reply |
-//! | `call_at`, `returned_at` | the same in simulated microseconds |
+//! | `call_at`, `returned_at` | the times of call and return, in simulated microseconds |
 //! | `outcome` | `"ok"`, `"nil"`, `{"integer":…}`, `{"value":…}`, `"not_executed"` or `"unknown"` |
 //! | `effect` | position of the operation in the log: a hint for the search |
 //!

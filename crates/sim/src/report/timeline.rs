@@ -32,19 +32,19 @@ impl Kind {
     }
 }
 
-/// Something that lasts for a while.
+/// A state that lasts for a while, such as leadership or a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Band {
     pub kind: Kind,
-    /// `None` for the network.
+    /// The server; `None` for the network.
     pub host: Option<HostIndex>,
     pub text: String,
     pub from: Micros,
-    /// `None` while it lasts.
+    /// The end; `None` while the band lasts.
     pub to: Option<Micros>,
 }
 
-/// Something that happens at one moment.
+/// An event at one point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub host: Option<HostIndex>,
@@ -54,14 +54,13 @@ pub struct Mark {
 
 #[derive(Clone, Debug, Default)]
 pub struct Timeline {
-    /// In the order in which they begin.
+    /// All bands, in the order in which they begin.
     pub bands: Vec<Band>,
     pub marks: Vec<Mark>,
 }
 
 impl Timeline {
-    /// Something begins, with or without a known end. It ends whatever lasted of the same kind on the same
-    /// server.
+    /// Begins a band, with or without a known end. Ends the previous band of this kind on this server.
     pub fn begin(
         &mut self,
         kind: Kind,
@@ -74,9 +73,9 @@ impl Timeline {
         self.bands.push(Band { kind, host, text, from, to });
     }
 
-    /// It ends now, if it still lasts.
+    /// Ends the band of this kind on this server, if it still lasts.
     pub fn end(&mut self, kind: Kind, host: Option<HostIndex>, now: Micros) {
-        // Of each kind on a server only the latest can still last.
+        // Only the latest band of each kind on a server can still last.
         let latest = self.bands.iter_mut().rev().find(|band| band.kind == kind && band.host == host);
         if let Some(band) = latest
             && band.to.is_none_or(|to| to > now)
@@ -92,7 +91,7 @@ impl Timeline {
 }
 
 impl World {
-    /// A fault of one moment: a line in the trace and a mark.
+    /// Records an instant fault: a line in the trace and a mark.
     pub(crate) fn mark(&mut self, host: Option<HostIndex>, text: String) {
         self.line(format_args!("‼ {text}"));
         let at = self.now();

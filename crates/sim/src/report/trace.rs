@@ -59,14 +59,14 @@ impl Trace {
         Self { sink: Sink::Streamed(Box::new(to)), ..Self::default() }
     }
 
-    /// Every line.
+    /// Includes every line, also heartbeats and sent messages.
     #[must_use]
     pub fn with_all(mut self) -> Self {
         self.has_all = true;
         self
     }
 
-    /// Only this part of the run.
+    /// Limits the trace to this part of the run.
     #[must_use]
     pub fn within(mut self, window: Range<Micros>) -> Self {
         self.window = window;

@@ -1,5 +1,5 @@
-//! What a person runs: a seed, perhaps with a deliberate bug and changed options. It prints itself in the
-//! form that the command line accepts.
+//! A run as the command line describes it: a seed, perhaps with a deliberate bug and changed options. It
+//! prints itself in the form that the command line accepts.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ impl Case {
     }
 }
 
-/// `--seed 4 --sabotage read-without-round --set nodes=3`.
+/// Prints, for example, `--seed 4 --sabotage read-without-round --set nodes=3`.
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "--seed {}", self.seed)?;

@@ -23,7 +23,7 @@ pub struct Flags {
     /// Keys that expire are evicted at this limit. Each boot of a server has another policy.
     #[serde(default)]
     pub evicts: bool,
-    /// No server has room for a snapshot beside its state, so each starts again to load one.
+    /// No server has room for a snapshot beside its state, so each restarts to load one.
     #[serde(default)]
     pub restarts_for_snapshots: bool,
     /// The servers have a socket thread, whose reports take up to this time.
@@ -35,10 +35,10 @@ pub struct Flags {
     /// Bits flip on the disk of the leader, in its snapshots if it has any.
     #[serde(default)]
     pub rot_hits_leader: bool,
-    /// Members start again with an older or a newer program. The upgrade is never finished.
+    /// Members restart with an older or a newer version. The upgrade is never finished.
     #[serde(default)]
     pub programs_differ: bool,
-    /// Some writes end the servers that run them.
+    /// Some writes crash the servers that run them.
     #[serde(default)]
     pub poison: Option<Poison>,
 }

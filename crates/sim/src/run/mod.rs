@@ -52,7 +52,7 @@ pub fn run_with(seed: u64, options: Options, prng: &mut Prng, trace: Trace) -> R
     run_watched(seed, options, prng, trace, |_| ())
 }
 
-/// The same, and calls `watch` after each event of the fault phase.
+/// Runs one seed, and calls `watch` after each event of the fault phase.
 pub fn run_watched(
     seed: u64,
     options: Options,

@@ -60,7 +60,7 @@ pub struct Options {
 pub struct NetworkOptions {
     #[serde(with = "duration")]
     pub delay_min: Micros,
-    /// Without the long delays below.
+    /// The longest normal delay. Long delays come on top.
     #[serde(with = "duration")]
     pub delay_max: Micros,
     /// The probability of a long delay. It multiplies the delay by 4, repeatedly, up to [`Self::delay_cap`].
@@ -83,7 +83,7 @@ pub struct NetworkOptions {
 pub struct HostOptions {
     #[serde(with = "duration")]
     pub sync_min: Micros,
-    /// On a healthy disk.
+    /// The longest sync on a healthy disk.
     #[serde(with = "duration")]
     pub sync_max: Micros,
     /// The probability that a sync takes [`Self::sync_slow`].
@@ -93,14 +93,14 @@ pub struct HostOptions {
     /// The shortest time from the arrival of an event to the step that processes it.
     #[serde(with = "duration")]
     pub wake_min: Micros,
-    /// The longest such time. Events that arrive meanwhile are processed in the same step.
+    /// The longest time until that step. Events that arrive meanwhile are processed in the same step.
     #[serde(with = "duration")]
     pub wake_max: Micros,
     /// How long a server is busy with 100 bytes that it reads. Simulated values are small, so in some runs this is much more
     /// than in reality.
     #[serde(with = "duration")]
     pub read_unit: Micros,
-    /// How long a server is busy with a script. Every second one takes half as long again.
+    /// How long a server is busy with a script. Every second script takes 50 % longer.
     #[serde(default, with = "duration")]
     pub script_lasts: Micros,
     /// How far a clock can be off at the start, in milliseconds.
@@ -114,11 +114,11 @@ pub struct HostOptions {
     pub segment_bytes: u64,
     /// A server takes a snapshot after this many bytes of entries.
     pub log_bytes_max: u64,
-    /// Bytes of the last changes, which clients can follow; 0 for none.
+    /// Bytes of recent changes that the change feed keeps; 0 for none.
     pub history_bytes_max: usize,
     /// Bytes of entries that stay in the log behind a snapshot.
     pub log_tail_bytes: u64,
-    /// Bytes of applied entries that stay in memory, if that is more.
+    /// Bytes of applied entries that stay in memory, if more than the log keeps anyway.
     pub log_memory_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub snapshot_chunk_bytes: usize,
@@ -187,12 +187,13 @@ pub struct FaultOptions {
     /// A sync fails once and loses the unwritten data. The process must stop.
     #[serde(with = "duration::or_off")]
     pub sync_failure: Option<Micros>,
-    /// A server loses its folder, on a minority at most. It returns with an empty one and must not vote.
+    /// A server loses its data directory, on a minority at most. It returns with an empty one and must not
+    /// vote.
     #[serde(with = "duration::or_off")]
     pub wipe: Option<Micros>,
-    /// A server returns with a copy of its folder from the start of its current process, on a minority at
-    /// most. All other servers must know that process. The server has forgotten its newer promises and must
-    /// not vote.
+    /// A server returns with a copy of its data directory from the start of its current process, on a
+    /// minority at most. All others must know that process. The server has lost newer promises and must not
+    /// vote.
     #[serde(with = "duration::or_off", default)]
     pub put_back: Option<Micros>,
     /// Servers that never return when the faults end, a minority at most.
@@ -206,7 +207,7 @@ pub struct FaultOptions {
     /// The operator transfers leadership.
     #[serde(with = "duration::or_off")]
     pub transfer: Option<Micros>,
-    /// A trouble that one server has after the other faults, while another one restarts.
+    /// A lasting fault that one server has after the other faults, while a second server restarts.
     #[serde(default)]
     pub ailment: Option<Degradation>,
     pub flags: Flags,
@@ -226,21 +227,21 @@ pub struct WorkloadOptions {
     /// Clients with transactions and keys that expire.
     #[serde(default)]
     pub transactions: u32,
-    /// Clients that speak the protocol of Redis: they wait for elements, subscribe and watch.
+    /// Redis clients without sessions: they wait for elements, subscribe and watch.
     #[serde(default)]
     pub visitors: u32,
-    /// The same with sessions that they continue on other connections.
+    /// Redis clients with sessions, which they continue on other connections.
     #[serde(default)]
     pub regulars: u32,
     /// Applications behind a relay.
     #[serde(default)]
     pub relayed: u32,
-    /// Guests whose permissions change.
+    /// Users whose permissions are granted and revoked.
     #[serde(default)]
     pub guests: u32,
-    /// A program imports a running server, again and again.
+    /// A client imports from a running source, again and again.
     pub moves: bool,
-    /// A program archives the log.
+    /// An archiver fetches the log.
     #[serde(default)]
     pub archives: bool,
     /// The most commands that a pipelined client has in flight.
@@ -275,7 +276,7 @@ pub struct WorkloadOptions {
     pub delay_max: Micros,
     /// The probability that a request breaks its connection instead of arriving.
     pub request_loss: f64,
-    /// The same for a reply. Its request has taken effect.
+    /// The probability that a reply is lost with its connection. Its request has taken effect.
     pub answer_loss: f64,
 }
 
@@ -284,7 +285,7 @@ impl Options {
         self.nodes + self.spares
     }
 
-    /// The same options without any fault.
+    /// These options without any fault.
     #[must_use]
     pub fn without_faults(&self) -> Self {
         Self {
@@ -359,7 +360,7 @@ impl Options {
         self.faults.transfer = every(prng, 0.6, 5 * SECOND, SECOND);
     }
 
-    /// The same options with fixed members and without transfers.
+    /// These options with fixed members and without leadership transfers.
     #[must_use]
     pub fn without_changes(mut self) -> Self {
         self.spares = 0;

@@ -38,6 +38,7 @@ pub struct Shrunk {
     pub simulated: u64,
 }
 
+/// Prints, for example,
 /// `3 servers, 2 clients, 14 operations, 3.2 simulated seconds, faults: partition, pause`.
 impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

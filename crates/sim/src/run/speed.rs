@@ -19,8 +19,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 
 const FAULTS_LAST: Micros = 60 * SECOND;
 
-/// The least that five Clerks must complete per simulated second without an active fault. Otherwise an idle
-/// simulation would count as a fast one.
+/// The fewest operations that five Clerks must complete per simulated second without an active fault.
+/// Otherwise an idle simulation would count as a fast one.
 pub const CALM_OPERATIONS_A_SECOND_MIN: f64 = 50.0;
 
 /// Five servers and five Clerks.

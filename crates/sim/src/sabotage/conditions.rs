@@ -70,7 +70,7 @@ pub(super) fn figure_eight(options: &mut Options, prng: &mut Prng) {
     options.network.delay_min = prng.between(20, 50) * MS;
     options.network.delay_max = options.network.delay_min + prng.between(5, 40) * MS;
     options.network.tail = 0.05;
-    // Each state check and each keep-alive of a server is an entry. With these delays one would always be in
+    // Each state check and each keepalive of a server is an entry. With these delays one would always be in
     // flight, and no two servers would have the same log.
     options.host.check_interval_ms = 10_000;
     options.host.gateway_ttl_ms = 60_000;
@@ -106,8 +106,8 @@ pub(super) fn reads(options: &mut Options, prng: &mut Prng) {
     options.workload.mixed_keys = 1;
 }
 
-/// The same clients, while many messages between servers are late by about the length of an election, and
-/// links are cut in single directions. A leader may be replaced without noticing it.
+/// Clients that only read, while many messages between servers are late by about the length of an election,
+/// and links are cut in single directions. A leader may be replaced without noticing it.
 pub(super) fn late_reads(options: &mut Options, prng: &mut Prng) {
     reads(options, prng);
     options.nodes = 3;
@@ -158,7 +158,7 @@ pub(super) fn bad_memory(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.impossible_values = 0.01;
 }
 
-/// Servers are upgraded, and some of them go back to the older program.
+/// Servers are upgraded, and some of them are downgraded to the older version.
 pub(super) fn upgrades(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.process_crash = Some(prng.between(500, 3_000) * MS);
@@ -259,13 +259,13 @@ pub(super) fn failing_syncs(options: &mut Options, prng: &mut Prng) {
     options.faults.sync_failure = Some(prng.between(200, 1_000) * MS);
 }
 
-/// A minority of the servers lose their folders.
+/// A minority of the servers lose their data directories.
 pub(super) fn wiped_folders(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.wipe = Some(prng.between(500, 2_000) * MS);
 }
 
-/// A minority of the servers start on older copies of their folders.
+/// A minority of the servers start on older copies of their data directories.
 pub(super) fn older_folders(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.faults.put_back = Some(prng.between(500, 2_000) * MS);
@@ -301,7 +301,7 @@ pub(super) fn long_partitions(options: &mut Options, prng: &mut Prng) {
     options.faults.lasts_max = 7 * SECOND;
 }
 
-/// Three servers without other faults.
+/// Three servers, of which one is degraded, and no other faults.
 fn ailing(options: &mut Options, ailment: Degradation) {
     *options = options.without_faults();
     options.nodes = 3;
@@ -346,7 +346,7 @@ pub(super) fn long_replay(options: &mut Options, _: &mut Prng) {
     options.workload.reads = 0.0;
 }
 
-/// Reading a list of a few elements takes as long as one of a million.
+/// Reading a list of a few elements takes as long as reading a million.
 pub(super) fn long_reads(options: &mut Options, prng: &mut Prng) {
     calm(options, prng);
     options.host.read_unit = 50 * MS;
@@ -398,8 +398,8 @@ pub(super) fn full_disks(options: &mut Options, prng: &mut Prng) {
     options.host.log_tail_bytes = prng.between(0, 2_000);
 }
 
-/// Leaders that are cut off, and have entries then that others replace. Their disks have room for a snapshot, but not for the next part of
-/// the log.
+/// Leaders are cut off, and then have entries that later leaders replace. Their disks have room for a
+/// snapshot, but not for the next part of the log.
 pub(super) fn full_logs(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.pipelined_clients = 3;
@@ -414,13 +414,13 @@ pub(super) fn full_logs(options: &mut Options, prng: &mut Prng) {
     options.host.log_tail_bytes = 0;
 }
 
-/// A running server is imported.
+/// An import copies from a running source.
 pub(super) fn imports(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.moves = true;
 }
 
-/// A program archives the log while leaders change.
+/// An archiver fetches the log while leaders change.
 pub(super) fn archives(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.archives = true;
@@ -451,7 +451,7 @@ pub(super) fn snapshots(options: &mut Options, prng: &mut Prng) {
     options.faults.leader_crash = Some(prng.between(1_000, 4_000) * MS);
 }
 
-/// Servers are cut off for so long that they need snapshots, while messages are published.
+/// Servers are cut off until they need snapshots, while messages are published.
 pub(super) fn subscribers(options: &mut Options, prng: &mut Prng) {
     snapshots(options, prng);
     options.workload.transactions = 8;
@@ -473,12 +473,12 @@ pub(super) fn short_logs(options: &mut Options, prng: &mut Prng) {
     options.faults.lasts_max = prng.between(1_500, 4_000) * MS;
 }
 
-/// Snapshots are in flight for so long that the logs overtake them. Some servers keep long logs and lead in
-/// turn.
+/// Snapshots are in flight for so long that the logs overtake them. Some servers keep long logs and take over
+/// the leadership.
 pub(super) fn slow_transfers(options: &mut Options, prng: &mut Prng) {
     snapshots(options, prng);
-    // With seven servers, the keepalives of their gateways alone would keep an entry in progress at all times, and the
-    // servers would never have the same state at one moment.
+    // With seven servers, the keepalives of their gateways alone would keep an entry in progress at all
+    // times, and the servers would never have the same state at once.
     options.nodes = options.nodes.min(5);
     options.host.log_tail_bytes = prng.between(1_000, 8_000);
     options.host.snapshot_chunk_bytes = prng.between(200, 3_000) as usize;
@@ -562,7 +562,7 @@ pub(super) fn members(options: &mut Options, prng: &mut Prng) {
     options.faults.transfer = Some(prng.between(300, 1_500) * MS);
 }
 
-/// The same with few members, whose leaders die before their own disks hold what they have sent.
+/// Membership changes with few members, whose leaders die before they have synced what they have sent.
 pub(super) fn few_members(options: &mut Options, prng: &mut Prng) {
     members(options, prng);
     quiet(options);

@@ -1,4 +1,4 @@
-//! The conditions for bugs with writes that end servers or take long.
+//! The conditions for bugs with writes that crash servers or take long.
 
 use super::conditions::light;
 use crate::run::options::{FaultOptions, Options};
@@ -6,7 +6,7 @@ use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
 
-/// Some writes end the servers with little memory. One server has enough.
+/// Some writes crash the servers with little memory. One server has enough.
 pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.nodes = 3;
@@ -17,7 +17,7 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
         lasts_max: 500 * MS,
         ..FaultOptions::default()
     };
-    // Other clients take an error for a bug.
+    // The other workloads would report an error reply as a bug.
     let workload = &mut options.workload;
     (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
         (0, 0, 0, 0, 0);
@@ -26,7 +26,7 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
         Some(Poison { from, to: from + 100, every: 50, blocks: false, spares_from: 3, old_program_on: None });
 }
 
-/// Some writes end every server, and several clients share the entries with them.
+/// Some writes crash every server, and several clients share the entries with them.
 pub(super) fn poison_for_all(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.workload.pipelined_clients = 6;
@@ -38,13 +38,13 @@ pub(super) fn poison_for_all(options: &mut Options, prng: &mut Prng) {
         .for_each(|poison| (poison.spares_from, poison.every) = (u64::MAX, 4));
 }
 
-/// Like [`poison_for_some`], and the server with enough memory runs an older program.
+/// Like [`poison_for_some`], and the server with enough memory runs an older version.
 pub(super) fn poison_and_old_program(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.faults.flags.poison.iter_mut().for_each(|poison| poison.old_program_on = Some(3));
 }
 
-/// Some writes end every server, and one server never returns, so the operator decides.
+/// Some writes crash every server, and one server never returns, so the operator decides.
 pub(super) fn poison_and_loss(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.faults.lost = 1;
@@ -64,7 +64,7 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.nodes = 3;
     options.faults_last = 10 * SECOND;
     options.host.script_lasts = 100 * MS;
-    // More than signs of life last for.
+    // Together, these scripts run longer than a server sends keepalives.
     options.workload.transactions = 60;
     options.workload.clerks = 1;
     options.workload.pipelined_clients = 0;

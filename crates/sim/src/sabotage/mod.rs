@@ -35,7 +35,7 @@ pub enum Bug {
 #[derive(Clone, Copy)]
 pub struct Sabotage {
     pub name: &'static str,
-    /// The problem.
+    /// What the bug does wrong.
     pub about: &'static str,
     pub bug: Bug,
     /// Changes the options of a seed so that the bug can show.
@@ -59,7 +59,7 @@ impl SwitchedOn {
     fn new(sabotage: &Sabotage) -> Self {
         match sabotage.bug {
             Bug::Named => quorate_raft::sabotage::turn_on(Some(sabotage.name)),
-            // The options contain it.
+            // The options already contain the bug.
             Bug::Disk(_) => {}
         }
         Self

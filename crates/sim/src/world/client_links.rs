@@ -22,7 +22,7 @@ use crate::world::{ClientIndex, SimEvent, World};
 pub enum Sent {
     /// For the replica.
     Request(Request),
-    /// A command as a Redis client sends it, for the client side of the server.
+    /// A command as a Redis client sends it, for the frontend of the server.
     Words(ConnectionId, Vec<Bytes>),
 }
 
@@ -31,7 +31,7 @@ pub enum Sent {
 pub enum Received {
     /// The answer to the request with this tag.
     Reply(u64, Reply),
-    /// A part of the answers to words.
+    /// A part of the replies to such commands.
     Bytes(Vec<u8>),
 }
 
@@ -47,7 +47,7 @@ impl Sent {
 pub struct Connection {
     pub client: ClientIndex,
     pub host: HostIndex,
-    /// The process that accepted it.
+    /// The process that accepted the connection.
     life: Option<u64>,
     client_open: bool,
     server_open: bool,
@@ -78,12 +78,12 @@ impl ClientLinks {
         open.map(|(number, _)| *number).collect()
     }
 
-    /// Whether the server considers it open.
+    /// Whether the server considers the connection open.
     pub(super) fn is_open(&self, connection: u64) -> bool {
         self.connections.get(&connection).is_some_and(|connection| connection.server_open)
     }
 
-    /// The server and its process, if that considers it open.
+    /// The server and its process, if the process considers the connection open.
     pub(super) fn server_of(&self, connection: u64) -> Option<(HostIndex, u64)> {
         let connection = self.connections.get(&connection).filter(|connection| connection.server_open)?;
         Some((connection.host, connection.life?))

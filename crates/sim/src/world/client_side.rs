@@ -1,6 +1,8 @@
-//! Connects the client side of a server, [`Clients`], with simulated connections and with the replica, as the real server does.
+//! Connects the frontend of a server, [`Clients`], with simulated connections and with the replica, as the
+//! real server does.
 //!
-//! Checks that who came first is served first: all clients that wait for an element wait for the same lists.
+//! Also checks that blocked clients are served in the order of their arrival. That order is well defined
+//! here, because all clients wait for the same lists.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +28,7 @@ use super::network::HostIndex;
 use super::socket_thread::{Mailbox, check_gone};
 use crate::invariants::{Violation, violation};
 
-/// See the module.
+/// The frontend of a simulated server, and the order in which its clients began to wait.
 #[derive(Debug, Default)]
 pub struct ClientSide {
     pub clients: Clients,
@@ -39,9 +41,10 @@ pub struct ClientSide {
 #[derive(Debug)]
 struct Turn {
     arrival: u64,
-    /// The replica runs its command.
+    /// The replica is running this client's command.
     is_asking: bool,
-    /// Its time is over. It may still take an element that this server has not seen before.
+    /// The client's timeout has passed. The client may still take an element that this server has not seen
+    /// before.
     is_over: bool,
 }
 
@@ -53,7 +56,7 @@ impl ClientSide {
         output
     }
 
-    /// The client side asks the replica for these.
+    /// Checks that the frontend's requests to the replica serve the waiting clients in order.
     fn check_order(&mut self, host: HostIndex, requests: &[Request]) -> Result<(), Violation> {
         for Request { connection, operation, .. } in requests {
             let Some(turn) = self.turns.get(connection) else { continue };
@@ -148,7 +151,7 @@ impl World {
         }
     }
 
-    /// Runs the commands of clients whose turn it is.
+    /// Runs the commands of the clients that are due for their fair share.
     fn run_commands(&mut self, host: HostIndex) -> Result<(), Violation> {
         fn clients(world: &mut World, host: HostIndex) -> Option<&mut Clients> {
             Some(&mut world.hosts[host].process.as_mut()?.client_side.clients)
@@ -194,7 +197,7 @@ impl World {
         // Consumers of a stream ask at once.
         if spec.is_some_and(|spec| spec.is_blocking() && spec.group != "stream") {
             side.arrivals += 1;
-            // A command that may have run already does not wait for its turn: it may have an answer.
+            // A retry does not queue behind other waiting clients, because it may have a stored reply.
             let is_over = side.clients.get(from).is_some_and(Client::repeats);
             side.turns.insert(from, Turn { arrival: side.arrivals, is_asking: false, is_over });
         }
@@ -206,7 +209,7 @@ impl World {
         self.look_for_elements(host, Some(&[]))
     }
 
-    /// Tells the client side of a server what has happened, and does what follows.
+    /// Tells the frontend of a server what has happened, and performs the resulting actions.
     pub(super) fn step_clients(&mut self, host: HostIndex, input: Input<'_>) -> Result<(), Violation> {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         let mut output = Output::default();
@@ -225,7 +228,7 @@ impl World {
         self.run_commands(host)
     }
 
-    /// Does what the client side of a server asks for.
+    /// Performs the actions that the frontend of a server asks for.
     pub(super) fn carry_out(&mut self, host: HostIndex, output: Output) {
         for (to, message) in output.told {
             self.give(host, Event::Tell(to, message));
@@ -255,7 +258,7 @@ impl World {
         }
     }
 
-    /// Lets clients that wait for an element take those that have come.
+    /// Gives newly arrived elements to the clients that wait for them.
     pub(super) fn look_for_elements(
         &mut self,
         host: HostIndex,
@@ -274,7 +277,8 @@ impl World {
         }
         let gone = side.mailbox.gone();
         let is_connected = &|it: ConnectionId| self.client_links.is_open(it.0) && !gone.contains(&it);
-        // A repeat asks at once, because it may have an answer. Without data, the replica refuses all.
+        // A retry asks at once, because it may have a stored reply. Without data, the replica refuses all
+        // requests.
         let waits = |it: &ConnectionId| {
             side.clients.is_waiting(*it) && side.turns.get(it).is_some_and(|turn| !turn.is_over)
         };

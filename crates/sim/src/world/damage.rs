@@ -1,6 +1,6 @@
-//! Faults that a cluster survives if they hit fewer than half of the servers: lost folders, bit rot, servers
-//! that never return. Also failing syncs, after which a process must stop, and full disks, on which it must
-//! continue.
+//! Faults that a cluster survives if they hit fewer than half of the servers: lost data directories, bit rot,
+//! servers that never return. Also failing syncs, after which a process must stop, and full disks, on which
+//! it must continue.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ impl World {
         Ok(())
     }
 
-    /// A member loses its folder and starts on an empty one.
+    /// A member loses its data directory and starts on an empty one.
     pub(crate) fn wipe(&mut self, host: HostIndex) {
         if !self.may_be_lost(host) {
             return;
@@ -79,8 +79,8 @@ impl World {
         self.schedule.after(down, SimEvent::Start { host });
     }
 
-    /// A member starts on an older copy of its folder. All other servers must have stored the boot that the
-    /// copy lacks; otherwise no server could know that the copy is old.
+    /// A member starts on an older copy of its data directory. All other servers must have stored the boot
+    /// that the copy lacks; otherwise no server could know that the copy is old.
     pub(crate) fn put_back(&mut self, host: HostIndex) {
         let Some(copy) = &self.hosts[host].copy else { return };
         let (id, incarnation, number) = (node_id(host), copy.incarnation, copy.boot_number);
@@ -110,7 +110,7 @@ impl World {
             let host = self.random.faults.below(self.hosts.len() as u64) as HostIndex;
             if self.may_be_lost(host) {
                 self.crash(host, true);
-                // The others notice that it does not answer any more.
+                // The other servers notice that this server no longer answers.
                 self.close_links(host);
                 (self.hosts[host].is_lost, self.hosts[host].is_gone) = (true, true);
                 self.mark(Some(host), format!("n{} does not come back", host + 1));
@@ -184,7 +184,8 @@ impl World {
         self.mark(Some(host), format!("a bit of {name} on n{} flips, in byte {offset}", host + 1));
     }
 
-    /// A server has found that its folder is damaged. It must not start, and the others continue without it.
+    /// A server has found that its data directory is damaged. It must not start, and the others continue
+    /// without it.
     pub(crate) fn stays_away(&mut self, host: HostIndex, why: &dyn std::fmt::Display) {
         self.line(format_args!("n{} does not start: {why}", host + 1));
         self.counts.refusals += 1;

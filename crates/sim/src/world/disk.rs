@@ -188,7 +188,7 @@ impl World {
         Ok(())
     }
 
-    /// The folder starts over as a new member, with a new process.
+    /// The directory starts over as a new member, with a new process.
     pub(crate) fn reinit_due(&mut self, host: HostIndex) -> Result<(), Violation> {
         self.draw_crash_at_an_operation(host);
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };

@@ -10,7 +10,7 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{Phase, SimEvent, World};
 
-/// For how long another server can be silent, as in `peers/dialler.rs` of the server.
+/// How long a peer can be silent before its link is closed, as in `peers/dialler.rs` of the server.
 const SILENCE_MAX: Micros = 5 * SECOND;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Fault {
     Partition,
     /// A partition that comes and goes.
     Flap {
-        /// How many times more.
+        /// How many more times the partition returns.
         left: u64,
     },
     /// A link breaks and works again.
@@ -53,9 +53,9 @@ pub enum Fault {
     /// A client dies and is replaced.
     ClientDeath,
     SyncFailure,
-    /// A server loses its folder.
+    /// A server loses its data directory.
     Wipe,
-    /// A server starts on an older copy of its folder.
+    /// A server starts on an older copy of its data directory.
     PutBack,
     /// The operator changes the members.
     Change,
@@ -221,7 +221,7 @@ impl World {
         self.band(Kind::Down, Some(host), format!("n{} loses {what}", host + 1), None);
     }
 
-    /// Nothing has closed the connections of this server. The others end them if it stays silent.
+    /// Nothing has closed the connections of this server. The other servers close them if it stays silent.
     fn end_silent_links(&mut self, host: HostIndex) {
         let life = self.hosts[host].life;
         for other in (0..self.hosts.len()).filter(|other| *other != host) {

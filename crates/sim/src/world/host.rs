@@ -56,7 +56,7 @@ impl WallClock {
     }
 }
 
-/// A client's connection as its server sees it. Replies leave in the order of the requests.
+/// The clock repeatedly jumps half a minute ahead and back.
 #[derive(Debug, Default)]
 pub struct Accepted {
     /// How many requests have arrived.
@@ -98,22 +98,23 @@ pub struct Process {
     pub is_snapshot_work_scheduled: bool,
     /// An identity that is about to be written.
     pub storing: Option<Identity>,
-    /// The next message for its subscribers, as a place in the order of the log. `None` before the first, and after a gap.
+    /// The next message for the server's subscribers, as a place in the order of the log. `None` before the
+    /// first, and after a gap.
     pub heard: Option<usize>,
     /// The boots of other servers that are about to be written.
     pub storing_boots: Option<KnownBoots>,
-    /// The identity with which the folder is about to start over.
+    /// The identity with which the directory is about to start over.
     pub beginning: Option<Identity>,
-    /// The folders that the latest membership named after the last step.
+    /// The directories that the latest membership named after the last step.
     pub named: BTreeMap<NodeId, Incarnation>,
     pub accepted: BTreeMap<u64, Accepted>,
-    /// The connections that send words.
+    /// The frontend, with the connections that send Redis commands.
     pub client_side: ClientSide,
-    /// What it knows about its own end, and those of earlier processes.
+    /// What the process knows about its own crash, and about the crashes of earlier processes.
     pub(crate) lives: Life,
 }
 
-/// A copy of a folder from just before the current process recorded its boot.
+/// A copy of a directory from just before the current process recorded its boot.
 pub struct FolderCopy {
     pub disk: SimDisk,
     pub ledger: HostLedger,
@@ -126,7 +127,7 @@ pub struct FolderCopy {
 pub struct Amnesia {
     /// The nonces of all processes that run on the remaining data.
     pub nonces: BTreeSet<u64>,
-    /// The folder that made the forgotten promises.
+    /// The directory that made the forgotten promises.
     pub incarnation: Incarnation,
 }
 
@@ -138,65 +139,66 @@ pub struct Host {
     /// Counts processes. Events of an earlier process are ignored.
     pub life: u64,
     pub process: Option<Process>,
-    /// The process is paused until then.
+    /// The process is paused until this time.
     pub asleep_until: Micros,
-    /// The disk is slow until then.
+    /// The disk is slow until this time.
     pub slow_until: Micros,
     /// The latest crash was a power loss, so the operating system closed no connections.
     pub lost_power: bool,
-    /// The processor is slow until then.
+    /// The processor is slow until this time.
     pub slow_steps_until: Micros,
     pub sync_fails: bool,
     pub is_full: bool,
     /// How often the disk was full.
     pub full_times: u64,
-    /// `--memory-max` of its current process.
+    /// `--memory-max` of the current process.
     pub memory_bytes_max: u64,
-    /// By how much its process can grow, if it knows that.
+    /// By how much the process can grow, if the server knows that.
     pub memory_left_bytes: Option<u64>,
-    /// It starts with the lowest memory limit.
+    /// The server starts with the lowest memory limit.
     pub has_little_memory: bool,
-    /// The newest format level that its current program supports.
+    /// The newest format level that the server's current binary supports.
     pub level_max: u16,
-    /// See [`Poison::old_program_on`](crate::world::poison::Poison::old_program_on).
+    /// The server runs the older version that
+    /// [`Poison::old_program_on`](crate::world::poison::Poison::old_program_on) describes.
     pub has_old_program: bool,
     /// The server has joined the cluster and has stored that.
     pub was_member: bool,
     /// A bit on the disk has flipped. If the server notices it, it never starts again.
     pub is_rotten: bool,
-    /// The run corrupted its state, so the state may differ from the log.
+    /// The run corrupted the server's state, so the state may differ from the log.
     pub is_corrupted: bool,
     pub copy: Option<FolderCopy>,
     /// Set if the server has lost data.
     pub amnesia: Option<Amnesia>,
-    /// The current folder.
+    /// The current directory.
     pub incarnation: Incarnation,
-    /// The new folder with which the server has asked to join.
+    /// The new directory with which the server has asked to join.
     pub announced: Option<Incarnation>,
     /// The process and the membership entry that were checked last.
     pub acted_by: Option<(u64, Index)>,
-    /// The other servers must manage without it.
+    /// The other servers must manage without this server.
     pub is_lost: bool,
-    /// It never comes back.
+    /// The server never comes back.
     pub is_gone: bool,
-    /// What its processes leave behind in the folder.
+    /// The process record that the server's processes leave in the data directory.
     pub record: Option<ProcessRecord>,
     /// How often the machine was started.
     pub machine_starts: u64,
 }
 
 impl Host {
-    /// The other servers may have to manage without it.
+    /// Whether the other servers may have to manage without this server.
     pub fn is_hit(&self) -> bool {
         self.is_lost || self.is_rotten
     }
 
-    /// It runs on an older copy of the folder whose promises it has forgotten.
+    /// Whether the server runs on an older copy of its data directory, and so has forgotten promises.
     pub fn is_older_copy(&self) -> bool {
         self.amnesia.as_ref().is_some_and(|amnesia| amnesia.incarnation == self.incarnation)
     }
 
-    /// What it says when it connects to another server.
+    /// The greeting that the server sends when it connects to another server.
     pub fn greeting(&self, node: NodeId) -> Greeted {
         Greeted {
             node,
@@ -210,13 +212,13 @@ impl Host {
         }
     }
 
-    /// A process opens this folder. Returns true if the folder has started over; the previous process may
-    /// have died in the middle of that.
+    /// A process opens this directory. Returns true if the directory has started over; the previous process
+    /// may have died in the middle of that.
     pub fn opened(&mut self, incarnation: Incarnation) -> bool {
         let begins_anew = ![Incarnation::default(), incarnation].contains(&self.incarnation);
         (self.incarnation, self.announced) = (incarnation, None);
         if self.amnesia.as_ref().is_some_and(|amnesia| amnesia.incarnation != incarnation) {
-            // Another folder made the forgotten promises.
+            // Another directory made the forgotten promises.
             self.is_lost = self.is_gone;
         }
         begins_anew

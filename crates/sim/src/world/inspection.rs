@@ -12,8 +12,8 @@ use crate::world::network::HostIndex;
 use crate::world::{World, poison};
 
 impl World {
-    /// Whether a server may wait to join: it has lost its folder, no membership names its current folder, or
-    /// it still has to learn that one does.
+    /// Whether a server may wait to join: it has lost its data directory, no membership names its current
+    /// directory, or it still has to learn that one does.
     fn has_reason_to_wait(&self, host: HostIndex) -> bool {
         let Host { incarnation, amnesia, was_member, process, .. } = &self.hosts[host];
         let (index, membership) = self.invariants.members.committed();
@@ -24,7 +24,8 @@ impl World {
         amnesia.is_some() || !was_member || joins || info != Some(*incarnation)
     }
 
-    /// The committed entries take effect. If all servers may skip a write of one, the first that applies it shows whether they do.
+    /// Applies the committed entries to the simulator's state machine. If the servers may skip a write of an
+    /// entry, the first server that applies the entry shows whether they do.
     fn take_effect(&mut self, host: HostIndex, applied: Index) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         while let Some(entry) = self.undecided.front() {
@@ -96,7 +97,7 @@ impl World {
         if !is_corrupted {
             self.invariants.state_machine.stepped(view)?;
         }
-        // It is a member now, so it no longer asks to join.
+        // The server is a member now, so it no longer asks to join.
         if !matches!(process.replica.standing(), Standing::Removed { .. }) {
             self.hosts[host].announced = None;
         }

@@ -1,4 +1,4 @@
-//! A server that works on one write for long.
+//! Simulates a server that is busy with one long write, and sends keepalives meanwhile.
 
 use quorate_raft::Position;
 use quorate_replica::Machine;
@@ -10,12 +10,13 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ProcessEvent, SimEvent, World};
 
-/// Time between two signs of life of a server that works on a long write, and when they end.
+/// The time between two keepalives during a long write, and how long the server keeps sending them.
 const KEEPALIVES_EVERY: Micros = 20 * MS;
 const KEEPALIVES_LAST: Micros = 2 * SECOND;
 
 impl World {
-    /// What a step with a long write has to say leaves the process only when the write has run. Until then, there are signs of life.
+    /// Delays the actions of a step with a long write until the write has run. Until then, the server sends
+    /// only keepalives.
     pub(super) fn work_long(
         &mut self,
         host: HostIndex,

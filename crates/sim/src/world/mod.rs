@@ -141,15 +141,15 @@ pub enum ProcessEvent {
     IdentityDue,
     /// The known boots of other servers are written.
     BootsDue,
-    /// The folder starts over.
+    /// The directory starts over.
     ReinitDue,
     /// The next piece of snapshot work is done.
     SnapshotWork,
     /// Writes that had no disk space are tried again.
     RetryWrites,
-    /// The writes that this server must not run are stored.
+    /// The list of quarantined writes is stored.
     HeldDue,
-    /// The process ends in a write.
+    /// The process crashes in a write.
     Watchdog,
 }
 
@@ -184,11 +184,11 @@ pub struct Counts {
     pub changes: u64,
     /// Complete backups.
     pub backups: u64,
-    /// Entries of the log that an archive has got.
+    /// Entries of the log that an archiver has received.
     pub archived: u64,
     /// Snapshots received from other servers.
     pub received: u64,
-    /// Servers that refused to start on a damaged folder.
+    /// Servers that refused to start on a damaged directory.
     pub refusals: u64,
     /// Messages that their checksum rejected.
     pub garbage: u64,
@@ -213,7 +213,8 @@ pub struct World {
     pub(crate) is_short_of_memory: bool,
     pub(crate) invariants: Invariants,
     pub(crate) effects: Option<Effects>,
-    /// Committed entries that [`Self::effects`] lacks: no server has applied the first of them yet, and all may skip a write of it.
+    /// Committed entries that [`Self::effects`] lacks: no server has applied the first of them yet, and the
+    /// servers may skip a write of that entry.
     pub(crate) undecided: VecDeque<Entry>,
     pub(crate) leases: Leases,
     pub(crate) jobs: Jobs,
@@ -257,7 +258,7 @@ impl RandomStreams {
 }
 
 impl World {
-    /// A cluster with empty folders, in which no server runs yet.
+    /// A cluster with empty directories, in which no server runs yet.
     pub fn new(options: Options, prng: &mut Prng, trace: Trace) -> Self {
         Poison::begin(options.faults.flags.poison);
         let count = (options.nodes + options.spares) as usize;

@@ -39,7 +39,7 @@ pub struct Network {
     far: Option<HostIndex>,
 }
 
-/// One way to the other side of the world.
+/// The one-way delay to the other side of the world.
 const FAR: Micros = 100 * MS;
 
 impl Network {

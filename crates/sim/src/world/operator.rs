@@ -14,14 +14,14 @@ use crate::world::host::{Host, host_of, node_id};
 use crate::world::network::HostIndex;
 use crate::world::prng::Prng;
 
-/// How many random changes it considers at a time.
+/// How many random changes the operator considers at a time.
 const TRIES: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
-    /// Counts the addresses it has assigned.
+    /// Counts the addresses that the operator has assigned.
     addresses: u64,
-    /// The servers that it has told to skip these writes.
+    /// For each write: the server that the operator has told to skip it.
     pub(super) skipped_on: BTreeMap<WritePlace, HostIndex>,
 }
 
@@ -35,7 +35,7 @@ enum Change {
     Remove(NodeId),
     /// The second server takes the place of the first.
     Replace(NodeId, NodeId),
-    /// The server has a new data folder.
+    /// The server has a new data directory.
     Rebuild(NodeId),
     /// A learner becomes a voter.
     Promote(NodeId),
@@ -51,7 +51,8 @@ impl World {
         memberships.into_iter().all(|membership| self.tolerates(membership, lost))
     }
 
-    /// The same for one membership and all memberships that automatic promotions can turn it into.
+    /// Whether the working servers keep a majority in this membership, and in all memberships that automatic
+    /// promotions can turn it into.
     fn tolerates(&self, membership: &Membership, lost: Option<HostIndex>) -> bool {
         let is_hit = |id: &&NodeId| {
             let host = host_of(**id);
@@ -74,8 +75,8 @@ impl World {
             })
     }
 
-    /// Whether the folder that a membership names for a server is its current folder, or the one with which
-    /// it asks to join.
+    /// Whether the directory that a membership names for a server is its current directory, or the one with
+    /// which it asks to join.
     pub(crate) fn has_seat_in(&self, membership: &Membership, id: NodeId) -> bool {
         let host = &self.hosts[host_of(id)];
         MemberInfo::of(membership, id).is_none_or(|info| {
@@ -190,7 +191,7 @@ impl World {
 
 /// The servers without a fault, as the operator knows them.
 struct Known {
-    /// Members with the folder that the membership names.
+    /// Members with the directory that the membership names.
     members: Vec<NodeId>,
     /// Servers that wait to be added.
     others: Vec<NodeId>,

@@ -1,5 +1,6 @@
-//! Writes that end or block the servers that run them, as a command with a bug does. A server's process ends where the real one
-//! would, and leaves the same record behind. Some end it so quickly that it leaves only what was recorded before they ran.
+//! Simulates writes that crash or block the servers that run them, as a command with a bug does. The process
+//! crashes at the same point as a real process would, and leaves the same record behind. Some writes crash
+//! the process so quickly that it leaves only what was recorded before they ran.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,20 +20,21 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::MS;
 use crate::world::{Phase, ProcessEvent, SimEvent, World};
 
-/// Which writes end servers: the first or second ones of some log entries.
+/// Which writes crash servers: the first or second write of some log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Poison {
     /// The first and the last entry that may have such a write.
     pub from: u64,
     pub to: u64,
-    /// Every how many entries.
+    /// The distance between two entries with such a write.
     pub every: u64,
     /// The write never ends, so the watchdog ends the process. Otherwise, it panics or runs out of memory.
     pub blocks: bool,
-    /// Servers with this number or a higher one have enough memory for it.
+    /// Servers with this number or a higher one have enough memory for the write.
     pub spares_from: u64,
-    /// Until the faults end, the server with this number runs an older program, which can neither stop before a write nor promise it.
+    /// Until the faults end, the server with this number runs an older version, which can neither stop before
+    /// a write nor promise it.
     #[serde(default)]
     pub old_program_on: Option<u64>,
 }
@@ -67,7 +69,7 @@ pub(crate) fn without_poison(entry: &Entry) -> Option<Entry> {
     Some(Entry { position: entry.position, payload: Payload::Data(entry::without(payload, [place])) })
 }
 
-/// Notes where the process has ended.
+/// Notes where the process has crashed.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     poison: Option<Poison>,
@@ -104,9 +106,9 @@ pub(crate) struct Life {
     marks: Arc<Marks>,
     past: Past,
     is_current: bool,
-    /// It waits for the watchdog.
+    /// The process is blocked in a write, and waits for the watchdog.
     pub(crate) is_blocked: bool,
-    /// Writes that it must not run, about to be written.
+    /// The list of quarantined writes that is about to be stored.
     pub(crate) storing_held: Option<QuarantinedWrites>,
     /// The actions of a step whose long write is still running.
     pub(crate) finished: Option<Box<Actions>>,
@@ -129,7 +131,7 @@ impl World {
         let (host, identity) = (&mut self.hosts[host], &folder.identity);
         host.asleep_until = 0;
         if std::mem::replace(&mut host.has_old_program, is_old) {
-            // It has left no record.
+            // The previous process has left no record.
             host.record = None;
         }
         config.level_max -= u16::from(is_old);
@@ -146,7 +148,8 @@ impl World {
         Life { marks, past, is_current: false, is_blocked: false, storing_held: None, finished: None }
     }
 
-    /// After a step, before anyone sees its effects. Returns whether the process has ended in it.
+    /// Runs after a step, before its effects are visible. Returns whether the process has crashed in the
+    /// step.
     pub(crate) fn settle_life(&mut self, host: HostIndex) -> bool {
         let Host { process: Some(process), record: Some(record), .. } = &mut self.hosts[host] else {
             return false;
@@ -171,7 +174,7 @@ impl World {
         false
     }
 
-    /// The process has ended in a write.
+    /// The process has crashed in a write.
     pub(crate) fn ended_in_write(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let place = process.lives.marks.ended().expect("a write has ended it");
@@ -181,7 +184,8 @@ impl World {
         let is_quick = past.is_careful && place.index.0 % 4 < 2;
         let recorded = if is_quick { past.recorded(place) } else { place };
         (record.running, record.seen) = (Some(recorded), seen);
-        // A process that panics can still write. One that has no memory cannot, but the watchdog has noted the write before.
+        // A process that panics can still write. A process without memory cannot, but the watchdog has noted
+        // the write before.
         record.is_last_act = !is_quick && place.index.0.is_multiple_of(2);
         self.line(format_args!("n{} ends in write {} of entry {}", host + 1, place.ordinal, place.index));
         self.crash(host, false);
@@ -190,8 +194,10 @@ impl World {
         Ok(())
     }
 
-    /// The operator upgrades the older program, and decides if the servers cannot, because one of them does not return, or does not know
-    /// what an earlier process has shown. That is safe here if the write ends every server. One server tells the others.
+    /// The operator upgrades a server of an older version, and decides to skip a write if the servers cannot
+    /// decide that. They cannot if a server does not return, or does not know what an earlier process has
+    /// shown. Skipping is safe here if the write crashes every server. The operator tells one server, which
+    /// tells the others.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
             self.mark(Some(host), format!("n{} is upgraded", host + 1));
@@ -214,7 +220,7 @@ impl World {
         }
     }
 
-    /// The last act of a process that ends in order.
+    /// Writes the final record of a process that shuts down cleanly.
     pub(crate) fn finish_life(&mut self, host: HostIndex) {
         let Some(process) = &self.hosts[host].process else { return };
         let Some(machine) = process.replica.machine() else { return };

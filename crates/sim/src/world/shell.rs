@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// Keeps a copy of the folder as it was before this boot was recorded.
+    /// Keeps a copy of the directory as it was before this boot was recorded.
     fn keep_copy(&mut self, host: HostIndex, identity: &Identity, before: Option<Vec<u8>>) {
         let Host { disk, copy, is_rotten, is_lost, .. } = &mut self.hosts[host];
         *copy = None;
@@ -152,8 +152,8 @@ impl World {
         let members = (0..founders).map(node_id).collect();
         let seed = self.random.hosts.draw();
         let mut config = Config::new(node_id(host), members, self.starts, seed);
-        // If the cluster may have moved to other members, founders that lost their folders must not found a
-        // second one.
+        // If the cluster may have moved to other members, founders that lost their data directories must not
+        // found a second one.
         let has_changed = self.invariants.members.committed().0 > Index::ZERO;
         config.joins =
             host >= founders || self.hosts[host].amnesia.is_some() && (has_changed || founders == 1);
@@ -180,7 +180,7 @@ impl World {
             // The small scripts of the simulator count as long.
             config.apply_bytes_max = 1;
         } else if self.options.faults.ailment == Some(Degradation::LongReplay) {
-            // One entry in each step. None of them is so large that the next step rests.
+            // One entry in each step. No entry is so large that the next step must pause.
             config.apply_bytes_max = 64;
         }
         let flags = &self.options.faults.flags;
@@ -203,7 +203,7 @@ impl World {
             config.memory_bytes_max = 1;
         }
         if self.options.faults.flags.programs_differ {
-            // The cluster is founded with the older program.
+            // The cluster is founded with the older version.
             let is_newer = self.hosts[host].was_member && self.random.hosts.chance(0.8);
             config.level_max = LEVEL_MAX + u16::from(is_newer);
         }
@@ -284,7 +284,7 @@ impl World {
         Ok(())
     }
 
-    /// Tells the other servers what this one says about itself.
+    /// Sends this server's report about itself to the other servers.
     fn report(&mut self, host: HostIndex) {
         let now = self.schedule.now();
         let others: Vec<HostIndex> = (0..self.hosts.len()).filter(|other| *other != host).collect();
@@ -470,7 +470,7 @@ impl World {
         self.line(format_args!("n{} logs: {text}", host + 1));
     }
 
-    /// Writes the boots of other servers, and the identity of the folder, a little later.
+    /// Writes the boots of other servers, and the identity of the directory, a little later.
     fn store_soon(
         &mut self,
         host: HostIndex,

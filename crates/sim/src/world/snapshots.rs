@@ -15,7 +15,7 @@ use crate::world::schedule::MS;
 use crate::world::{ProcessEvent, SimEvent, World};
 
 impl World {
-    /// For a process that starts.
+    /// Creates the snapshot worker of a starting process.
     pub(super) fn snapshot_worker(&self, host: HostIndex) -> SnapshotWorker {
         let has_room = !self.options.faults.flags.restarts_for_snapshots;
         SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone())).with_room(move |_| has_room)

@@ -1,7 +1,9 @@
-//! A socket thread between the clients and the main loop. It passes on what they do in order, but late, and in batches of any size. So
-//! the loop answers clients that have gone, and gets commands of those that it has closed.
+//! Simulates a socket thread between the clients and the main loop. The thread forwards the clients' events
+//! in order, but late, and in batches of any size. So the loop answers clients that have gone, and gets
+//! commands from clients that it has closed.
 //!
-//! Checks that a waiting client whose end has reached the server gets no element, although the loop has not heard of that end yet.
+//! Also checks that a blocked client gets no element once its disconnect has reached the server, even if the
+//! loop has not heard of the disconnect yet.
 
 use std::collections::VecDeque;
 
@@ -35,7 +37,7 @@ impl Mailbox {
     }
 }
 
-/// `gone` have waited for an element, and `requests` are what a look at the data has led to.
+/// Checks that `requests` take no element for the clients in `gone`, which disconnected while they waited.
 pub(super) fn check_gone(
     host: HostIndex,
     gone: &[ConnectionId],
@@ -48,7 +50,7 @@ pub(super) fn check_gone(
 }
 
 impl World {
-    /// This has reached the socket of a server.
+    /// An event of a client has reached the socket of a server.
     pub(super) fn socket_hears(&mut self, report: Report) -> Result<(), Violation> {
         let number = match &report {
             Report::Sent(sent) => sent.connection(),

@@ -1,5 +1,5 @@
-//! Checks the messages that servers pass on to subscribers: each server passes on a part of the log without gaps, unless it says
-//! that it has skipped something.
+//! Checks the messages that servers pass on to subscribers: each server passes on the messages of a
+//! contiguous part of the log, unless it says that it has skipped something.
 
 use quorate_frontend::Kind;
 use quorate_keyspace::{Message, Published};
@@ -21,7 +21,7 @@ impl World {
         }
         let all: &[Message] = self.effects.as_ref().map_or(&[], |effects| effects.published());
         for message in &published.messages {
-            // All messages are different.
+            // Every message is unique, so its content identifies its place.
             let at = process.heard.or_else(|| all.iter().position(|other| other == message));
             let expected = at.and_then(|at| all.get(at));
             if expected != Some(message) {

@@ -213,7 +213,7 @@ impl Run {
         Ok(())
     }
 
-    /// Prints everything and keeps the folder.
+    /// Prints everything and keeps the directory.
     fn fails(mut self, violation: &Violation) -> ! {
         self.recorder.ends();
         self.folder.disable_cleanup(true);

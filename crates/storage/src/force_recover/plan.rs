@@ -12,7 +12,7 @@ pub(super) const FILE: SmallFile = SmallFile { name: RECOVERING_FILE, kind: b"QR
 /// A confirmed replacement of all files.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plan {
-    /// The incarnation of the old folder.
+    /// The incarnation of the old directory.
     pub(super) before: Incarnation,
     /// The names of the old files.
     pub(super) names: Vec<String>,

@@ -56,7 +56,7 @@ pub enum LogError {
         /// Its format version.
         found: u8,
     },
-    /// The file belongs to another data folder.
+    /// The file belongs to another data directory.
     #[error(
         "{file} belongs to another data folder: its incarnation is {found}, this folder's is {expected}. \
          Somebody has copied it here: keep the folder for examination, and do not start a server on it"
@@ -66,7 +66,7 @@ pub enum LogError {
         file: String,
         /// Its incarnation.
         found: Incarnation,
-        /// The incarnation of this folder.
+        /// The incarnation of this directory.
         expected: Incarnation,
     },
     /// A valid record contradicts earlier ones: a bug of the program that wrote it.

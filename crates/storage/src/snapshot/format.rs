@@ -2,7 +2,7 @@
 //! in, judgement out; knows no disk, and nothing of what the blocks hold.
 //!
 //! All numbers are little-endian. A header, blocks one behind the other, a trailer; nothing between them and
-//! nothing behind. Every byte is under a checksum, and nothing of one server's own folder is in it: a
+//! nothing behind. Every byte is under a checksum, and nothing of one server's own directory is in it: a
 //! snapshot travels between servers as it is. The header:
 //!
 //! | at | bytes | field |

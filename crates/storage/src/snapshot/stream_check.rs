@@ -1,4 +1,5 @@
-//! Verifies a snapshot while it is streamed to another place than a data folder. Keeps one block in memory.
+//! Verifies a snapshot while it is streamed to another place than a data directory. Keeps one block in
+//! memory.
 
 use quorate_raft::Position;
 

@@ -1,4 +1,4 @@
-//! The data folder as a whole: only its own server may use it, and never after it has lost data.
+//! The data directory as a whole: only its own server may use it, and never after it has lost data.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ fn members() -> Vec<Founder> {
         .into()
 }
 
-/// The folder of server 1 in a cluster, with one entry.
+/// The directory of server 1 in a cluster, with one entry.
 fn founded() -> SimDisk {
     let disk = SimDisk::new();
     let mut folder = open_folder(&disk, 1, 11).unwrap();
@@ -256,7 +256,7 @@ fn a_damaged_newest_snapshot_is_refused() {
         stay as it is
     "#]],
     );
-    // A newer snapshot of any server repairs the folder, and the vote stays.
+    // A newer snapshot of any server repairs the directory, and the vote stays.
     let newer = Position::new(Term(1), Index(9));
     let cluster = ClusterId::of(&members());
     SnapshotWriter::create(Arc::new(disk.clone()), cluster, newer).unwrap().finish(0).unwrap();
@@ -280,7 +280,7 @@ fn a_snapshot_of_another_cluster_is_refused() {
         this cluster's own there, and do not start a server before
     "#]],
     );
-    // Nor is it accepted in a folder without a cluster or an identity.
+    // Nor is it accepted in a directory without a cluster or an identity.
     let not_founded = SimDisk::new();
     drop(open_folder(&not_founded, 1, 11).unwrap());
     not_founded.plant(NEWEST, disk.content(NEWEST));
@@ -318,7 +318,7 @@ fn a_server_cannot_change_its_cluster() {
     let _ = identity.founded(&members()[..2]);
 }
 
-/// Two crashes, at any operation: the folder can always be opened, and the server is in the cluster once
+/// Two crashes, at any operation: the directory can always be opened, and the server is in the cluster once
 /// `store` has returned.
 #[test]
 fn creating_a_folder_and_a_cluster_survives_any_crash() {

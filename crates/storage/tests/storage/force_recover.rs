@@ -1,4 +1,4 @@
-//! The folder of one member becomes a new cluster, completely or not at all.
+//! The directory of one member becomes a new cluster, completely or not at all.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ fn write(
     writer.finish(9)
 }
 
-/// The folder of one of three members, with a snapshot and two later entries.
+/// The directory of one of three members, with a snapshot and two later entries.
 fn founded() -> SimDisk {
     let disk = SimDisk::new();
     let mut folder = open_folder(&disk).unwrap();
@@ -91,8 +91,8 @@ fn recover(disk: &SimDisk) -> Result<Recovered, ForceRecoverError> {
     }
 }
 
-/// Starts a server on the folder, which must be completely the old or the new one. Returns whether it is the
-/// new one.
+/// Starts a server on the directory, which must be completely the old or the new one. Returns whether it is
+/// the new one.
 fn check_old_or_new(disk: &SimDisk, what: &str) -> bool {
     let folder = open_folder(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
     let snapshot = folder.snapshot.expect("a snapshot");

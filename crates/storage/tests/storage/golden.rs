@@ -117,7 +117,7 @@ fn the_known_boots() {
     assert_eq!(disk.names(), ["boots", "start-reserve"]);
 }
 
-/// The boot is counted last, so that a refused folder stays unchanged.
+/// The boot is counted last, so that a refused directory stays unchanged.
 #[test]
 fn each_boot_is_counted_in_the_identity() {
     let disk = SimDisk::new();

@@ -1,5 +1,5 @@
-//! Random operations on a whole folder: writing, truncating, compacting and restarting the log, and taking
-//! and receiving snapshots. After a crash at any operation, the folder can be opened and no synced data is
+//! Random operations on a whole directory: writing, truncating, compacting and restarting the log, and taking
+//! and receiving snapshots. After a crash at any operation, the directory can be opened and no synced data is
 //! lost.
 
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
     open_folder(disk, 1, 99)
 }
 
-/// The folder of a server in a cluster, with an empty log.
+/// The directory of a server in a cluster, with an empty log.
 pub(crate) fn founded() -> SimDisk {
     static DISK: OnceLock<SimDisk> = OnceLock::new();
     let disk = DISK.get_or_init(|| {
@@ -88,7 +88,7 @@ impl Snapshot {
         disk.content(file.name()).unwrap()
     }
 
-    /// The content of the folder with this snapshot and log.
+    /// The content of the directory with this snapshot and log.
     fn under(&self, content: &Content) -> Content {
         let position = self.position();
         let holds = content.entries.iter().any(|entry| entry.position == position);
@@ -103,7 +103,7 @@ impl Snapshot {
     }
 }
 
-/// An operation on a folder.
+/// An operation on a directory.
 #[derive(Clone, Debug)]
 enum Deed {
     Append(Option<HardState>, Vec<Entry>),
@@ -309,7 +309,7 @@ impl Life {
         self.contents.len() - 1
     }
 
-    /// Opens the folder and checks its content; `None` if the disk crashed meanwhile.
+    /// Opens the directory and checks its content; `None` if the disk crashed meanwhile.
     fn recover(&self, disk: &SimDisk, what: &str) -> Option<(Running, Content, Snapshot)> {
         let folder = match open(disk) {
             Ok(folder) => folder,
@@ -346,7 +346,7 @@ fn whole(snapshot: &Snapshot, restored: &Restored, what: &str) -> Content {
     Content { hard_state: restored.hard_state, entries }
 }
 
-/// What recovery returned must survive a power failure, and the folder must be usable.
+/// What recovery returned must survive a power failure, and the directory must be usable.
 fn check_promises(
     disk: &SimDisk,
     running: Running,
@@ -484,7 +484,7 @@ fn a_power_cut_loses_nothing() {
     }
 }
 
-/// Opening the folder crashes at each of its operations, and then the power fails.
+/// Opening the directory crashes at each of its operations, and then the power fails.
 #[test]
 fn a_crash_while_the_folder_is_opened_loses_nothing() {
     for seed in 0..2 {

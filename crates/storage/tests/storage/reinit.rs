@@ -1,4 +1,4 @@
-//! After a crash at any operation, a folder that is replaced is completely the old or the new one. Once
+//! After a crash at any operation, a directory that is replaced is completely the old or the new one. Once
 //! requested, the replacement always happens.
 
 use quorate_storage::reinit::{self, REINIT_FILE};
@@ -15,7 +15,7 @@ fn open(disk: &SimDisk) -> Result<Folder, FolderError> {
     open_folder(disk, 1, OLD.0)
 }
 
-/// The folder of a member with a vote, an entry, and a known boot of another server.
+/// The directory of a member with a vote, an entry, and a known boot of another server.
 fn member() -> (SimDisk, KnownBoots) {
     let disk = SimDisk::new();
     let mut folder = open(&disk).unwrap();
@@ -36,7 +36,7 @@ fn fresh() -> Identity {
     Identity::new(node(1), FRESH)
 }
 
-/// The folder must be completely the old or the new one. Returns whether it is the new one.
+/// The directory must be completely the old or the new one. Returns whether it is the new one.
 fn check_old_or_new(disk: &SimDisk, boots: &KnownBoots, what: &str) -> bool {
     let folder = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
     assert_eq!(&folder.boots, boots, "{what}");

@@ -22,7 +22,7 @@ fn old_cluster() -> ClusterId {
     ClusterId::new(77).unwrap()
 }
 
-/// A folder that contains only a backup.
+/// A directory that contains only a backup.
 fn shelf(cluster: ClusterId, digest: u64) -> (SimDisk, SnapshotFile) {
     let disk = SimDisk::new();
     let mut writer = SnapshotWriter::create(Arc::new(disk.clone()), cluster, POSITION).unwrap();
@@ -55,7 +55,7 @@ fn content(file: &SnapshotFile) -> Vec<Vec<u8>> {
     blocks
 }
 
-/// The folder must contain the backup, and belong to no cluster yet.
+/// The directory must contain the backup, and belong to no cluster yet.
 fn check_restored(disk: &SimDisk) {
     let folder = open(disk).unwrap();
     assert_eq!(folder.identity.incarnation, Incarnation(11));
@@ -114,7 +114,7 @@ fn a_new_cluster_starts_with_the_backup_and_then_uses_its_own_snapshot() {
     assert!(verify::folder(&disk, &mut |_, _| {}).unwrap().is_some());
 }
 
-/// After a crash, the folder is empty, refused or complete. Unless it is complete, the restore can be
+/// After a crash, the directory is empty, refused or complete. Unless it is complete, the restore can be
 /// repeated.
 #[test]
 fn an_interrupted_restore_is_refused_until_it_is_repeated() {

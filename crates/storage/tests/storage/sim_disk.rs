@@ -45,7 +45,7 @@ fn a_deleted_file_exists_while_it_is_open_or_may_come_back() {
     let back = disk.fork();
     back.crash_power(0);
     assert_eq!(back.content("f").unwrap().len(), 1536);
-    // One file is replaced by a rename; the other is deleted before the folder is synced.
+    // One file is replaced by a rename; the other is deleted before the directory is synced.
     for name in ["g", "h"] {
         drop(file(&disk, name));
     }

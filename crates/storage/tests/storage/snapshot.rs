@@ -394,7 +394,7 @@ fn a_large_snapshot_is_synced_in_steps() {
     for number in 1..=count {
         writer.block(&block).unwrap();
         if number % 8 == 0 {
-            // The temporary name is not synced yet, so the folder is synced here.
+            // The temporary name is not synced yet, so the directory is synced here.
             let image = disk.fork();
             image.sync_folder().unwrap();
             image.crash_power(0);

@@ -34,7 +34,7 @@ pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).unwrap()
 }
 
-/// The configuration of a server. An empty folder gets the incarnation `fresh`.
+/// The configuration of a server. An empty directory gets the incarnation `fresh`.
 pub(crate) fn folder_config(id: u64, fresh: u64) -> FolderConfig {
     FolderConfig {
         node: node(id),
@@ -44,7 +44,7 @@ pub(crate) fn folder_config(id: u64, fresh: u64) -> FolderConfig {
     }
 }
 
-/// Starts a server on its folder.
+/// Starts a server on its directory.
 pub(crate) fn open_folder(disk: &SimDisk, id: u64, fresh: u64) -> Result<Folder, FolderError> {
     Folder::open(Arc::new(disk.clone()), &folder_config(id, fresh))
 }

@@ -1,5 +1,6 @@
-//! Checks what the replicated state remembers of the archive: it learns the progress that the archivist reports, and it expects no
-//! archive from `BACKUP FORGET` until the archivist reports again.
+//! Checks what the replicated state remembers of the archive. The state must learn the progress that the
+//! archiver reports. After `BACKUP FORGET`, the state must expect no archive until the archiver reports
+//! again.
 
 use quorate_replica::Machine;
 
@@ -15,7 +16,7 @@ const ROUNDS_MAX: u32 = 5;
 /// its writes in order, so the report is in the log by then.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    /// The replicated time until which the archivist has everything.
+    /// The replicated time until which the archiver has everything.
     pub(super) stored_ms: u64,
     /// A reported time that the state does not know yet, and the rounds since it was reported.
     awaited: Option<(u64, u32)>,
@@ -54,7 +55,7 @@ impl Reports {
     }
 }
 
-/// The archivist has sent nothing since the cluster acknowledged `BACKUP FORGET`.
+/// The archiver has sent nothing since the cluster acknowledged `BACKUP FORGET`.
 pub(super) fn check_forgotten(committed: &Machine) -> Result<(), Violation> {
     let mark = committed.archive();
     if mark.is_expected() {

@@ -51,7 +51,7 @@ pub(super) enum SimEvent {
         server: usize,
         life: u64,
     },
-    /// `life` is the sender's.
+    /// `life` is the number of the sender's process.
     Arrival {
         to: usize,
         from: usize,
@@ -111,9 +111,9 @@ impl Cluster {
         Self::with_limits(count, seed, default_limits())
     }
 
-    /// The same, but each append carries only one entry. Otherwise a new leader's first append would carry
-    /// its no-op and all earlier entries, so they would always commit together, and the case of figure 8 of
-    /// the paper could not occur.
+    /// Creates a cluster in which each append carries only one entry. Otherwise a new leader's first append
+    /// would carry its no-op and all earlier entries. They would then always commit together, and the case of
+    /// figure 8 of the paper could not occur.
     pub(crate) fn of_small_appends(count: usize, seed: u64) -> Result<Self, Violation> {
         Self::with_limits(count, seed, Limits { append_bytes_max: 1, ..default_limits() })
     }
@@ -205,7 +205,7 @@ impl Cluster {
         place.applied.clear();
         place.digest = 0;
         let unsynced = place.snapshots.unsynced();
-        // A draw only if it decides something.
+        // Draw a random number only if there is something to decide.
         let survive = if unsynced == 0 { 0 } else { self.prng.between(0, unsynced as u64) as usize };
         place.snapshots.crashed(survive);
     }

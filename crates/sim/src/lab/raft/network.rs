@@ -13,13 +13,14 @@ const REQUEST_DELAY_MAX: Micros = 26 * MS;
 /// The share of requests and replies that an unreliable network drops.
 const DROPPED: f64 = 0.1;
 
-/// The share of replies that long reordering delays,
+/// The share of replies that long reordering delays.
 const REORDERED: f64 = 2.0 / 3.0;
 
-/// by at least this time
+/// The least delay of a reordered reply.
 const REORDER_DELAY: Micros = 200 * MS;
 
-/// and up to this much more. Drawn twice, as in the course, so most delays are short.
+/// The most that is added to the delay of a reordered reply. It is drawn twice, as in the course, so most
+/// delays are short.
 const REORDER_SPREAD_MS: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -58,7 +58,7 @@ pub(crate) fn reliable_churn(seed: u64) -> Verdict {
     churn(seed, false)
 }
 
-/// The same over an unreliable network.
+/// Crashes and disconnections with three clients, over an unreliable network.
 pub(crate) fn unreliable_churn(seed: u64) -> Verdict {
     churn(seed, true)
 }
@@ -69,7 +69,7 @@ struct Client {
     command: Option<(Bytes, usize)>,
     looks: usize,
     wakes_at: Micros,
-    /// Commands that it has seen committed.
+    /// Commands that the client has seen committed.
     believed: Vec<Bytes>,
 }
 

@@ -117,7 +117,7 @@ pub(crate) fn install(seed: u64) -> Verdict {
     rounds(seed, Victim::CutOff, false)
 }
 
-/// The same over an unreliable network.
+/// A server that was disconnected needs a snapshot, over an unreliable network.
 pub(crate) fn install_unreliable(seed: u64) -> Verdict {
     rounds(seed, Victim::CutOff, true)
 }
@@ -127,7 +127,7 @@ pub(crate) fn install_crash(seed: u64) -> Verdict {
     rounds(seed, Victim::Crashes, false)
 }
 
-/// The same over an unreliable network.
+/// A server that crashed needs a snapshot, over an unreliable network.
 pub(crate) fn install_unreliable_crash(seed: u64) -> Verdict {
     rounds(seed, Victim::Crashes, true)
 }

@@ -34,10 +34,10 @@ const SYNC: Micros = MS / 10;
 /// The time from an event to the step that processes it.
 const WAKE: Micros = 5;
 
-/// The longest additional delay of a message on an unreliable network,
+/// The longest additional delay of a message on an unreliable network.
 const DELAY_MAX: Micros = 26 * MS;
 
-/// which also loses this share of the messages.
+/// The share of the messages that an unreliable network loses.
 const LOST: f64 = 0.1;
 
 /// Servers take a snapshot after this many bytes of entries. Here each entry is a separate record, whose
@@ -62,7 +62,7 @@ pub(crate) struct LogLimits {
     pub(crate) log_bytes_max: u64,
     /// The limit of the course when it checks.
     pub(crate) lab: u64,
-    /// Our limit at that time.
+    /// Our limit when the course checks.
     pub(crate) ours: u64,
     /// Our limit at any time.
     pub(crate) ever: u64,
@@ -151,7 +151,7 @@ impl Service {
         Self::of_logs(servers, is_unreliable, None, seed)
     }
 
-    /// The same; with limits, the servers take snapshots.
+    /// Starts new servers and waits for a leader. With limits, the servers take snapshots.
     pub(crate) fn of_logs(
         servers: usize,
         is_unreliable: bool,
@@ -230,7 +230,8 @@ impl Service {
         Ok(ready_leader(&self.world).expect("it has just been found"))
     }
 
-    /// Servers in different groups cannot reach each other. Clients reach all servers.
+    /// Partitions the network: servers with different values in `group_of` cannot reach each other. Clients
+    /// reach all servers.
     pub(crate) fn partition(&mut self, group_of: &[usize]) {
         self.world.invariants.steady.disturbed();
         let opened = self.world.network.cut(|from, to| group_of[from] != group_of[to]);

@@ -1,5 +1,5 @@
-//! The memory test of 2025: how much memory a client costs that wrote once and disappeared. Only the state
-//! machine, because everything else of a client ends with its connection.
+//! The memory test of 2025: how much memory a client costs that wrote once and disappeared. The test measures
+//! only the state machine, because everything else of a client ends with its connection.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -62,7 +62,7 @@ impl Server {
 pub(crate) fn many_clients(_: u64) -> Verdict {
     let cluster = ClusterId::new(1).expect("not zero");
     let mut server = Server { machine: Machine::new(cluster), next: Index(1), written: 0 };
-    // The last changes need the same memory for one client as for all.
+    // The history of recent changes needs the same memory for one client as for all, so it is left out.
     server.machine.limit_history(0);
     server.apply(entry::founding(&FoundingEntry::new(1, StateLimits::default())));
     let opened = server.apply(entry::batch(1, 0, &[entry::open_gateway(node_id(0), 1, 1)]));

@@ -110,7 +110,7 @@ pub(crate) fn unreliable_one_key(seed: u64) -> Verdict {
         let is_in_order = numbers.len() == APPENDS && numbers.is_sorted_by(|a, b| a < b);
         demand(is_in_order, || format!("client {clerk}'s appends: {numbers:?}"))?;
     }
-    // Ten calls of about 100 ms, a fifth of which are lost and repeated.
+    // Ten calls of about 100 ms, a fifth of which are lost and retried.
     service.check(vec![Figure::ms("all appends, ms", took, 120_000, 12_000)])
 }
 

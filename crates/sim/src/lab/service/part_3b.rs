@@ -18,7 +18,7 @@ use crate::world::schedule::SECOND;
 /// The course allows a log of eight times its `maxraftstate`.
 const LOG_LAB_MAX: u64 = 8_000;
 
-/// Our limits: half of that, and `ever` at any time.
+/// Our limits: half of the course's limit when the course checks, and `ever` at any time.
 const fn logs(ever: u64) -> LogLimits {
     LogLimits { log_bytes_max: LOG_BYTES_MAX, lab: LOG_LAB_MAX, ours: LOG_LAB_MAX / 2, ever }
 }

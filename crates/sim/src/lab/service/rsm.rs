@@ -1,5 +1,5 @@
 //! The additions of 2025: a replicated state machine with requests ("submits") that the client does not
-//! repeat. Here a submit is an append on a plain connection, and its reply is the new length.
+//! retry. Here a submit is an append on a plain connection, and its reply is the new length.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ fn answered(service: &Service, client: ClientIndex) -> (usize, usize) {
     (lengths, own.count() - lengths)
 }
 
-/// The same, and waits for all replies.
+/// Sends submits on one connection at once, and waits for all replies.
 fn submit_all(
     service: &mut Service,
     client: ClientIndex,
@@ -180,7 +180,7 @@ pub(crate) fn shutdown(seed: u64) -> Verdict {
     service.check(vec![Figure::ms("all returned after the stop, ms", took, 11_000, 2)])
 }
 
-/// The same, and after the restart a hundred more submits succeed.
+/// All servers stop during a hundred submits. After the restart, a hundred more submits succeed.
 pub(crate) fn restart_submit(seed: u64) -> Verdict {
     let mut service = Service::new(SERVERS, false, seed)?;
     let (_, took) = shut_down(&mut service)?;

@@ -1,4 +1,5 @@
-//! One run of a command for one of the two old servers, request by request. Each run copies users, as with `--users`.
+//! One run of a command for one of the two sources, request by request. Each run copies users, as with
+//! `--users`.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,7 @@ type Failure = (&'static str, bool);
 
 const OVERTAKEN: Failure = ("another import has taken over", false);
 const UNANSWERED: Failure = ("the cluster does not answer", true);
-/// A run counts its number up after a step without an answer, so the numbers of two runs are this far apart.
+/// A run increments its number after a step without an answer, so the numbers of two runs are this far apart.
 const NUMBERS_EACH: u64 = 1_000;
 
 pub(super) struct Actor {
@@ -24,15 +25,15 @@ pub(super) struct Actor {
     source: usize,
     replaces: bool,
     run: Run,
-    /// The event at which it began.
+    /// The event at which the run began.
     id: u64,
     session: SessionKey,
-    /// The number of its last write.
+    /// The number of the run's last write.
     seq: u64,
     connection: u64,
-    /// The users that it has read and not written yet, and the answer of its act when they are written.
+    /// The users that the run has read and not written yet, and the answer of its act when they are written.
     users: Option<(VecDeque<UserCopy>, Answer)>,
-    /// It copies changes until it dies.
+    /// The run copies changes until it dies.
     is_following: bool,
 }
 
@@ -163,7 +164,8 @@ impl Actor {
         lists.filter(|(_, list)| !list.is_empty()).fold(0, |all, (database, _)| all | 1 << database)
     }
 
-    /// Asks for the databases that the old server has begun to use, and then replaces the list in each database of the move.
+    /// Asks for the databases that the source has begun to use, and then replaces the list in each database
+    /// of the migration.
     fn copy(&mut self, sides: &mut Sides) -> Result<(), Failure> {
         let now = self.run.state().ok_or(OVERTAKEN)?;
         let (number, run, from, databases) =

@@ -5,7 +5,7 @@ use crate::run::options::Options;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
 
-/// Guests whose permissions change, and leaders that die.
+/// Users whose permissions are revoked, and leaders that die.
 pub(in crate::sabotage) fn guests(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.guests = 4;
@@ -21,14 +21,14 @@ pub(in crate::sabotage) fn visitors(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 20 * MS;
 }
 
-/// The same with socket threads that are late, and connections that break.
+/// Clients that wait, subscribe and watch, with late socket threads and connections that break.
 pub(in crate::sabotage) fn socket_threads(options: &mut Options, prng: &mut Prng) {
     visitors(options, prng);
     options.faults.flags.socket_thread_delay = Some(20 * MS);
     options.workload.connection_cut = Some(200 * MS);
 }
 
-/// Subscribers whose servers lose their folders.
+/// Subscribers whose servers lose their data directories.
 pub(in crate::sabotage) fn lost_subscribers(options: &mut Options, prng: &mut Prng) {
     visitors(options, prng);
     options.nodes = 5;
@@ -60,7 +60,7 @@ pub(in crate::sabotage) fn relayed(options: &mut Options, prng: &mut Prng) {
     options.workload.answer_loss = 0.02;
 }
 
-/// The same with servers that are cut off while they have commands, and clients that do nothing for a while.
+/// Clients with sessions that pause for a while, and servers that are cut off with commands in progress.
 pub(in crate::sabotage) fn slow_regulars(options: &mut Options, prng: &mut Prng) {
     regulars(options, prng);
     options.workload.regulars = 20;
@@ -80,7 +80,7 @@ pub(in crate::sabotage) fn transactions(options: &mut Options, prng: &mut Prng) 
     options.workload.think_max = 10 * MS;
 }
 
-/// The same on slow processors, so that each entry has commands of many clients.
+/// Many clients with transactions on slow processors, so that each entry has commands of many clients.
 pub(in crate::sabotage) fn crowded_entries(options: &mut Options, prng: &mut Prng) {
     transactions(options, prng);
     options.nodes = 3;
@@ -88,7 +88,7 @@ pub(in crate::sabotage) fn crowded_entries(options: &mut Options, prng: &mut Prn
     options.workload.transactions = 20;
 }
 
-/// Clients with transactions, and clocks that differ by more than the lifetime of a key.
+/// Clients with transactions, and clocks that differ by more than the TTL of a key.
 pub(in crate::sabotage) fn leases(options: &mut Options, prng: &mut Prng) {
     transactions(options, prng);
     options.host.clock_offset_ms = 2_000;

@@ -30,14 +30,16 @@ pub(in crate::sabotage) fn short_memberships(options: &mut Options, prng: &mut P
     options.host.sync_slow = 500 * MS;
 }
 
-/// The same if followers restart instead, so that perhaps only the leader knows it.
+/// Members change all the time while followers restart, so that perhaps only the leader knows how much time
+/// has passed.
 pub(in crate::sabotage) fn leaving_leaders(options: &mut Options, prng: &mut Prng) {
     short_memberships(options, prng);
     options.faults.leader_crash = None;
     options.faults.process_crash = Some(400 * MS);
 }
 
-/// Operators correct the wall clocks of healthy servers. Their steady clocks are exact, so that a millisecond shows.
+/// Operators correct the wall clocks of healthy servers. Their monotonic clocks are exact, so that a
+/// millisecond shows.
 pub(in crate::sabotage) fn corrected_clocks(options: &mut Options, _: &mut Prng) {
     *options = options.without_faults();
     options.nodes = 3;
