@@ -1,4 +1,5 @@
-//! What the voters' clocks show. They only inform the caller: elections and commits do not depend on them.
+//! The voters' clocks, from which the caller computes the replicated time. Elections and commits do not
+//! depend on them.
 
 use crate::leader::Leader;
 use crate::membership::Membership;
@@ -8,35 +9,38 @@ use crate::progress::Progress;
 /// The clocks of one node's caller: two numbers in the same unit. 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
-    /// Its wall clock, which may be wrong or jump.
+    /// The caller's wall clock, which may be wrong or jump.
     pub wall: u64,
-    /// The replicated time, if it knows how much time has passed since the last entry.
+    /// The replicated time, if the caller knows how much time has passed since the last entry.
     pub replicated: u64,
 }
 
-/// The clocks of a majority. While only a minority of the wall clocks is wrong, the correct time lies from `reached` to
-/// `not_passed`. If all voters have reported, these are equal, or the two middle clocks.
+/// The clocks of a majority. While only a minority of the wall clocks is wrong, the correct time lies from
+/// `reached` to `not_passed`. If all voters have reported, the two values are the middle clock, or the two
+/// middle clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
     /// The highest time that a majority of the wall clocks has reached.
     pub reached: u64,
     /// The lowest time that a majority of the wall clocks has not passed.
     pub not_passed: u64,
-    /// The highest replicated time that a follower has reported, even if it is no member any more; 0 if none knew it. Each of them
-    /// only knows that at least so much time has passed.
+    /// The highest replicated time that a follower has reported, even if it is no member any more; 0 if none
+    /// knew it. The highest value counts, because each follower knows only a lower bound of the elapsed time.
     pub replicated: u64,
 }
 
 impl Leader {
-    /// `None` until a majority has reported its clocks in this term, and with all earlier entries.
+    /// The clocks of the voters. `None` until a majority has reported its clocks in this term, while holding
+    /// all entries of earlier terms.
     pub(crate) fn clocks(&self, node: &NodeState) -> Option<Clocks> {
         let own = node.clock.wall;
         let reached = self.majority(node, own, |progress| progress.wall_clock(node.steady));
-        // Turned around, so that an unknown clock counts as a late one here.
+        // Inverts the order, so that an unknown clock counts as a late clock here.
         let turned = |clock: u64| if clock == 0 { 0 } else { u64::MAX - clock };
         let not_passed =
             u64::MAX - self.majority(node, turned(own), |progress| turned(progress.wall_clock(node.steady)));
-        // If a change is undone, others are the majority, and perhaps they know how much time has passed.
+        // If a change is undone, other members form the majority, and perhaps only they know how much time
+        // has passed.
         let mut memberships = node.memberships.possible();
         let have_reported = memberships.all(|membership| {
             self.majority_of(membership, node, own, |progress| progress.wall_clock(node.steady)) > 0

@@ -25,8 +25,9 @@ pub struct Effects {
     /// Committed entries in order. Each is returned only once while the process runs. Limited by
     /// [`crate::Limits::apply_bytes_max`].
     pub apply: Vec<Entry>,
-    /// More entries are committed; after a start it may be the whole log. Only [`crate::Input::ApplyMore`] returns more of
-    /// them: if each message did, a busy server would answer nothing meanwhile.
+    /// More entries are committed; after a start it may be the whole log. Only [`crate::Input::ApplyMore`]
+    /// returns more of them: if every incoming message returned more entries, a busy server would answer
+    /// nothing meanwhile.
     pub more_to_apply: bool,
     /// The result of the proposal in this step.
     pub proposed: Option<Result<Position, Refusal>>,
@@ -53,7 +54,7 @@ pub struct Fetch {
 /// A write, and the messages that depend on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
-    /// Its number: one more than the previous write.
+    /// The number of this write: one more than that of the previous write.
     pub write: WriteId,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,

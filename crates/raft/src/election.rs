@@ -69,8 +69,9 @@ impl Node {
         Ok(())
     }
 
-    /// Two nodes that ask for pre-votes at the same time would both win, and then split the votes. The farther they are apart,
-    /// the more often that happens. So one of them gives way: the one with the shorter log, or else with the higher id.
+    /// Two nodes that ask for pre-votes at the same time would both win, and then split the votes. The
+    /// farther they are apart, the more often that happens. So one node gives way: the node with the shorter
+    /// log, or else with the higher id.
     fn is_ahead_of_rival(&mut self, rival: NodeId, term: Term, last: Position) -> bool {
         sabotage!(is_ahead_of_rival());
         let is_asking = matches!(self.role, RoleState::PreCandidate(_));

@@ -1,6 +1,6 @@
-//! Decides which follower gets new entries and the commit index at once. A majority is enough to commit, so
-//! only the smallest majority that keeps up gets new entries immediately, and the others get them once per
-//! tick. A follower with a waiting client gets everything immediately.
+//! Decides which followers get new entries and the commit index at once. A majority is enough to commit, so
+//! only the smallest majority that keeps up gets new entries immediately, and the other followers get them
+//! once per tick. A follower with a waiting client gets everything immediately.
 //!
 //! Without this, `SET` with one client is 8 to 20 % slower.
 
@@ -33,7 +33,8 @@ impl Leader {
         }
     }
 
-    /// Never true during a change of members or a transfer of leadership.
+    /// Whether entries for this follower wait for the next tick. Never true during a change of members or a
+    /// transfer of leadership.
     fn is_deferred(&self, node: &NodeState, to: NodeId) -> bool {
         let progress = &self.progress[&to];
         !self.fan_out.immediate.is_empty()
@@ -89,8 +90,9 @@ impl Leader {
         }
     }
 
-    /// First come followers that had the whole log a tick ago, then those with a waiting client, then those
-    /// with the longest log, then those chosen before. Empty if there is no majority.
+    /// Picks the followers of the smallest majority. First come followers that had the whole log a tick ago,
+    /// then those with a waiting client, then those with the longest log, then those chosen before. Empty if
+    /// there is no majority.
     fn smallest_majority(&self, node: &NodeState, last_at_tick: Index) -> Vec<NodeId> {
         let voters = self.peers.iter().copied().filter(|id| node.membership().is_voter(*id));
         let mut chosen: Vec<NodeId> = voters.collect();

@@ -11,9 +11,9 @@ enum Fit {
     Rejected,
     /// The log already contains all entries.
     Known,
-    /// The log ends before the first of these.
+    /// The log ends just before the first of these entries.
     Extends(Vec<Entry>),
-    /// The log has other entries from the first of these on.
+    /// The log has other entries, from the index of the first of these entries on.
     Replaces(Vec<Entry>),
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn on_append(node: &mut NodeState, from: NodeId, run: LogSlice, leade
     }
     match fit(node, run)? {
         Fit::Rejected => {
-            // The base is not below our base, or it would not have been rejected.
+            // The append's base is not below this log's base, or the append would not have been rejected.
             let hint = node.log.highest_not_above(base).unwrap_or(node.log.base());
             node.promise(from, Body::Rejected { base: base.index, hint });
             return Ok(());

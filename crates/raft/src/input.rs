@@ -1,4 +1,4 @@
-//! What a node is told.
+//! The inputs of a node: everything that the caller can tell it.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub enum Input {
     },
     /// This write and all earlier ones are synced.
     Persisted {
-        /// Its number.
+        /// The number of the write.
         write: WriteId,
     },
     /// Append this to the log, if this node is the leader.
@@ -32,8 +32,8 @@ pub enum Input {
     },
     /// The state machine can take more committed entries; see [`crate::Effects::more_to_apply`].
     ApplyMore,
-    /// The state machine has worked for so long that the next tick is late. It takes entries only after [`Input::ApplyMore`], and
-    /// the followers of this node hear that it is alive.
+    /// The state machine has worked for so long that the next tick is late. The state machine takes entries
+    /// only after [`Input::ApplyMore`], and the followers of this node hear that the node is alive.
     ApplyLater,
     /// Confirm a read index, if this node is the leader.
     Read {
@@ -54,8 +54,8 @@ pub enum Input {
         through: Index,
     },
     /// Remove entries from memory that are applied and on this node's disk. Nothing else changes. A follower
-    /// that still needs one of them gets a snapshot. If the newest one ends before [`crate::Node::base`], the caller
-    /// must take another: the follower is then in
+    /// that still needs one of them gets a snapshot. If the newest snapshot ends before
+    /// [`crate::Node::base`], the caller must take a new snapshot: the follower is then in
     /// [`ProgressState::Snapshot`](crate::ProgressState::Snapshot).
     Forget {
         /// Remove the entries up to here, at most up to [`crate::Node::applied`] and [`crate::Node::durable`].
@@ -101,8 +101,9 @@ pub enum Input {
     /// It still stores the log, votes and acknowledges entries, because its log is correct and the others may
     /// need it. If it is the only live node with the newest entries, no leader can be elected.
     Withdraw,
-    /// The state machine must not apply entries after this index, whatever is committed; `None` ends that. Meanwhile, this
-    /// node leads only if no other one can, and can install a later snapshot although its log contains the entries.
+    /// The state machine must not apply entries after this index, whatever is committed; `None` ends that.
+    /// Meanwhile, this node leads only if no other node can, and can install a later snapshot although its
+    /// log contains the entries.
     ApplyUntil {
         /// The last index that may be applied.
         index: Option<Index>,

@@ -1,5 +1,6 @@
-//! Signs of life. While its caller works on one entry for long, a node answers nothing, and the others could take it for dead. So another
-//! thread speaks for it. What it says confirms no read and no new entry: it only keeps a leader in office, and a follower in contact.
+//! Keepalives. While the caller applies one entry for a long time, the node answers nothing, and its peers
+//! could consider it dead. So a second thread sends keepalives in the node's name. A keepalive confirms no
+//! read and no new entry: it only lets a leader keep its leadership, and keeps a follower in contact.
 
 use std::sync::Arc;
 
@@ -8,35 +9,35 @@ use crate::node::Node;
 use crate::role::RoleState;
 use crate::types::{Index, NodeId, Position, Round, Term};
 
-/// What a node is to the others, from which its keepalives follow.
+/// A node's relation to its peers, which decides the keepalives that are sent in its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Keepalive {
-    /// It leads these followers.
+    /// The node leads these followers.
     Leads {
-        /// Its term.
+        /// The node's term.
         term: Term,
         /// All other members.
         followers: Arc<[NodeId]>,
     },
-    /// It follows this leader.
+    /// The node follows this leader.
     Follows {
         /// The leader's term.
         term: Term,
         /// The leader.
         leader: NodeId,
     },
-    /// No other node needs to hear from it.
+    /// No peer needs keepalives from this node.
     #[default]
     Silent,
 }
 
 impl Node {
-    /// What the node is to the others at this moment.
+    /// The node's current relation to its peers, from which a second thread can build keepalives.
     pub fn keepalive(&self) -> Keepalive {
         let term = self.state.term();
         match (&self.role, self.state.leader) {
             (RoleState::Leader(leader), _) => Keepalive::Leads { term, followers: Arc::clone(&leader.peers) },
-            // Before that, it may forget the term.
+            // Until the term is durable, the node could forget it in a crash.
             (RoleState::Follower, Some(leader)) if self.state.is_hard_state_durable() => {
                 Keepalive::Follows { term, leader }
             }
@@ -48,11 +49,12 @@ impl Node {
 }
 
 impl Keepalive {
-    /// The messages of a node that is working on this committed entry. Those of a leader also say that it is committed, so that all nodes work on
-    /// it at the same time, and not one after the other.
+    /// The keepalives of a node that is applying this committed entry. A leader's keepalives also say that
+    /// the entry is committed, so that all nodes apply it at the same time, and not one after the other.
     ///
-    /// This may be the standing of the node before the step in which it applies the entry. If it was deposed in that step, the entry can be that
-    /// of another leader, so only the position says which one is committed.
+    /// `self` may be from before the step in which the node applies the entry. If the node was deposed in
+    /// that step, the entry can be from another leader. So the keepalive names the committed entry by its
+    /// position, and not only by its index.
     pub fn while_applying(&self, running: Position) -> Vec<Envelope> {
         let envelope = |to, term, body| Envelope { to, message: Message { term, body } };
         match self {

@@ -1,6 +1,6 @@
 //! A leader in one term: it replicates its log, commits entries, confirms reads, and steps down if it cannot
-//! reach a majority. More methods of `Leader` are in `fan_out.rs` (who gets entries when), `read.rs`, `change.rs`
-//! (members) and `transfer.rs` (of leadership).
+//! reach a majority. More methods of `Leader` are in `fan_out.rs` (which follower gets entries when),
+//! `read.rs`, `change.rs` (members) and `transfer.rs` (of leadership).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) struct Leader {
     /// The commit index at the last two heartbeats, the newer one first. Shows whether a learner has caught up.
     /// `u64::MAX` if it was unknown.
     pub(crate) recent_commits: [Index; 2],
-    /// See [`Clocks::replicated`](crate::Clocks).
+    /// The highest replicated time that a follower has reported; 0 if no follower knew it.
     pub(crate) reported_time: u64,
     pub(crate) fan_out: FanOut,
 }
@@ -60,7 +60,7 @@ impl Leader {
         node.leader = Some(node.id);
         leader.append(node, Payload::Noop);
         leader.advance(node);
-        // So that everyone knows this leader at once.
+        // A heartbeat makes this leader known to all members at once.
         leader.heartbeat_everyone(node);
         leader
     }
@@ -146,7 +146,7 @@ impl Leader {
         self.majority_of(node.membership(), node, own, value_of)
     }
 
-    /// The same for another membership than the latest.
+    /// The highest value that a majority of `membership` has reached. It need not be the latest membership.
     pub(crate) fn majority_of<V: Ord + Default + Copy>(
         &self,
         membership: &Membership,
@@ -267,7 +267,8 @@ impl Leader {
         let term_start = self.term_start;
         let progress = self.heard(node, from);
         progress.echo(round);
-        // Without the latest entries, a follower may know another time. It may have received them only after this answer.
+        // A follower without the latest entries may know a different replicated time. `received` is checked
+        // too, because the follower may have got these entries only after it sent this answer.
         let has_latest = progress.match_index() >= term_start && received >= term_start;
         if has_latest {
             progress.note_clock(clock, (node.steady, node.ticks));

@@ -16,7 +16,8 @@ pub struct Limits {
     /// closed ([`crate::Input::Unreachable`]) or the votes were split. Longer than a heartbeat interval, so
     /// that a leader that is alive is heard first.
     pub retry_ticks_min: u32,
-    /// The longest such rest. Each one is a random value between the two.
+    /// The longest rest of an election timeout if waiting is probably useless. Each rest is a random value
+    /// between `retry_ticks_min` and this.
     pub retry_ticks_max: u32,
     /// Bytes of one proposal.
     pub entry_bytes_max: usize,

@@ -125,7 +125,7 @@ pub struct LogSlice {
     entries: Vec<Entry>,
 }
 
-/// Why entries do not form a run.
+/// Why entries do not form a [`LogSlice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
     /// An index does not follow the previous one.

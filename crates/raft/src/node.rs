@@ -102,8 +102,9 @@ impl Node {
         self.state.finish_step()
     }
 
-    /// What the caller's clocks show now. Heartbeat answers carry it, so set it before each message: the caller may have been
-    /// frozen since the last one. `steady` has the same unit, and never jumps.
+    /// What the caller's clocks show now. Heartbeat answers carry it, so set it before each message: the
+    /// caller may have been frozen since the last message. `steady` is the caller's monotonic clock, in the
+    /// same unit.
     pub fn set_clock(&mut self, clock: ClockReading, steady: u64) {
         (self.state.clock, self.state.steady) = (clock, steady);
     }
@@ -358,17 +359,17 @@ impl Node {
         self.state.id
     }
 
-    /// Its role.
+    /// This node's role.
     pub fn role(&self) -> Role {
         self.role.role()
     }
 
-    /// Its term.
+    /// This node's term.
     pub fn term(&self) -> Term {
         self.state.term()
     }
 
-    /// The node that it voted for in this term.
+    /// The node that this node voted for in this term.
     pub fn vote(&self) -> Option<NodeId> {
         self.state.vote()
     }

@@ -50,7 +50,7 @@ pub(crate) struct NodeState {
     pub(crate) applies_later: bool,
     /// The caller's clocks; see [`crate::Node::set_clock`].
     pub(crate) clock: ClockReading,
-    /// How much time has passed since any moment, in the unit of the clocks.
+    /// The caller's monotonic clock: the time since an arbitrary start, in the unit of the other clocks.
     pub(crate) steady: u64,
     /// Ticks since the start of the process.
     pub(crate) ticks: u64,
@@ -209,7 +209,7 @@ impl NodeState {
     }
 
     /// Sends a message that promises nothing. Heartbeats are sent like this: if they waited for this node's
-    /// disk, one slow sync would cost the leadership.
+    /// disk, one slow sync would cause an election.
     pub(crate) fn send(&mut self, to: NodeId, body: Body) {
         sabotage!(send(self, to, &body));
         self.send_in_term(to, self.term(), body);
@@ -293,7 +293,8 @@ impl NodeState {
             sabotage!(waits_for_disk());
             return self.is_hard_state_durable();
         }
-        // A node whose state machine has stopped waits for one that can serve, unless that has a shorter log.
+        // A node whose state machine has stopped waits longer, so that a node that can serve wins the
+        // election, unless that node has a shorter log.
         let patience = if self.apply_until.is_some() { STOPPED_PATIENCE } else { 1 };
         self.timer_ticks >= self.timeout_ticks.saturating_mul(patience)
     }

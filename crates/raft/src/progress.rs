@@ -10,7 +10,8 @@ use crate::types::{Index, Round};
 
 /// How many times the timeout of a probe doubles at most.
 const PROBE_DOUBLINGS_MAX: u32 = 5;
-/// Ticks after which a follower that does not say how much time has passed never will: its program is too old for that.
+/// If a follower reports no replicated time for this many ticks, the leader assumes that it runs an older
+/// version, and never will report that time.
 const TIMELESS_TICKS_MAX: u64 = 200;
 
 /// How the leader sends its log to a follower.
@@ -50,7 +51,7 @@ pub struct Progress {
     sent_tick: u64,
     heard_tick: u64,
     clock: ClockReading,
-    /// The monotonic clock of this leader when it got them.
+    /// This leader's monotonic clock when the follower's clocks arrived.
     clock_steady: u64,
     /// The tick of the first answer since which the follower has not known how much time has passed.
     timeless_since: Option<u64>,
@@ -118,7 +119,9 @@ impl Progress {
         self.clock
     }
 
-    /// What its wall clock shows now, if it has not jumped since; 0 before the first answer. This leader's own wall clock may jump.
+    /// The follower's wall clock now, if it has not jumped since the last answer; 0 before the first answer.
+    /// The elapsed time comes from this leader's monotonic clock, because the leader's own wall clock may
+    /// jump.
     pub(crate) fn wall_clock(&self, steady: u64) -> u64 {
         let passed = steady.saturating_sub(self.clock_steady);
         if self.clock.wall == 0 { 0 } else { self.clock.wall.saturating_add(passed) }
@@ -146,7 +149,8 @@ impl Progress {
         self.timeless_since = is_timeless.then(|| self.timeless_since.unwrap_or(now_tick));
     }
 
-    /// Whether the follower is there and knows how much time has passed, as far as its program can.
+    /// Whether the follower has answered recently, and either knows how much time has passed or runs a
+    /// version that cannot report it.
     pub(crate) fn knows_time(&self, now_tick: u64, heartbeat_ticks: u32) -> bool {
         let is_there = now_tick - self.heard_tick <= 2 * u64::from(heartbeat_ticks);
         let is_old = self.timeless_since.is_some_and(|since| now_tick - since >= TIMELESS_TICKS_MAX);
@@ -326,7 +330,8 @@ impl Progress {
             && self.advertised_commit < self.heartbeat_commit(commit)
     }
 
-    /// The last index that was sent, if a client has waited for a tick although entries up to there are committed.
+    /// The last index that was sent, if a client has waited at this follower for more than a tick, and the
+    /// follower has not been told of a commit of entries that were sent to it.
     pub(crate) fn late_commit(&self, commit: Index, now_tick: u64, limits: &Limits) -> Option<Index> {
         let sent = self.next_index.previous();
         let is_late = self.state == ProgressState::Replicate

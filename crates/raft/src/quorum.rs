@@ -1,4 +1,5 @@
-//! What a majority has reached. The same function counts votes, match indexes, read rounds, clocks and ticks.
+//! Computes the highest value that a majority has reached. One function counts votes, match indexes, read
+//! rounds, clocks and ticks.
 
 use std::collections::BTreeSet;
 

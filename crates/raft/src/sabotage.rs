@@ -75,7 +75,7 @@ pub(crate) fn set_timeout(current_ticks: u32) -> Option<()> {
     (is_on("timeout-drawn-once") && current_ticks > 0).then_some(())
 }
 
-/// Only different timeouts could help then.
+/// With this bug, no rival gives way, so only different timeouts could end a split vote.
 pub(crate) fn is_ahead_of_rival() -> Option<bool> {
     is_on("timeout-drawn-once").then_some(false)
 }

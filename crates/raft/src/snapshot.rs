@@ -14,11 +14,11 @@ use crate::verdict::{DropReason, Verdict};
 
 /// How a snapshot relates to this log.
 enum Relation {
-    /// Everything in it is already committed here.
+    /// Everything in the snapshot is already committed here.
     Old,
-    /// The log contains its last entry, so everything up to it is committed.
+    /// The log contains the snapshot's last entry, so everything up to that entry is committed.
     Held,
-    /// The log ends before it or contains another entry at its position. It must be replaced.
+    /// The log ends before the snapshot, or contains another entry at its position. The log must be replaced.
     Ahead,
 }
 
@@ -85,7 +85,7 @@ impl Node {
         node.log.forget(through);
     }
 
-    /// See [`crate::Input::ApplyUntil`].
+    /// Limits how far the state machine may apply, for [`crate::Input::ApplyUntil`].
     pub(crate) fn set_apply_until(&mut self, index: Option<Index>) {
         if self.state.apply_until.is_none() && index.is_some() {
             self.stop_leading();

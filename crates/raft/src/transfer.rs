@@ -17,7 +17,7 @@ pub(crate) struct Transfer {
     pub(crate) to: NodeId,
     /// The transfer is given up when this reaches 0, because clients are waiting.
     ticks_left: u32,
-    /// The order to campaign was sent since the last heartbeat. It may be lost, so it is repeated with each
+    /// `TimeoutNow` was sent since the last heartbeat. The message may be lost, so it is repeated with each
     /// heartbeat.
     is_sent: bool,
 }
@@ -63,7 +63,7 @@ impl Leader {
         is_over
     }
 
-    /// Lets the order be sent again with the next heartbeat.
+    /// Lets `TimeoutNow` be sent again with the next heartbeat.
     pub(crate) fn mark_timeout_now_unsent(&mut self) {
         if let Some(transfer) = &mut self.transfer {
             transfer.is_sent = false;

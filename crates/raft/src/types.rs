@@ -110,7 +110,7 @@ impl WriteId {
 pub struct Round(pub u64);
 
 impl Round {
-    /// Of a keepalive, which answers no heartbeat.
+    /// The round of a keepalive, which answers no heartbeat and so confirms no read.
     pub const NONE: Self = Self(u64::MAX);
 }
 
@@ -124,7 +124,7 @@ pub struct ReadToken(pub u64);
 pub struct HardState {
     /// The latest term that this node has entered.
     pub term: Term,
-    /// The node that it voted for in this term.
+    /// The node that this node voted for in this term.
     pub vote: Option<NodeId>,
 }
 
@@ -159,9 +159,9 @@ impl Payload {
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its term and index.
+    /// The entry's term and index.
     pub position: Position,
-    /// Its content.
+    /// The entry's content.
     pub payload: Payload,
 }
 
@@ -199,7 +199,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// `index@term`, as in the traces.
+/// Prints `index@term`, as in the traces.
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.index, self.term)

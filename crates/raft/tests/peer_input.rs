@@ -14,7 +14,7 @@ fn node_id(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
-/// Mostly small numbers, so that they meet, and sometimes the highest ones.
+/// Mostly small numbers, so that they are often equal, and sometimes the highest ones.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![8 => 0..12_u64, 1 => Just(u64::MAX - 1), 1 => Just(u64::MAX)]
 }
@@ -92,7 +92,7 @@ enum Event {
         node: u64,
     },
     Withdraw,
-    /// Stops some entries after the applied ones, or not any more.
+    /// Lets the state machine apply only `more` further entries; `None` lifts the limit.
     ApplyUntil {
         more: Option<u64>,
     },
@@ -171,7 +171,7 @@ fn started() -> Node {
     node
 }
 
-/// The same node after it has won an election.
+/// The node under test after it has won an election.
 fn leading() -> Node {
     let mut node = started();
     let hear = |node: &mut Node, term: Term, body: Body| {

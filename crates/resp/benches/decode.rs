@@ -1,4 +1,4 @@
-//! What the protocol costs on the way in and out: a client's batch of commands decoded, a batch of replies encoded.
+//! Measures the cost of the protocol: decoding a batch of commands, and encoding a batch of replies.
 //!
 //! `cargo bench -p quorate-resp`
 

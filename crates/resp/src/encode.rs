@@ -42,12 +42,12 @@ impl<'a> Encoder<'a> {
         self.error_bytes(text.as_bytes());
     }
 
-    /// The same as [`Encoder::simple`] for any bytes.
+    /// A status from arbitrary bytes. Line breaks become spaces, as in [`Encoder::simple`].
     pub fn simple_bytes(&mut self, text: &[u8]) {
         self.line(b'+', text);
     }
 
-    /// The same as [`Encoder::error`] for any bytes.
+    /// An error from arbitrary bytes. Line breaks become spaces, as in [`Encoder::error`].
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.line(b'-', text);
     }

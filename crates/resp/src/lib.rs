@@ -5,8 +5,16 @@
 //! | server | commands: [`CommandDecoder`] | replies: [`Encoder`] |
 //! | client | replies as [`Frame`]s: [`ReplyDecoder`] | commands: [`encode_command`] |
 //!
-//! Both decoders are incremental. They remove complete parts from a `bytes::BytesMut` that the caller fills, and
-//! look at no byte twice. An announced length alone reserves no memory: it grows only with the bytes that arrive.
+//! Both decoders are incremental. They remove complete parts from a `bytes::BytesMut` that the caller fills,
+//! and look at no byte twice. An announced length alone reserves no memory: memory grows only with the bytes
+//! that arrive.
+//!
+//! | module | content |
+//! |---|---|
+//! | `frame` | replies as values, and the two versions of the protocol |
+//! | `decode` | the decoders of commands, inline commands and replies |
+//! | `encode` | the encoders of replies and commands |
+//! | `number` | parsing and formatting numbers as Redis does |
 //!
 //! ```
 //! use bytes::BytesMut;

@@ -26,12 +26,13 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     Some(value)
 }
 
-/// A text that is parsed to the same number, in the form of Valkey 9: whole numbers have all their digits up to this one, because
-/// some clients read an integer, and larger ones an exponent with its sign.
+/// Formats a double as Valkey 9 does, so that the text parses to the same number. Whole numbers below about
+/// 2^62 have all their digits, because some clients read them as integers. Larger numbers get an exponent
+/// with its sign, unless a few trailing zeros suffice.
 pub fn double_text(value: f64) -> String {
     const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
     const PLAIN: std::ops::Range<f64> = 1e-5..WHOLE_MAX;
-    /// The most zeros behind the digits that are needed.
+    /// Limits the zeros that may follow the significant digits. Beyond it, the number gets an exponent.
     const ZEROS_MAX: usize = 7;
     if value.is_nan() {
         "nan".to_owned()

@@ -1,4 +1,4 @@
-//! What a server makes of the bytes of its clients: commands, refusals, and Redis's own words for a broken stream.
+//! Tests of the command decoder: commands, refusals, and the error texts of Redis for an invalid stream.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, ProtocolError, TooLarge};
@@ -11,7 +11,7 @@ const SMALL: CommandLimits = CommandLimits {
     command_bytes_max: 64,
 };
 
-/// All that is in `input`: one line for each command or refusal, and the error that ended it.
+/// Decodes all of `input`. Returns one line for each command or refusal, and the error that ended the stream.
 fn decode_with(decoder: &mut CommandDecoder, input: &[u8]) -> String {
     let mut buffer = BytesMut::from(input);
     let mut story = Vec::new();
@@ -138,7 +138,7 @@ fn past_our_limits_a_command_is_refused_and_the_connection_goes_on() {
         format!("*1\r\n$54\r\n{value}\r\n").as_bytes(),
         "ERR command of 65 bytes exceeds the limit of 64 bytes",
     );
-    // What we swallow must still be in step.
+    // A command that is being discarded must still follow the protocol.
     check_small(b"*5\r\n$1\r\na\r\nx", "ERR Protocol error: expected '$', got 'x'");
     check_small(
         format!("*1\r\n$60\r\n{}xx", "v".repeat(60)).as_bytes(),
@@ -177,7 +177,7 @@ fn arguments_are_slices_of_the_buffer() {
     }
 }
 
-/// 9 MiB drip in by 1 KiB; looking at all of it at each read would be 40 GiB.
+/// 9 MiB arrive in pieces of 1 KiB. Scanning the whole buffer at each read would scan 40 GiB.
 #[test]
 fn a_large_command_that_drips_in_costs_its_length() {
     let value = vec![b'v'; 8 << 20];
@@ -198,7 +198,7 @@ fn a_large_command_that_drips_in_costs_its_length() {
     assert_eq!(commands, 1);
 }
 
-/// The same, as a million small arguments, byte by byte in the worst place: the heads.
+/// Many small arguments arrive byte by byte, which also splits their length lines: the worst case.
 #[test]
 fn many_arguments_that_drip_in_cost_their_length() {
     let count = 200_000;

@@ -1,5 +1,5 @@
-//! What must hold for every stream: however it is cut it says the same; what is written reads back; garbage neither
-//! panics nor costs more than its length.
+//! Property tests for every stream: the result does not depend on how the stream is split, encoded data
+//! decodes to the same value, and garbage causes neither a panic nor a cost beyond its length.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -63,7 +63,7 @@ fn replies(limits: ReplyLimits, pieces: &[&[u8]]) -> Replies {
     (all, None)
 }
 
-/// Bytes that are likely to mean something to a decoder: random ones would be refused at the first.
+/// Bytes that are likely to mean something to a decoder: random bytes would be refused at the first byte.
 fn plausible_stream() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
             Just(b"\r\n".to_vec()),
@@ -125,7 +125,7 @@ fn frame() -> impl Strategy<Value = Frame> {
     })
 }
 
-/// What is left of a reply once RESP2 has said it.
+/// The reply as it reads after a round trip through RESP2.
 fn as_resp2(frame: &Frame) -> Frame {
     let list = |items: &[Frame]| Frame::Array(items.iter().map(as_resp2).collect());
     match frame {

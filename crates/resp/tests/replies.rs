@@ -1,4 +1,4 @@
-//! What a client makes of the bytes of its server.
+//! Tests of the reply decoder.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{Frame, ReplyDecoder, ReplyError, ReplyLimits};

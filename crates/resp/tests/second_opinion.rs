@@ -1,4 +1,4 @@
-//! What we write, and what we read, next to what the crate `redis-protocol` makes of the same bytes.
+//! Compares this crate's encoders and decoders with the crate `redis-protocol` on the same bytes.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -24,7 +24,8 @@ fn from_resp2(frame: resp2::types::OwnedFrame) -> Frame {
     }
 }
 
-/// `None` for what keeps no order there, and cannot be compared.
+/// Converts a frame of that crate. `None` for types whose order it does not keep, and which therefore cannot
+/// be compared.
 fn from_resp3(frame: resp3::types::OwnedFrame) -> Option<Frame> {
     use resp3::types::OwnedFrame as Other;
     let list = |items: Vec<Other>| items.into_iter().map(from_resp3).collect::<Option<Vec<_>>>();

@@ -1,5 +1,5 @@
-//! Writes that end or block the servers that run them. The servers must agree to skip them, or take over the data of one that has
-//! run them, and serve again.
+//! Tests with writes that crash or block the servers that run them. The servers must agree to skip these
+//! writes, or copy the data of a server that has run them, and then serve again.
 
 use quorate_sim::report::trace::Trace;
 use quorate_sim::run::options::{FaultOptions, Options};
@@ -16,7 +16,8 @@ fn count(trace: &str, text: &str) -> usize {
     trace.lines().filter(|line| line.contains(text)).count()
 }
 
-/// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first one, as in `./check --long`.
+/// Seeds that each test adds to its own if `QUORATE_FRESH_SEEDS_FROM` names the first seed, as in
+/// `./check --long`.
 #[expect(clippy::disallowed_methods, reason = "it chooses the seeds, and does not influence a run")]
 fn fresh_seeds() -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
@@ -24,8 +25,8 @@ fn fresh_seeds() -> std::ops::Range<u64> {
         .map_or(0..0, |from| from..from + number("QUORATE_FRESH_SEEDS").unwrap_or(500))
 }
 
-/// Runs seeds in which a few writes are dangerous. Returns how often they have ended servers, how often a server has learned that
-/// a write is skipped, and how many snapshots were installed.
+/// Runs seeds in which a few writes are dangerous. Returns how often they have crashed servers, how often a
+/// server has learned that a write is skipped, and how many snapshots were installed.
 fn passes_with(
     seeds: impl IntoIterator<Item = u64>,
     change: impl Fn(&mut Options, &mut Poison, &mut Prng),
@@ -37,7 +38,7 @@ fn passes_with(
         options.nodes = 3;
         options.faults_last = 30 * SECOND;
         options.faults = FaultOptions::default();
-        // The others take an error for a bug.
+        // The other workloads would report an error reply as a bug.
         let workload = &mut options.workload;
         (workload.transactions, workload.visitors, workload.regulars, workload.relayed, workload.guests) =
             (0, 0, 0, 0, 0);
@@ -59,7 +60,7 @@ fn passes_with(
             let important = ["ends in", " starts ", " logs:", "‼", "⇩ Held", "✗", "operator"];
             let lines = report.trace.lines().filter(|line| important.iter().any(|text| line.contains(text)));
             let lines: String = lines.map(|line| format!("{line}\n")).collect();
-            // The end says what is missing.
+            // The end of the trace shows what is missing.
             let hidden = lines.chars().count().saturating_sub(TRACE_SHOWN);
             let shown: String = lines.chars().skip(hidden).collect();
             panic!("seed {seed}: {violation}\n{shown}");
@@ -89,7 +90,7 @@ fn a_write_that_one_server_has_run_is_never_skipped() {
     assert!(ends >= 20 && skips == 0 && snapshots >= 10, "{ends} ends, {skips} skips, {snapshots} snapshots");
 }
 
-/// Crashes at any moment, changes of leader, cut links, and short logs.
+/// Crashes at any time, leader changes, cut links, and short logs.
 fn trouble(options: &mut Options, _: &mut Poison, prng: &mut Prng) {
     options.faults = FaultOptions {
         process_crash: Some(prng.between(500, 4_000) * MS),
@@ -118,14 +119,15 @@ fn the_servers_take_over_data_in_spite_of_crashes() {
     });
 }
 
-/// An older version cannot promise anything. When it is upgraded, the others take over what it has run.
+/// A server of an older version cannot promise anything. When it is upgraded, the other servers copy the
+/// result of what it has run.
 #[test]
 fn no_write_is_skipped_while_one_server_runs_an_older_program() {
     let (ends, skips, snapshots) = passes_with(301..=310, |_, poison, _| {
         (poison.spares_from, poison.old_program_on) = (3, Some(3));
     });
     assert!(ends >= 20 && skips == 0 && snapshots >= 10, "{ends} ends, {skips} skips, {snapshots} snapshots");
-    // If it cannot run the write either, the operator decides after the upgrade.
+    // If that server cannot run the write either, the operator decides after the upgrade.
     let (ends, skips, _) = passes_with(311..=320, |_, poison, _| poison.old_program_on = Some(3));
     assert!(ends >= 40 && skips >= 20, "{ends} ends, {skips} skips");
 }

@@ -114,7 +114,8 @@ fn random_history(
     ranked_history(prng, count, spread, lost, actions).into_iter().map(|(operation, _)| operation).collect()
 }
 
-/// The same, each operation with its position in the order of effects; `None` if it has no effect.
+/// A history of overlapping operations, each with its position in the order of effects; `None` if it has no
+/// effect.
 fn ranked_history(
     prng: &mut Prng,
     count: usize,

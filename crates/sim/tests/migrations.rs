@@ -1,4 +1,5 @@
-//! Moves between a source and a cluster lose nothing, and the simulator would notice it.
+//! Tests that migrations between a source and a cluster lose nothing, and that the simulator would notice a
+//! loss.
 
 use quorate_sim::migrations::{BUGS, SHARED_BUGS, hunt, hunt_shared, run, run_shared};
 

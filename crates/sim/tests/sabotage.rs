@@ -302,7 +302,7 @@ fn the_code_knows_every_bug_by_name() {
     assert!(unknown.is_empty(), "no code asks for {unknown:?}");
 }
 
-/// The features of all crates in a program, as `cargo build -p` selects them.
+/// The features of all crates in a binary, as `cargo build -p` selects them.
 fn features_of(package: &str) -> String {
     let mut tree = Command::new(env!("CARGO"));
     tree.args([

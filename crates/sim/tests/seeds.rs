@@ -90,7 +90,8 @@ fn servers_also_take_snapshots_so_that_they_start_quickly() {
 }
 
 /// A forwarded write arrives twice, and both copies get into one entry. The leader accepts the first, which
-/// fills its memory, and refuses the second. The simulator once took the write for the refusal. (Seed 70019.)
+/// fills its memory, and refuses the second. The simulator once confused the write with its refused
+/// duplicate. (Seed 70019.)
 #[test]
 fn a_refused_copy_of_a_write_is_not_the_write_itself() {
     passes_with(1..=4, |options| {
@@ -123,7 +124,7 @@ fn a_folder_lost_after_its_acknowledgement_is_no_violation() {
 }
 
 /// A value is set and deleted again, with unknown outcomes. The order of the log leads the search through a
-/// state that it has seen. It must follow all the same, or it gives up.
+/// state that it has seen. The search must still follow that order, or it gives up.
 #[test]
 fn the_search_follows_the_log_through_known_states() {
     passes_with(20..=22, |options| {
@@ -216,7 +217,8 @@ fn servers_find_flipped_bits() {
     assert!(refused > 5, "{refused} servers refused to start on damage");
 }
 
-/// All servers restart in turn, and some find damage on their disks. They must not start, so the next ones have to stay as they are.
+/// All servers restart in turn, and some find damage on their disks. Those servers must not start, so the
+/// remaining servers must not be restarted.
 #[test]
 fn a_server_with_a_damaged_disk_ends_a_rolling_restart() {
     passes_with(1..=8, |options| {
@@ -239,8 +241,8 @@ fn a_server_that_shuts_down_after_the_faults_returns_at_once() {
     passes([501_552]);
 }
 
-/// A client with a number for its `BLPOP` moved to another server, which had discarded the number in the meantime:
-/// the key got an element then, and the client an error about the number.
+/// A client retried its numbered `BLPOP` on another server, which had discarded the sequence number in the
+/// meantime. The key then got an element, and the client got an error about the number.
 #[test]
 fn a_client_that_waits_gets_no_error_about_a_discarded_number() {
     passes([2_000_002_177]);
@@ -253,7 +255,7 @@ fn a_refused_command_does_not_run_later() {
     passes([2_000_020_469, 2_000_022_365]);
 }
 
-/// A program imports a running server again and again, while servers fail.
+/// A client imports from a running source again and again, while servers fail.
 #[test]
 fn nothing_expires_during_an_import() {
     passes_with(501..=504, |options| options.workload.moves = true);
@@ -266,21 +268,22 @@ fn a_change_that_may_be_undone_does_not_decide_what_time_it_is() {
     passes([2_000_000_797]);
 }
 
-/// A server lost power for good, and no other one had anything to tell it. In the simulator, its connections never ended, and
-/// its subscribers were counted until the end.
+/// A server lost power for good, and no other server had anything to send to it. In the simulator, its
+/// connections never ended, and its subscribers were counted until the end.
 #[test]
 fn a_server_that_has_gone_has_no_subscribers() {
     passes([2_000_002_256]);
 }
 
-/// A client gave up before the cluster had agreed to report changes to it, and the simulator expected them.
+/// A client gave up before the cluster had agreed to report changes to it, and the simulator expected the
+/// reports.
 #[test]
 fn a_client_expects_only_the_news_it_was_promised() {
     passes([2_000_001_614]);
 }
 
-/// A follower without the latest entries told the new leader a time that the leader before it had set back. So deadlines came 12 ms
-/// early.
+/// A follower without the latest entries told the new leader a time that the previous leader had set back. So
+/// deadlines came 12 ms early.
 #[test]
 fn a_new_leader_learns_the_time_from_those_with_its_whole_log() {
     passes([2_000_044_339]);
@@ -292,20 +295,22 @@ fn a_server_that_needs_snapshots_catches_up_when_clients_write_less() {
     passes([2_000_054_506]);
 }
 
-/// The leader had just started, and the server that knew how much time had passed was about to leave. It left before it was asked.
+/// The leader had just started, and the server that knew how much time had passed was about to leave. That
+/// server left before the leader asked it.
 #[test]
 fn a_server_tells_the_time_before_it_leaves() {
     passes([2_000_071_687]);
 }
 
-/// All voters had restarted, so a leader took the time from the wall clocks. It wrote nothing, and the next leader continued from this
-/// time, which the simulator took for a jump of its own.
+/// All voters had restarted, so a leader took the time from the wall clocks. It wrote nothing, and the next
+/// leader continued from this time, which the simulator mistook for a second jump.
 #[test]
 fn a_leader_continues_the_time_of_one_that_wrote_nothing() {
     passes([2_000_064_114]);
 }
 
-/// A server became the only member and restarted before that was committed. No other could tell it the time any more.
+/// A server became the only member and restarted before that was committed. No other server could tell it the
+/// time any more.
 #[test]
 fn the_only_member_restarts_and_takes_the_time_from_its_clock() {
     passes([2_000_080_233]);
@@ -317,14 +322,15 @@ fn the_time_may_jump_after_many_terms() {
     passes([2_000_081_288]);
 }
 
-/// A session had expired, so a command got an error instead of the entry that it waited for. The next command got that one.
+/// A session had expired, so a command got an error instead of the entry that it waited for. The next command
+/// got that entry.
 #[test]
 fn an_entry_is_late_for_the_command_that_waited_for_it() {
     passes([2_000_090_175]);
 }
 
-/// A server started with an older copy of its data directory. It got answers to what the process before it
-/// had asked, and ignored them.
+/// A server started with an older copy of its data directory. It got answers to what the previous process had
+/// asked, and ignored them.
 #[test]
 fn late_answers_do_not_count_for_an_older_copy() {
     passes([2_000_093_694, 2_000_094_033]);
@@ -336,7 +342,8 @@ fn a_server_that_was_frozen_tells_the_time_of_now() {
     passes([2_000_093_967]);
 }
 
-/// Entries of term 7 were lost. The simulator took them for the latest ones, and so it skipped most timestamps after them.
+/// Entries of term 7 were lost. The simulator mistook them for the latest entries, and so it skipped most
+/// timestamps after them.
 #[test]
 fn lost_entries_do_not_hide_later_timestamps() {
     passes([2_000_101_566]);

@@ -40,10 +40,10 @@ pub fn put(to: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
-/// Takes all entries apart.
+/// Decodes all entries in `rest`.
 ///
 /// # Errors
-/// What breaks the layout.
+/// If the bytes do not follow the layout. The error says how.
 pub fn parse(mut rest: &[u8]) -> Result<Vec<Entry>, &'static str> {
     let mut entries = Vec::new();
     while !rest.is_empty() {

@@ -27,9 +27,10 @@ pub struct FolderConfig {
     /// A new random number for each boot. It identifies the boot, and becomes the incarnation of an empty
     /// directory.
     pub fresh_incarnation: Incarnation,
-    /// See [`WalConfig::segment_bytes`].
+    /// The maximum size of a segment of the log, as in [`WalConfig::segment_bytes`].
     pub segment_bytes: u64,
-    /// See [`WalConfig::tail_bytes`].
+    /// How many bytes of entries that the snapshot already covers are returned, as in
+    /// [`WalConfig::tail_bytes`].
     pub tail_bytes: u64,
 }
 
@@ -40,7 +41,7 @@ pub struct Folder {
     pub identity: Identity,
     /// The latest known boots of the other servers.
     pub boots: KnownBoots,
-    /// The writes that this server must not run.
+    /// The quarantined writes, which this server must not run.
     pub held: QuarantinedWrites,
     /// The log.
     pub wal: Wal,
@@ -100,13 +101,13 @@ pub enum FolderError {
         /// The missing backup.
         origin: Origin,
     },
-    /// See [`SnapshotError`].
+    /// The newest snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// See [`StateError::Content`].
+    /// The snapshot file is intact, but its content is not a valid state ([`StateError::Content`]).
     #[error(transparent)]
     State(Box<dyn std::error::Error + Send + Sync>),
-    /// See [`OpenError`].
+    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenError),
 }
@@ -121,7 +122,8 @@ impl From<StateError> for FolderError {
 }
 
 impl FolderError {
-    /// Whether data that the directory held is lost. Its server can only go on with another directory.
+    /// Whether data that the directory held is lost. The server can then continue only with another data
+    /// directory.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Log(OpenError::Log(error)) => !matches!(error, LogError::NewerFormat { .. }),

@@ -2,8 +2,8 @@
 //! good.
 //!
 //! The new files are written under temporary names, synced and verified. Then the file [`RECOVERING_FILE`] is
-//! created, which lists the old files. From this moment on, the new files count. What remains is to rename
-//! the old files and then the new ones. If this is interrupted, the next start finishes it.
+//! created, which lists the old files. From then on, the new files count. Finally, the old files and then the
+//! new files are renamed. If this is interrupted, the next start finishes it.
 
 mod plan;
 

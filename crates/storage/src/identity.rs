@@ -31,8 +31,8 @@ pub const MEMBERS_MAX: usize = 64;
 /// Limit of stored nonces.
 pub const NONCES_MAX: usize = 32;
 
-/// A random number that is drawn when a data directory is created. The same node id with another incarnation
-/// is a server that has forgotten its votes.
+/// A random number that is drawn when a data directory is created. A server that returns with its node id and
+/// another incarnation has forgotten its votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
@@ -100,7 +100,7 @@ impl fmt::Display for ClusterId {
 pub struct Founder {
     /// The server.
     pub id: NodeId,
-    /// Its data directory.
+    /// The incarnation of the server's data directory.
     pub incarnation: Incarnation,
 }
 

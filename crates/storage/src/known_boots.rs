@@ -32,11 +32,11 @@ pub struct Boot {
 /// The comparison of a boot with the latest known one of the same directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is the latest known boot.
+    /// The boot is the latest known boot.
     Known,
-    /// It is later. Store it before using any message of it.
+    /// The boot is later than the known boot. Store it before using any of its messages.
     New,
-    /// It runs on an old copy of the directory.
+    /// The boot runs on an old copy of the directory.
     Outdated {
         /// The latest known boot.
         known: Boot,

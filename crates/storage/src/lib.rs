@@ -7,12 +7,17 @@
 //! |---|---|
 //! | [`disk`] | access to a disk; for tests, there is a simulated one in memory (`SimDisk`) |
 //! | [`identity`], [`known_boots`] | the owner of the directory, and the latest known boots of the other servers |
-//! | [`quarantine`], [`process_record`] | which writes have ended servers, and must not run |
+//! | [`quarantine`], [`process_record`] | which writes have crashed servers, and must not run |
+//! | `small_file`, `fields`, `start_reserve` | the format of these small files, and the disk space that is reserved for them |
 //! | [`entry_bytes`] | the layout of log entries |
 //! | `record`, `recovery`, [`Wal`] | format, recovery and writing of the log |
+//! | `segment`, `usage` | preparing the next segment, and tracking which segments can be deleted |
 //! | [`snapshot`] | snapshots, which replace the beginning of the log |
-//! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a directory |
+//! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a data directory |
+//! | `origin`, `prefixed_disk` | the backup from which a directory was restored, and the staging of replacement files |
+//! | [`verify`] | checks every byte of a stopped server's directory |
 //! | [`Folder`] | opens everything in the correct order |
+//! | `sim_disk`, `sim_file`, `sabotage` | the simulated disk, and deliberate bugs |
 //!
 //! # Why each fsync is needed
 //!
@@ -21,7 +26,7 @@
 //! | the log after a write | a forgotten vote or acknowledgement |
 //! | the zeros of a new segment | a wrong length, or old data in the segment |
 //! | the directory after creating a segment | the loss of the whole segment |
-//! | a segment before the next one is created or begun | a false claim |
+//! | a segment before the next one is created or begun | a false *claim*: a record that says that more of the log is synced than really is |
 //! | a marker, which is written when the log has been idle for 10 ms | a missing claim, so damage looks like a torn end |
 //! | rewritten records during recovery | promises based on data that is only in the cache |
 //! | a segment header before older segments are deleted | the loss of the vote |
@@ -29,7 +34,7 @@
 //! | `identity.new` and the directory | a server that forgets its cluster, or uses a boot number twice |
 //! | `boots.new` and the directory | trust in an old copy of another server's directory |
 //! | `held-writes.new` and the directory | a write that one server skips and another one runs |
-//! | `process` at the start, and at an end in order | a wrong claim that no one has seen a write |
+//! | `process` at the start, and at a clean shutdown | a wrong claim that no one has seen a write |
 //!
 //! The commit index is not stored, because the leader sends it again.
 #![forbid(unsafe_code)]

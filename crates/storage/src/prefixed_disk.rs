@@ -1,5 +1,5 @@
-//! A directory within a directory: all its file names have a prefix. So the code that creates a normal
-//! directory can also prepare the replacement of one.
+//! A virtual directory inside a data directory: all its file names have a prefix. So the code that creates a
+//! normal data directory can also prepare a replacement.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! What the processes of a data directory leave behind for the next one: whether they have ended in order,
-//! and if not, which write was running.
+//! The record that each process leaves in the data directory for the next process: whether it shut down
+//! cleanly, and if not, which write was running. A server uses the record to find a write that crashes it.
 //!
-//! The record is overwritten in place and not synced, because a process that ends does not lose what it
-//! wrote. Only a power cut does, so a record from before the machine was started last does not count, unless
-//! its process synced it as its last act. A record also does not count if an older version, which writes
-//! none, has used the directory since.
+//! The record is overwritten in place and not synced, because a crash of the process does not lose written
+//! data. Only a power failure does. So a record from before the machine's latest start is ignored, unless its
+//! process synced it as its last act. A record is also ignored if an older version, which writes no record,
+//! has used the directory since.
 //!
 //! | at | bytes | field |
 //! |---|---|---|
@@ -14,7 +14,7 @@
 //! | 24 | 8 | 1 = this was the last act of the process |
 //! | 32 | 8 | the last index of which others may have seen effects; all bits = unknown |
 //! | 40 | 16 | the write that runs: index, ordinal (all bits = some write of that entry); 0 = none |
-//! | 56 | 24 | the write that has ended processes: index, ordinal, how many in succession |
+//! | 56 | 24 | the write that has crashed processes: index, ordinal, how many in succession |
 //! | 80 | 8 | the boot number of the process |
 
 use quorate_raft::Index;
@@ -27,51 +27,53 @@ pub const PROCESS_FILE: &str = "process";
 const FORMAT: u32 = 1;
 /// Bytes of the record.
 pub const PROCESS_RECORD_BYTES: usize = 88;
-/// A write that has ended this many processes in succession does not run again on its own.
+/// A write that has crashed this many processes in succession does not run again on its own.
 pub const ENDS_MAX: u64 = 2;
 
-/// Stands for a write of an entry of which only the entry is known.
+/// The ordinal that means "some write of this entry", if only the entry is known.
 const SOME_WRITE: u32 = u32::MAX;
 const UNKNOWN: u64 = u64::MAX;
 const NO_WRITE: WritePlace = WritePlace { index: Index::ZERO, ordinal: 0 };
 
-/// See the module.
+/// What a process has recorded for the next process: how it ended, and which write was running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessRecord {
     /// Identifies the start of the machine.
     pub machine_start: u128,
     /// The process wrote and synced this as its last act.
     pub is_last_act: bool,
-    /// No client and no other server has seen an effect of an entry after this one from this server. `None` if that is not known.
+    /// The last entry whose effects this server may have shown to a client or to another server. `None` if
+    /// that is not known.
     pub seen: Option<Index>,
-    /// The write that runs.
+    /// The write that is running.
     pub running: Option<WritePlace>,
-    /// The write that was running when processes ended, and how many in succession.
+    /// The write during which processes crashed, and how many crashed in succession.
     pub suspect: Option<(WritePlace, u64)>,
-    /// See [`Identity::boot_number`](crate::Identity::boot_number).
+    /// The boot number of the process ([`Identity::boot_number`](crate::Identity::boot_number)).
     pub boot_number: u64,
 }
 
-/// What a process knows about those before it.
+/// What a process knows about the previous processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Past {
-    /// See [`ProcessRecord::seen`].
+    /// The last entry whose effects the previous processes may have shown ([`ProcessRecord::seen`]).
     pub seen: Option<Index>,
-    /// This write has ended [`ENDS_MAX`] processes.
+    /// This write has crashed [`ENDS_MAX`] processes.
     pub suspicious: Option<WritePlace>,
-    /// The last process did not end in order. So writes are recorded before they run, until this server has caught up: see
-    /// [`Past::recorded`].
+    /// The last process did not shut down cleanly. So writes are recorded before they run, until this server
+    /// has caught up: see [`Past::recorded`].
     pub is_careful: bool,
-    /// The last process has ended in a write of this entry.
+    /// The last process has crashed in a write of this entry.
     pub ended_in: Option<Index>,
     /// The last process has left a record. Otherwise, an older version may have run on the directory.
     pub is_recorded: bool,
 }
 
 impl Past {
-    /// What a careful process records before this write runs. To write a file before each write would make a start several times slower, so
-    /// that is done only in the entry in which the last process has ended. In all others, the entry is recorded. If this process ends there,
-    /// the next one finds the write.
+    /// What a careful process records before this write runs. Writing a file before each write would make a
+    /// start several times slower. So single writes are recorded only in the entry in which the last process
+    /// crashed. For all other entries, only the entry is recorded. If this process crashes in such an entry,
+    /// the next process finds the write.
     pub fn recorded(&self, place: WritePlace) -> WritePlace {
         sabotage!(recorded(place));
         if self.ended_in == Some(place.index) { place } else { WritePlace { ordinal: SOME_WRITE, ..place } }
@@ -124,7 +126,8 @@ impl ProcessRecord {
         bytes
     }
 
-    /// `None` if the file is damaged, or of another version. That is like a start of the machine: nothing is known.
+    /// `None` if the file is damaged, or of another version. Nothing is known then, as after a restart of the
+    /// machine.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let is_whole = bytes.len() == PROCESS_RECORD_BYTES && u32_at(bytes, 0) == crc32c::crc32c(&bytes[4..]);
         if !is_whole || u32_at(bytes, 4) != FORMAT {
@@ -184,7 +187,7 @@ mod tests {
         let (mut record, mut past) = after_death(first, None, MACHINE);
         let other = WritePlace { ordinal: 2, ..place(9) };
         assert_eq!(past.recorded(place(9)), past.recorded(other));
-        // It ends in the second write of that entry each time.
+        // The process crashes in the second write of that entry each time.
         for ends in 1..=3 {
             assert_eq!(past.suspicious, None, "after {ends} processes");
             (record, past) = after_death(record, Some(past.recorded(other)), MACHINE);

@@ -1,4 +1,4 @@
-//! The writes that this server must not run, because they have ended or blocked servers.
+//! Quarantined writes: writes that this server must not run, because they have crashed or blocked servers.
 //!
 //! The content of the file (`small_file.rs`), in numbers of 8 bytes: the number of promises, and for each the index, the
 //! ordinal and 1 if this server has certainly never run that entry; then the number of skipped writes, and for each the index
@@ -13,7 +13,8 @@ use crate::fields::{Fields, put_u64};
 use crate::small_file::{FileError, SmallFile};
 
 const FILE: SmallFile = SmallFile { name: "held-writes", kind: b"QRTHELDW" };
-/// Limit of each of the two lists. A server adds to them only after its process has ended twice, or another one's has.
+/// Limit of each of the two lists. A server adds to them only after a write has crashed this server or
+/// another server twice.
 pub const HELD_WRITES_MAX: usize = 1_024;
 
 /// The place of a write in the log. The entry is committed, so its index identifies it.
@@ -28,15 +29,15 @@ pub struct WritePlace {
 /// What this server has promised, and which writes are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuarantinedWrites {
-    /// This server does not run these writes before there is a verdict. The flag says whether no client and no other server
-    /// has ever seen an effect of that entry, or of a later one, from this server.
+    /// This server does not run these writes until the group has decided about them. The flag is true if no
+    /// client and no other server has ever seen an effect of that entry, or of a later one, from this server.
     pub promised: BTreeMap<WritePlace, bool>,
     /// These writes never run, on any server.
     pub skipped: BTreeSet<WritePlace>,
 }
 
 impl QuarantinedWrites {
-    /// Reads the file. Without one, nothing is held.
+    /// Reads the file. Without a file, no write is quarantined.
     pub fn load(disk: &dyn Disk) -> Result<Self, FileError> {
         Ok(FILE.load(disk, decode)?.unwrap_or_default())
     }

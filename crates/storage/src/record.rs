@@ -1,5 +1,5 @@
-//! The layout of one record of the log, byte by byte. Knows nothing of files: it turns values into bytes and
-//! back.
+//! The layout of one record of the log, byte by byte. This module knows nothing of files: it turns values
+//! into bytes and back.
 //!
 //! All numbers are little-endian. A record is a head of 48 bytes, a payload, and zeros up to a multiple of 8:
 //!
@@ -30,8 +30,8 @@
 //! | 72 | 32 | reserved, zeros |
 //!
 //! Payload of a write: flags (1 byte: 1 = with hard state), 3 reserved, number of entries (4), term (8), vote
-//! (8), then each entry as [`crate::entry_bytes`] lays it out. Payload of a seal: length of the next segment's file (8).
-//! Markers have none.
+//! (8), then each entry as [`crate::entry_bytes`] lays it out. Payload of a seal: length of the next
+//! segment's file (8). Markers have no payload.
 //!
 //! If the first entry of a write has an index that the log already contains, the write replaces the log from there on. A write
 //! above the limit of a payload needs several records. A crash may leave only some of them, which is harmless, because nothing
@@ -45,7 +45,7 @@ use crate::entry_bytes::{self, position_at, put_position, put_u32};
 use crate::fields::{put_u64, u32_at, u64_at};
 use crate::identity::Incarnation;
 
-/// The version of the format. The next one is 3, because programs before the first format used 2.
+/// The version of the format. The next version must be 3, because builds that predate this format used 2.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 /// Maximum size of a record's payload. A larger write needs several records.
 pub const RECORD_PAYLOAD_BYTES_MAX: usize = 32 << 20;
@@ -158,7 +158,7 @@ pub(crate) enum NoRecord {
     Invalid,
     /// A newer version of Quorate wrote the record.
     Newer { found: u8 },
-    /// The checksum is correct, but the content is invalid: a bug of the program that wrote it.
+    /// The checksum is correct, but the content is invalid: a bug of the binary that wrote it.
     Senseless(&'static str),
 }
 
@@ -247,7 +247,7 @@ pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<R
     if checksum != u32_at(bytes, 4) {
         return Err(NoRecord::Invalid);
     }
-    // The checksum is correct, so a program wrote the rest intentionally.
+    // The checksum is correct, so a binary wrote the rest intentionally.
     if whole[9] != FORMAT_VERSION {
         return Err(NoRecord::Newer { found: whole[9] });
     }

@@ -26,7 +26,7 @@ pub enum RestoreFolderError {
         "the data folder is not empty: it holds {file}; a backup is restored into an empty or missing folder only"
     )]
     NotEmpty {
-        /// One of them.
+        /// The name of one of the files.
         file: String,
     },
     /// The backup has changed since it was verified. Try again with an intact one.

@@ -53,7 +53,7 @@ struct State {
     operations: u64,
     capacity_bytes: Option<u64>,
     locked: bool,
-    /// Increased by each crash. Handles of an earlier life do not work.
+    /// Increased by each crash. Handles from before a crash do not work.
     life: u64,
     crashed: bool,
     crash_at: Option<(u64, u64)>,

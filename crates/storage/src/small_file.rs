@@ -13,7 +13,8 @@ use crate::disk::{Disk, DiskError, read_file};
 use crate::fields::{Fields, u32_at};
 use crate::start_reserve;
 
-/// The next one is 4, because programs before the first format used 2 and 3.
+/// The version of the format. The next version must be 4, because builds that predate this format used 2 and
+/// 3.
 const FORMAT: u32 = 1;
 const OLDER_FORMATS: RangeInclusive<u32> = 2..=3;
 const HEAD_BYTES: usize = 16;
@@ -42,7 +43,7 @@ pub enum FileError {
         /// Its format version.
         found: u32,
     },
-    /// A program of commit 8ad3ecf wrote the file.
+    /// A binary of commit 8ad3ecf wrote the file.
     #[error(
         "the file {file} was written by a program of commit 8ad3ecf. Start that program again, write a backup with it (`quorate \
          backup --out FILE`), and create new folders from it with this one (`quorate restore --from FILE --data DIR --id 1`)"

@@ -101,7 +101,7 @@ pub type LoadState<'a> = dyn FnMut(&mut SnapshotReader<'_>) -> Result<(), StateE
 /// Why the state of a snapshot could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// See [`SnapshotError`].
+    /// The snapshot file cannot be read.
     #[error(transparent)]
     File(#[from] SnapshotError),
     /// The file is intact, but its content is not a valid state.

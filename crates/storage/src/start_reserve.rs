@@ -1,11 +1,11 @@
-//! A few bytes of the disk that only the small files of a data directory can use. A server whose disk is full
-//! needs them to start: each start writes a new identity before the old one is deleted.
+//! Reserves a little disk space that only the small files of a data directory can use. A server whose disk is
+//! full needs this space to start: each start writes a new identity before the old one is deleted.
 
 use crate::disk::{Disk, DiskError};
 
 /// The file that takes the space. Its content has no meaning.
 const FILE: &str = "start-reserve";
-/// Its size: much more than all small files together.
+/// The size of the file: much more than all small files together.
 const BYTES: u64 = 64 << 10;
 
 /// Makes the space free. Returns whether there was any.
@@ -24,7 +24,7 @@ pub(crate) fn renew(disk: &dyn Disk) -> Result<(), DiskError> {
         if disk.open_to_read(FILE)?.size()? == BYTES {
             return Ok(());
         }
-        // A power failure has cut it.
+        // A power failure has truncated the file.
         disk.remove(FILE)?;
     }
     match take(disk) {

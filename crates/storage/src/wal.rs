@@ -149,7 +149,7 @@ pub struct Wal {
     number: u64,
     checksum: u32,
     synced: LogOffset,
-    /// See [`Wal::claimed`].
+    /// The highest claim that recovery would find ([`Wal::claimed`]).
     claimed: LogOffset,
     /// The log ends with a marker.
     marked: bool,

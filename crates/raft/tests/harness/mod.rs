@@ -81,7 +81,7 @@ pub(crate) struct Server {
     pub(crate) disk: Disk,
     pub(crate) writes: VecDeque<Persist>,
     pub(crate) clock: u64,
-    /// Whether it knows how much time has passed.
+    /// Whether the server knows how much time has passed.
     pub(crate) knows_time: bool,
     /// The last snapshot that the node asked for.
     pub(crate) fetch: Option<Fetch>,

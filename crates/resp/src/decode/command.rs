@@ -133,13 +133,13 @@ pub enum ProtocolError {
     /// An argument does not start with `$`.
     #[error("ERR Protocol error: expected '$', got '{}'", Printable(*got))]
     ExpectedBulk {
-        /// Its first byte.
+        /// The first byte of the argument.
         got: u8,
     },
     /// An argument is longer than announced.
     #[error("ERR Protocol error: expected line end after bulk, got '{}'", Printable(*got))]
     ExpectedLineEnd {
-        /// The first byte that is too much.
+        /// The first byte after the announced length.
         got: u8,
     },
     /// An inline command is too long.
@@ -208,14 +208,14 @@ pub struct CommandDecoder {
     authenticated: bool,
     expect: Expect,
     line: LineScan,
-    /// The complete arguments of the current command,
+    /// The complete arguments of the current command.
     arguments: Vec<Bytes>,
-    /// the announced number of arguments, and how many are missing,
+    /// The announced number of arguments. `missing` counts those that have not arrived.
     announced: u64,
     missing: u64,
-    /// the encoded size so far, including the current argument,
+    /// The encoded size of the current command, up to and including the current argument.
     bytes: u64,
-    /// and whether the command will be refused.
+    /// Whether the current command will be refused.
     refused: bool,
 }
 

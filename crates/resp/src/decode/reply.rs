@@ -48,7 +48,7 @@ pub enum ReplyError {
     TooLarge {
         /// The name of the limit.
         limit: &'static str,
-        /// Its value.
+        /// The value of the limit.
         max: usize,
     },
 }

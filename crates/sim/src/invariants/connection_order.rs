@@ -3,9 +3,9 @@
 //!
 //! A linearizability check does not find a violation of this, because pipelined operations overlap in time.
 //! So each connection is compared with the order of effects. Its writes must have taken effect in the order
-//! sent. For each read there must be a moment between the surrounding writes, and not before the previous
-//! read, at which the key had the value that was read. The check always takes the earliest such moment, which
-//! leaves the most room for later reads.
+//! sent. For each read there must be a point in time between the surrounding writes, and not before the
+//! previous read, at which the key had the value that was read. The check always takes the earliest such
+//! point, which leaves the most room for later reads.
 //!
 //! A write with an unknown outcome may take effect after later reads, but never after a later write.
 

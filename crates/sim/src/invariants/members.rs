@@ -2,8 +2,8 @@
 //! common voter; a leader has at most one uncommitted change; each server uses the latest membership of its
 //! snapshot and log; and leadership is transferred only to a server with the complete log.
 //!
-//! A voter is an id **and** the data directory named for it. The same id with a new directory is a different
-//! voter.
+//! A voter is an id **and** the data directory named for it. With a new data directory, the id names a
+//! different voter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

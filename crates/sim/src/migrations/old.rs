@@ -46,7 +46,7 @@ impl Server {
     }
 
     /// Stops accepting writes. With `can_refuse`, the server has a setting that refuses them. Otherwise,
-    /// writes wait until the server stops.
+    /// writes wait in a pause that never ends.
     pub(super) fn close(&mut self, now_ms: u64, can_refuse: bool) {
         self.paused_until_ms = if can_refuse { now_ms + PAUSE_MS } else { u64::MAX };
         (self.refuses, self.stored) = (can_refuse, can_refuse);

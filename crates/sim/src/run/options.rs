@@ -60,7 +60,7 @@ pub struct Options {
 pub struct NetworkOptions {
     #[serde(with = "duration")]
     pub delay_min: Micros,
-    /// The longest normal delay. Long delays come on top.
+    /// The longest delay, apart from the long delays of [`Self::tail`].
     #[serde(with = "duration")]
     pub delay_max: Micros,
     /// The probability of a long delay. It multiplies the delay by 4, repeatedly, up to [`Self::delay_cap`].
@@ -118,7 +118,7 @@ pub struct HostOptions {
     pub history_bytes_max: usize,
     /// Bytes of entries that stay in the log behind a snapshot.
     pub log_tail_bytes: u64,
-    /// Bytes of applied entries that stay in memory, if more than the log keeps anyway.
+    /// Bytes of applied entries that stay in memory, if that is more than `log_tail_bytes`.
     pub log_memory_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub snapshot_chunk_bytes: usize,

@@ -1,5 +1,17 @@
 //! The simulated world: one virtual clock, one event queue, and all servers, disks, links and clients. This
 //! file dispatches events; the other files handle them.
+//!
+//! | files | content |
+//! |---|---|
+//! | `schedule`, `prng` | the virtual clock with its event queue, and the random numbers |
+//! | `host`, `shell` | the state of a server, and the loop that runs its replica |
+//! | `disk`, `snapshots` | a server's log writes and snapshot work |
+//! | `network`, `links` | messages and connections between servers |
+//! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
+//! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
+//! | `long_write`, `poison` | writes that take long, or that crash servers |
+//! | `operator`, `shutdown` | membership changes, leadership transfers and clean shutdowns |
+//! | `inspection`, `subscribers` | the checks after each step of a server |
 
 mod bad_memory;
 pub mod client_links;

@@ -101,7 +101,7 @@ impl<'a> FaultRunner<'a> {
             }
             Fault::KillAll => {
                 for server in 0..SERVERS {
-                    // They return one after the other.
+                    // The servers return one after the other.
                     self.kill(server, (until.0 + 37 * server as u64, number));
                 }
             }

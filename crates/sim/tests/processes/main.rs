@@ -1,4 +1,4 @@
-//! Tests with real processes: the released program behind relays, with Clerks and plain connections, kills,
+//! Tests with real processes: the released binary behind relays, with Clerks and plain connections, kills,
 //! pauses and broken links. The simulator's checker examines what the clients saw. Real time makes each run
 //! different; the seed decides only the faults.
 //!

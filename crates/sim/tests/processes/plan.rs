@@ -31,13 +31,13 @@ pub(crate) enum Ways {
     From(Target),
     /// From all others to this server.
     To(Target),
-    /// All between this server and others.
+    /// All connections between this server and other servers.
     Around(Target),
-    /// All of this server, including those of clients.
+    /// All connections of this server, including those of clients.
     All(Target),
     /// From all clients to this server.
     ClientsOf(Target),
-    /// All of one client.
+    /// All connections of one client.
     Client(usize),
     /// From one client to one server.
     ClientTo { client: usize, server: usize },
@@ -68,7 +68,7 @@ pub(crate) enum Fault {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Step {
-    /// Since the start of the faults.
+    /// The time since the start of the faults.
     pub(crate) at_ms: u64,
     pub(crate) for_ms: u64,
     pub(crate) fault: Fault,

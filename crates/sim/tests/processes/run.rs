@@ -66,7 +66,8 @@ pub(crate) fn run(settings: &Settings) -> Report {
     }
 }
 
-/// The program under test. By default it is the one that was built together with the tests of the whole workspace.
+/// The binary under test. By default it is the binary that was built together with the tests of the whole
+/// workspace.
 pub(crate) fn product() -> PathBuf {
     let beside = || Path::new(env!("CARGO_BIN_EXE_quorate-sim")).with_file_name("quorate");
     let product = std::env::var_os("QUORATE_PROCESSES_PROGRAM").map_or_else(beside, PathBuf::from);

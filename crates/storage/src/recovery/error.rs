@@ -69,7 +69,7 @@ pub enum LogError {
         /// The incarnation of this directory.
         expected: Incarnation,
     },
-    /// A valid record contradicts earlier ones: a bug of the program that wrote it.
+    /// A valid record contradicts earlier ones: a bug of the binary that wrote it.
     #[error("the log makes no sense at {at}: {what}. {}", lost(*.index))]
     Senseless {
         /// The location of the record.
@@ -88,7 +88,7 @@ fn lost(index: Index) -> String {
     )
 }
 
-/// How to continue without the snapshot. Unlike the log, it is the same on all servers.
+/// How to continue without the snapshot. Unlike the log, a snapshot is equal on all servers.
 pub(crate) fn snapshot_lost() -> &'static str {
     "No server may start on this folder as it is: keep a copy of it. An intact snapshot of the same cluster with the \
      same or a higher index, from another server or from a copy of this folder, may be put beside or in its place; the \

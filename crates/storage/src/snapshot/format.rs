@@ -1,9 +1,9 @@
-//! The layout of a snapshot file, byte by byte, and the walk through one that verifies all of it. Pure: bytes
-//! in, judgement out; knows no disk, and nothing of what the blocks hold.
+//! The layout of a snapshot file, byte by byte, and the code that verifies a whole file. This module works
+//! only on bytes: it knows no disk, and does not interpret the content of the blocks.
 //!
-//! All numbers are little-endian. A header, blocks one behind the other, a trailer; nothing between them and
-//! nothing behind. Every byte is under a checksum, and nothing of one server's own directory is in it: a
-//! snapshot travels between servers as it is. The header:
+//! All numbers are little-endian. A file consists of a header, blocks and a trailer, with nothing between or
+//! after them. A checksum covers every byte. The file contains nothing that is specific to one server, so a
+//! snapshot is sent to other servers unchanged. The header:
 //!
 //! | at | bytes | field |
 //! |---|---|---|

@@ -311,19 +311,19 @@ fn a_log_without_the_position_of_the_snapshot_is_restarted() {
         let (disk, mut wal, _) = thirds(5);
         wal.append(Some(vote(2, 3)), &[]).unwrap();
         wal.sync().unwrap();
-        // Recovery restarts the log,
+        // First case: recovery restarts the log.
         let found = disk.fork();
         let (_, restored) = reopened(&found, snapshot);
         assert_eq!((restored.hard_state, restored.base), (vote(2, 3), snapshot), "{what}");
         assert!(restored.entries.is_empty());
-        // or the caller does.
+        // Second case: the caller restarts the log.
         wal.reset_to(snapshot).unwrap();
         assert_eq!((wal.last(), wal.log_bytes()), (snapshot, 0));
         check_claim(&disk, &wal, snapshot);
         assert_eq!(disk.names(), [segment(3)]);
         let next = entry(snapshot.index.0 + 1, 2, "next");
         wal.append(None, std::slice::from_ref(&next)).unwrap();
-        // The same as one complete write.
+        // Third case: one complete write restarts the log.
         let newer = at(snapshot.index.0 + 7, 3);
         let further = entry(newer.index.0 + 1, 4, "further");
         wal.write(Some(vote(4, 1)), Some(newer), std::slice::from_ref(&further)).unwrap();

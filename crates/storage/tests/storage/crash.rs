@@ -237,7 +237,7 @@ fn a_second_crash_at_any_operation_loses_nothing_synced() {
     }
 }
 
-/// Data of an earlier life must never come back.
+/// Data from before an earlier crash must never come back.
 #[test]
 fn many_lives_in_a_row() {
     for seed in 0..60 {

@@ -159,7 +159,7 @@ fn a_newer_identity_is_refused() {
     );
 }
 
-/// The same with entries 1 to 3 and two snapshots.
+/// The data directory of server 1 in a cluster, with entries 1 to 3 and two snapshots.
 fn with_snapshots() -> SimDisk {
     let disk = founded();
     let mut folder = open_folder(&disk, 1, 0).unwrap();
