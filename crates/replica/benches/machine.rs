@@ -80,7 +80,7 @@ fn apply_puts(bencher: Bencher<'_, '_>, keys: u64) {
     apply(bencher, State::with_keys(keys), keys);
 }
 
-/// The same without the last changes, which clients can follow.
+/// Applies writes without recording the last changes, which clients can follow.
 #[divan::bench(args = KEYS)]
 fn apply_puts_that_no_one_can_follow(bencher: Bencher<'_, '_>, keys: u64) {
     let mut state = State::with_keys(keys);

@@ -37,7 +37,7 @@ const TICK_MS: u64 = 10;
 struct Server {
     replica: Replica,
     disk: VecDeque<DiskWrite>,
-    /// Messages since its last turn.
+    /// Messages since its last loop iteration.
     frames: Vec<Bytes>,
     requests: Vec<Event>,
     answers: u64,
@@ -115,7 +115,8 @@ impl Cluster {
         self.servers[place].requests.push(Event::Request(Request { connection, tag, caller, operation }));
     }
 
-    /// One turn of every server's main loop, with everything that has arrived. Its disk is synced in the meantime.
+    /// One iteration of every server's main loop, with everything that has arrived. Its disk is synced in the
+    /// meantime.
     fn turn(&mut self, is_tick: bool) {
         self.now_ms += if is_tick { TICK_MS } else { 0 };
         let now = self.now();

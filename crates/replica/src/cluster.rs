@@ -1,4 +1,5 @@
-//! How a cluster is founded, changed and compared: the decisions of one server about the others.
+//! The decisions of one server about the others: founding a cluster, changing its members, comparing the
+//! servers' states, choosing a format level, and recovering after the loss of a majority.
 
 pub mod checks;
 pub mod force_recover;

@@ -1,4 +1,5 @@
-//! What a client can ask, and what it is told. Knows nothing of frames and sockets.
+//! The operations that a client can request, and their replies and errors. Knows nothing of frames and
+//! sockets.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,13 +14,14 @@ use crate::machine::entry::LoggedWrite;
 use crate::machine::users::RuleError;
 use crate::transfer::backup::{BACKUP_IDLE_MS, BackupCall};
 
-/// A session: the cluster, the index of the entry that opened it, and its ordinal among the openings of that
-/// entry. No other session ever has it, not even after a recovery that lost a suffix of the log.
+/// Identifies a session by its cluster, the index of the entry that opened it, and its ordinal among the
+/// sessions that this entry opened. An id is never reused, not even after a recovery that lost a suffix of
+/// the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
     /// The cluster it belongs to.
     pub cluster: ClusterId,
-    /// Where in the log it was opened.
+    /// The place in the log at which the session was opened.
     pub key: SessionKey,
 }
 
@@ -28,7 +30,7 @@ pub struct SessionId {
 pub struct SessionKey {
     /// The index of the entry that opened it.
     pub index: u64,
-    /// Which opening of that entry, from 0.
+    /// Its ordinal among the sessions that this entry opened, from 0.
     pub ordinal: u32,
 }
 
@@ -41,13 +43,14 @@ pub struct Seq(pub u64);
 pub enum Operation {
     /// Goes through the log.
     Write(LoggedWrite),
-    /// The same, in a client's session that belongs to this cluster. Another cluster knows nothing of it.
+    /// A write in a client's session, with the cluster that opened the session. Other clusters do not know
+    /// the session.
     InSession(ClusterId, LoggedWrite),
     /// A command that changes nothing: answered from a confirmed read index.
     Read(Command),
-    /// Concerns this server's backups.
+    /// A `BACKUP` command, which concerns this server's backups.
     Backup(BackupCall),
-    /// Concerns who belongs to the cluster. Answered by the leader.
+    /// A `MEMBERS` command, which the leader answers.
     Members(Box<MembersCall>),
 }
 
@@ -74,7 +77,7 @@ pub enum Reply {
     Data(quorate_keyspace::Reply),
     /// The session that was opened.
     Session(SessionId),
-    /// The members, or what becomes of a change to them.
+    /// The list of members, or the progress of a change to it.
     Members(Box<MembersReply>),
     /// Refused, or the outcome is not known.
     Error(ReplyError),
@@ -119,7 +122,7 @@ pub enum ReplyError {
     NotServing(String),
     /// Not executed: this server has started and reads its data; the text says how far it is.
     Loading(String),
-    /// Not executed: more than the window of sequences are above the session's floor.
+    /// Not executed: the sequence number is too far above the last one that the client has acknowledged.
     WindowFull {
         /// The limit, in commands.
         limit: u64,
@@ -129,21 +132,21 @@ pub enum ReplyError {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// Not executed: another copy of this command was refused, and the client may already know that.
+    /// Not executed: a duplicate of this command was refused, and the client may already know that.
     RefusedBefore,
     /// Not executed: the cluster holds as many sessions as it may.
     SessionsFull {
         /// The limit, in sessions.
         limit: u64,
     },
-    /// Not executed: the session would live too long after its last write.
+    /// Not executed: the requested TTL of the session is above the limit.
     TtlTooLong {
         /// The requested value, in milliseconds.
         ttl_ms: u64,
         /// The limit, in milliseconds.
         limit_ms: u64,
     },
-    /// Not executed: the leader, though known, did not get to it in time.
+    /// Not executed: a leader is known, but the request timed out while it waited.
     TooSlow {
         /// The limit, in milliseconds.
         limit_ms: u64,
@@ -154,16 +157,17 @@ pub enum ReplyError {
     NoBackup,
     /// The snapshot of a backup could not be taken or read; the text says why.
     BackupFailed(String),
-    /// Not executed: the leader answers this, at this address.
+    /// Not executed: only the leader answers this request.
     Moved {
-        /// Where clients find it.
+        /// The leader's address for clients.
         leader: Box<str>,
     },
-    /// Not executed: as things are, the members may not be changed so; the text says why.
+    /// Not executed: this change of the members is not allowed in the current situation; the text says why.
     MembersRefused(String),
     /// May or may not take effect, now or later.
     InDoubt,
-    /// Not executed under this call; whether an earlier send was, is no longer known.
+    /// This attempt was not executed, because the session is gone. Whether an earlier attempt ran is no
+    /// longer known.
     SessionExpired,
     /// Not executed: the user has no permission, or no longer.
     Denied {
@@ -178,19 +182,19 @@ pub enum ReplyError {
     WrongRule(RuleError),
     /// Not executed: the servers that the cluster still supports would not understand this command.
     NeedsUpgrade {
-        /// Its name.
+        /// The name of the command.
         command: &'static str,
         /// The cluster is just being created. It will soon know what all its servers support.
         is_new: bool,
     },
-    /// The sequence was acknowledged by the client itself, its reply is forgotten.
+    /// The client has already acknowledged this sequence number, so the reply is no longer stored.
     StaleSequence {
-        /// Which.
+        /// The sequence number of the request.
         seq: Seq,
     },
     /// Not executed: the same sequence was used for another command.
     SequenceReused {
-        /// Which.
+        /// The sequence number of the request.
         seq: Seq,
     },
 }
@@ -281,7 +285,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// The text is not a session's id, so no session has it.
+/// The text is not a well-formed session id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotASession;
 

@@ -22,15 +22,16 @@ pub struct Config {
     pub id: NodeId,
     /// All founding members, including this one. Ignored if `joins` is set.
     pub members: BTreeSet<NodeId>,
-    /// A new folder does not take part in founding a cluster, but waits until an existing cluster adds it.
+    /// With a new data directory, the server does not found a cluster, but waits until an existing cluster
+    /// adds it.
     pub joins: bool,
-    /// Tells the operator which settings a folder needs that was restored from a backup.
+    /// Advice for the operator: the settings that a data directory needs after a restore from a backup.
     pub restore_advice: Box<str>,
     /// The address under which the other servers reach this one; empty if unknown.
     pub address: Box<str>,
     /// The address for clients, which suggested commands contain; empty if unknown.
     pub client_address: Box<str>,
-    /// A random number for this process start: the new incarnation, if the folder has to start again as a new
+    /// A random number for this process start: the new incarnation, if the directory has to start again as a new
     /// member.
     pub fresh_incarnation: Incarnation,
     /// The nonce of this process start. Identifies the gateway and its reads.
@@ -43,13 +44,15 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// Timeouts and limits of Raft.
     pub raft: quorate_raft::Limits,
-    /// Bytes of committed entries that one step applies, if they take no longer than small commands of this size.
+    /// Bytes of committed entries in one apply slice. An expensive command also counts for its work,
+    /// converted to the bytes of small commands that take as long.
     pub apply_bytes_max: u64,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,
-    /// Which group this server belongs to. It stops if its state says otherwise.
+    /// The group that this server belongs to. The server stops if its state names another group.
     pub placement: Placement,
-    /// The newest level that this program supports ([`crate::cluster::versions`]). Only tests change it.
+    /// The newest format level that this binary supports ([`crate::cluster::versions`]). Only tests change
+    /// it.
     pub level_max: u16,
     /// Limits the state's memory ([`crate::Memory`]) while this server leads; 0 for no limit.
     pub memory_bytes_max: u64,
@@ -57,22 +60,22 @@ pub struct Config {
     pub eviction: EvictionPolicy,
     /// Bytes of the disk that must stay free. If less is free, writes that add data are refused.
     pub disk_reserve_bytes: u64,
-    /// The path of the data folder, for error messages about a full disk.
+    /// The path of the data directory, for error messages about a full disk.
     pub folder: Box<str>,
-    /// A read that needs more work runs on another thread, see [`crate::long_read`].
+    /// A read that needs more work than this runs on another thread ([`crate::long_read`]).
     pub quick_read_work_max: u64,
     /// Bytes of log entries after which a snapshot is taken.
     pub log_bytes_max: u64,
     /// A snapshot is also taken when applying the log again would need this work, in the units of [`WORK_MAX`].
     pub replay_work_max: u64,
-    /// Bytes of the last changes, which clients can follow; 0 for none.
+    /// Bytes of recent changes that are kept for clients that follow changes; 0 for none.
     pub history_bytes_max: usize,
     /// Bytes of log entries that are kept before a snapshot, for followers that are slightly behind.
     pub log_tail_bytes: u64,
-    /// Bytes of applied entries that stay in memory for these followers...
+    /// Bytes of applied entries that stay in memory for followers that are slightly behind.
     pub log_memory_bytes: u64,
-    /// ...or this fraction (1/n) of the state's memory, if that is more. Without these entries, a follower
-    /// would have to receive the whole state.
+    /// Raises `log_memory_bytes` to this fraction (1/n) of the state's memory, if that is more. Without these
+    /// entries, a follower would have to receive the whole state.
     pub log_memory_part: u64,
     /// Milliseconds between two comparisons of the state of all servers.
     pub check_interval_ms: u64,
@@ -80,11 +83,11 @@ pub struct Config {
     pub snapshot_chunk_bytes: usize,
     /// Bytes of a snapshot that this server requests per second. Increases automatically if that is too slow.
     pub snapshot_bytes_per_second: u64,
-    /// Is told which write runs.
+    /// Records which write is running, so that a crash can be traced to that write.
     pub marks: Arc<dyn WriteMarks>,
-    /// The ends of the earlier processes on this data folder.
+    /// How the earlier processes on this data directory have ended.
     pub past: Past,
-    /// The writes that this server must not run, as stored in its data folder.
+    /// The quarantined writes, as stored in the data directory. This server must not run them.
     pub held: QuarantinedWrites,
 }
 
@@ -106,7 +109,8 @@ const _: () = assert!(LOG_TAIL_BYTES < LOG_BYTES_MAX);
 
 /// Bytes of one bundle, and therefore of most log entries. A single larger write is allowed.
 pub const BUNDLE_BYTES_MAX: usize = 1 << 20;
-/// The work of a read that is done at once, in the units of [`quorate_keyspace::view::WORK_MAX`]: a few milliseconds.
+/// The most work of a read that runs in the main loop, in the units of [`quorate_keyspace::view::WORK_MAX`]:
+/// a few milliseconds.
 pub const QUICK_READ_WORK_MAX: u64 = 20_000;
 /// Bytes of a snapshot in one message: the maximum, and the default.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 << 10;
@@ -121,11 +125,11 @@ const _: () = assert!(WRITE_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + ENTRY_OVERHEAD_BYTES < quorate_storage::ENTRY_BYTES_MAX);
 const _: () = assert!(2 * ENTRY_BYTES_MAX < crate::wire::PEER_FRAME_BYTES_MAX);
 
-/// Fails if a server with the first placement in its settings finds the second one in its state. A restored backup would answer for keys that it
-/// does not have.
+/// Checks that the placement in a server's settings (`wanted`) equals the placement in its state (`found`).
+/// Otherwise a server that was restored from the wrong backup would answer for keys that it does not have.
 ///
 /// # Errors
-/// The reason, and the remedy.
+/// If the placements differ. The text gives the reason and the remedy.
 pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String> {
     sabotage!(check_placement());
     if found == wanted {
@@ -194,7 +198,7 @@ impl Config {
             inflight_bytes_max: 8 << 20,
             inflight_messages_max: 256,
             uncommitted_bytes_max: 64 << 20,
-            // One entry: then the member knows how long it took.
+            // Raft hands over one entry at a time, so that the apply slice can end after any entry.
             apply_bytes_max: 1,
             reads_waiting_max: 4_096,
             notice_ticks: 25,

@@ -1,5 +1,6 @@
 //! The queue of writes between a replica and its log. If the disk is full, the first write waits for free
-//! space, and all later writes wait with it. No message that promises them is sent before.
+//! space, and all later writes wait with it. A message that promises the durability of a write waits with
+//! that write.
 
 use std::collections::VecDeque;
 
@@ -21,7 +22,7 @@ pub struct NoRoom {
     pub free: u64,
 }
 
-/// See the module.
+/// The writes that wait to be appended to the log, and the compaction that waits for them.
 #[derive(Debug, Default)]
 pub struct DiskQueue {
     pub(crate) writes: VecDeque<DiskWrite>,

@@ -1,4 +1,5 @@
-//! What can happen to a replica, and what the server must do in return. Plain data.
+//! The inputs of a replica ([`Event`]) and its outputs ([`Actions`]), which the server must perform. Plain
+//! data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +28,8 @@ pub const TICK_MS: u64 = 10;
 pub struct Now {
     /// Milliseconds since 1970. May be wrong, and may jump.
     pub wall_ms: u64,
-    /// Microseconds since any moment before the start of the process. Never jumps, and also counts while the machine sleeps.
+    /// The monotonic clock: microseconds since an arbitrary point in time before the start of the process.
+    /// Never jumps, and also counts while the machine sleeps.
     pub steady_us: u64,
 }
 
@@ -36,8 +38,8 @@ pub struct Now {
 pub enum Event {
     /// [`TICK_MS`] milliseconds have passed.
     Tick,
-    /// A client asks. Do not send more of these while [`Replica::has_room`](crate::Replica::has_room) is
-    /// false.
+    /// A request of a client. Do not send more of these while [`Replica::has_room`](crate::Replica::has_room)
+    /// is false.
     Request(Request),
     /// A client connection is closed. Its requests may still take effect.
     Disconnected(ConnectionId),
@@ -45,7 +47,7 @@ pub enum Event {
     Peer(PeerEnvelope),
     /// The connection to this server works again. Earlier messages may be lost.
     LinkUp(NodeId),
-    /// Another server has said which program it runs.
+    /// Another server has connected and has reported the version of its binary.
     Greeted(Greeted),
     /// The connection to this server is broken. Messages to it are lost until it works again.
     LinkDown(NodeId),
@@ -58,9 +60,10 @@ pub enum Event {
     IdentityStored,
     /// The boots in [`Actions::store_boots`] are synced.
     BootsStored,
-    /// The writes in [`Actions::store_held`] are synced.
+    /// The quarantined writes in [`Actions::store_held`] are synced.
     HeldStored,
-    /// The operator has decided that no server runs this write, before which this server has stopped.
+    /// The operator has decided that all servers skip this quarantined write, at which this server has
+    /// stopped.
     SkipWrite(WritePlace),
     /// The operator wants a snapshot of the current state.
     TakeSnapshot,
@@ -71,23 +74,25 @@ pub enum Event {
         /// Which keys are removed when it is reached.
         policy: EvictionPolicy,
     },
-    /// Bytes by which this process can grow before it is in danger. Several times per second; `None` if it does not matter or is unknown.
+    /// Bytes by which this process can grow before it risks running out of memory. Arrives several times per
+    /// second; `None` if the figure is unknown or does not matter.
     MemoryLeft(Option<u64>),
     /// The result of one of the [`Actions::snapshot_jobs`].
     Snapshot(SnapshotNews),
     /// The result of one of the [`Actions::long_reads`].
     Read(Answer),
-    /// Another server has said something about itself, about once per second.
+    /// The status report of another server, about once per second.
     Reported(PeerReport),
-    /// The clients' side tells that of another server this. It may be lost.
+    /// A message from this server's frontend to the frontend of another server. It may be lost.
     Tell(NodeId, Bytes),
-    /// What this server wants to know about the log because of its clients.
+    /// Sets what this server must learn about applied writes on behalf of its clients, such as the changed
+    /// keys.
     Want(Wanted),
     /// The free space on the disk, about once per second, and more often while there is little.
     DiskSpace(DiskSpace),
 }
 
-/// What a server says about itself.
+/// The status that a server reports to the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerReport {
     /// The server.
@@ -98,9 +103,10 @@ pub struct PeerReport {
     pub memory_left_bytes: Option<u64>,
     /// Whether it has applied its log since its start. Until then, it should not lead.
     pub has_caught_up: bool,
-    /// Whether its disk needs long for a sync.
+    /// Whether its disk is slow to sync.
     pub has_slow_disk: bool,
-    /// The servers that it has heard lately, and to which it is connected. `None` if its program does not say it.
+    /// The servers that it has heard from recently and is connected to. `None` if its version does not report
+    /// this.
     pub reaches: Option<BTreeSet<NodeId>>,
 }
 
@@ -126,7 +132,7 @@ pub struct Actions {
     pub send: Vec<PeerEnvelope>,
     /// Messages to send to every server that can be reached; the sender fills in `to`.
     pub announce: Vec<PeerEnvelope>,
-    /// The other members of the cluster with their data folders and addresses, if that has changed. The
+    /// The other members of the cluster with their data directories and addresses, if that has changed. The
     /// server keeps a connection to each.
     pub routes: Option<BTreeMap<NodeId, MemberInfo>>,
     /// Writes to the log, in this order, after all earlier ones.
@@ -139,9 +145,9 @@ pub struct Actions {
     pub store_identity: Option<Identity>,
     /// Store these boots of other servers and sync them, then step [`Event::BootsStored`].
     pub store_boots: Option<KnownBoots>,
-    /// Store these writes, which this server must not run, and sync them, then step [`Event::HeldStored`].
+    /// Store these quarantined writes and sync them, then step [`Event::HeldStored`].
     pub store_held: Option<QuarantinedWrites>,
-    /// The content of the data folder is obsolete: reset the folder to this identity
+    /// The content of the data directory is obsolete: reset the directory to this identity
     /// ([`quorate_storage::reinit`]), and start a new process on it in place of this one.
     pub begin_anew: Option<Identity>,
     /// Answers to clients.
@@ -150,23 +156,24 @@ pub struct Actions {
     pub long_reads: Vec<LongRead>,
     /// Messages to subscribers. Pass them on before the answers.
     pub published: Published,
-    /// The keys that this step has changed. `None` if it can be any, as always without [`Event::Want`].
+    /// The keys that this step has changed. `None` if any key may have changed, which is always the case
+    /// without [`Event::Want`].
     pub changed: Option<Vec<ChangedKey>>,
-    /// What the scripts of this server's clients have run, with the tags of their requests, if [`Event::Want`] asks for it. Pass it on
-    /// before `changed`.
+    /// The commands that the scripts of this server's clients have run, with the tags of their requests.
+    /// Filled only if [`Event::Want`] asks for it. Pass these on before `changed`.
     pub scripted: Vec<(ConnectionId, u64, Trace)>,
-    /// Connections of this server whose writes have kept all servers busy, for how long, and the numbers of these writes among those that this
-    /// server has applied.
+    /// Writes of this server's clients that have kept all servers busy: the connection, the duration, and the
+    /// write's number among all writes that this server has applied.
     pub long_writes: Vec<(ConnectionId, Duration, u64)>,
-    /// What the clients' side of this server must know about the others.
+    /// News about the other servers for this server's frontend.
     pub heard: Vec<Heard>,
     /// Lines for the operator's log.
     pub notices: Vec<Notice>,
     /// There is more work than fits into one step: step again soon, even without events.
     pub has_more_work: bool,
-    /// After [`Event::Leave`]: the process may end, and how clean that is.
+    /// Set after [`Event::Leave`] once the process may exit. Says whether the shutdown is clean.
     pub left: Option<Shutdown>,
-    /// An internal invariant is broken, as this sentence says: stop the process.
+    /// An internal invariant is broken: stop the process. The text says what is wrong.
     pub halt: Option<String>,
 }
 
@@ -206,11 +213,12 @@ pub struct Compaction {
 /// News from another server, for `quorate-frontend`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// The connection to it works. It understands messages from clients' sides. The number counts the starts of this server.
+    /// The connection to that server works, and that server understands messages between frontends. The
+    /// number counts the starts of this server.
     Connected(NodeId, u64),
-    /// That connection is broken.
+    /// The connection to that server is broken.
     Disconnected(NodeId),
-    /// The clients' side of the other server says this.
+    /// A message from the frontend of that server.
     Message(NodeId, Bytes),
 }
 

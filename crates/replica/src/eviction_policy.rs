@@ -9,15 +9,15 @@ pub enum EvictionPolicy {
     /// None. Commands that may add data are refused.
     #[default]
     NoEviction,
-    /// The least recently used.
+    /// The least recently used keys.
     AllKeysLru,
-    /// The least recently used of those that expire.
+    /// The least recently used among the keys with a TTL.
     VolatileLru,
-    /// Any.
+    /// Random keys.
     AllKeysRandom,
-    /// Any that expires.
+    /// Random keys among those with a TTL.
     VolatileRandom,
-    /// Those that expire next.
+    /// The keys that expire next.
     VolatileTtl,
 }
 

@@ -1,10 +1,11 @@
-//! The gateway gives each write of this server's clients the next sequence of the server's own session, sends
-//! it to the leader, and repeats that until this server has applied the write. It knows neither sockets nor
-//! how a leader is found.
+//! The gateway forwards the writes of this server's clients to the leader. It gives each write the next
+//! sequence number of the server's own session, and retries the write until this server has applied it. It
+//! knows neither sockets nor how a leader is found.
 //!
 //! The reply is computed here, when this server applies the write. A waiting client is found by session and
 //! sequence, which no two commands share, so a reply cannot reach the wrong client. The state machine applies
-//! sequences without gaps ([`crate::machine::session`]): a lost message delays writes, but never changes their order.
+//! sequences without gaps ([`crate::machine::session`]): a lost message delays writes, but never changes
+//! their order.
 //!
 //! A write gets its sequence when it is first sent. Until then it can be dropped without a trace, and is
 //! identified by a `Ticket`. From then on it stays in the window until it has run, even if no client waits
@@ -47,10 +48,10 @@ const RESEND_MS: u64 = 500;
 const RESEND_MS_MAX: u64 = 8_000;
 /// Milliseconds after which the gateway asks for its session again.
 const OPEN_AGAIN_MS: u64 = 200;
-/// An idle gateway keeps its session alive with a write after this fraction of the session's lifetime.
+/// An idle gateway keeps its session alive with a write after this fraction (1/n) of the session's TTL.
 const KEEP_ALIVE_PART: u64 = 10;
 
-/// A write of so much work delays other clients noticeably.
+/// A write that takes this long delays other clients noticeably.
 const LONG_WRITE: Duration = Duration::from_millis(20);
 
 /// Why a read that was attached to a write was not answered.
@@ -103,9 +104,10 @@ impl Load {
 /// What the reply to a read may depend on besides the state.
 #[derive(Clone, Copy, Debug)]
 struct ReadContext {
-    /// The time in milliseconds since 1970 that the leader has last told, for replies like that of `TTL`.
+    /// The time that the leader has last reported, in milliseconds since 1970. Used for replies like that of
+    /// `TTL`.
     clock_ms: u64,
-    /// When that was, in [`Gateway::now_ms`].
+    /// When that report arrived, on the clock of [`Gateway::now_ms`].
     clock_known_ms: u64,
     /// The source of random choices.
     seed: u64,
@@ -120,7 +122,7 @@ pub(crate) struct Timeouts {
     pub(crate) request_timeout_ms: u64,
 }
 
-/// See the module documentation.
+/// The writes of this server's clients that are not applied yet. They form a window, oldest first:
 ///
 /// ```text
 /// window:  │ timed out │ sent, client waiting │ not sent yet │
@@ -145,9 +147,9 @@ pub(crate) struct Gateway {
     first_seq: u64,
     /// How many writes at the front of the window were sent in this attempt.
     sent: usize,
-    /// How many were sent in any attempt of this session, and may therefore run.
+    /// How many writes were sent in any attempt of this session, and may therefore run.
     ever_sent: usize,
-    /// How many of these have passed the timeout; their clients were told that the outcome is unknown.
+    /// How many of the sent writes have timed out. Their clients were told that the outcome is unknown.
     timed_out: usize,
     next_ticket: u64,
     load: Load,
@@ -160,7 +162,7 @@ pub(crate) struct Gateway {
     is_contradicted: bool,
     /// This server has applied an entry that was made after its start, and after the last snapshot that it has installed.
     has_fresh_entry: bool,
-    /// Writes that were sent before that snapshot.
+    /// How many writes in the window were sent before the last installed snapshot.
     old_writes: usize,
     /// The time of the current step.
     now_ms: u64,
@@ -169,19 +171,20 @@ pub(crate) struct Gateway {
     /// Replies for clients, in order. The caller takes them after each step.
     pub(crate) answers: Vec<Answer>,
     quick_read_work_max: u64,
-    /// The number of the last write command before the write that is being applied, …
+    /// The version of the keyspace before the write that is being applied.
     before: u64,
-    /// … and those of the clients' own ones, if this server wants to know changed keys.
+    /// The versions that the writes of this server's clients have produced, each with its request. Collected
+    /// only if this server tracks changed keys.
     own: Vec<(u64, (ConnectionId, u64))>,
-    /// The work of the machine before that write.
+    /// The state machine's work counter before the write that is being applied.
     work_before: u64,
     /// Writes of all clients that this server has applied.
     writes: u64,
-    /// See [`Actions::long_writes`](crate::event::Actions::long_writes).
+    /// Collects [`Actions::long_writes`](crate::event::Actions::long_writes).
     pub(crate) long_writes: Vec<(ConnectionId, Duration, u64)>,
-    /// See [`Actions::scripted`](crate::event::Actions::scripted).
+    /// Collects [`Actions::scripted`](crate::event::Actions::scripted).
     pub(crate) scripted: Vec<(ConnectionId, u64, Trace)>,
-    /// Reads that need more work. The caller takes them after each step.
+    /// Reads that must run on another thread. The caller takes them after each step.
     pub(crate) long_reads: Vec<LongRead>,
     long_reads_running: usize,
     pub(crate) marks: Arc<dyn WriteMarks>,
@@ -240,7 +243,7 @@ impl Gateway {
         self.context.clock_ms
     }
 
-    /// The leader has told the time.
+    /// Stores the time that the leader has reported.
     pub(crate) fn set_clock(&mut self, clock_ms: u64) {
         self.context.clock_ms = clock_ms;
         self.context.clock_known_ms = self.now_ms;
@@ -300,7 +303,7 @@ impl Gateway {
     pub(crate) fn last_awaited(&self, connection: ConnectionId, last: Ticket) -> Option<Ticket> {
         match self.find(last) {
             Some(at) => self.window[at].waiter.map(|_| last),
-            // It was refused without being sent, and earlier ones may still run.
+            // The latest write was refused without being sent, but earlier writes may still run.
             None if self.window.front().is_some_and(|first| first.ticket < last) => {
                 let is_of_connection =
                     |pending: &&PendingWrite| pending.waiter.is_some_and(|(waiter, _)| waiter == connection);

@@ -1,9 +1,10 @@
-//! One Raft group, as this server takes part in it. It connects consensus, the state machine, the gateway of this server's
-//! clients, and reads.
+//! One Raft group, as this server takes part in it. It connects consensus, the state machine, the gateway of
+//! this server's clients, and reads.
 //!
-//! A write takes this way: [`Group::queue_write`] gives it to the gateway. At the end of the step, [`Group::serve`] proposes all
-//! new writes together, or forwards them to the leader. Once the entry is committed, every server applies it, and the
-//! gateway of the server that has the client answers. Nothing here waits.
+//! A write takes this path: [`Group::queue_write`] gives it to the gateway. At the end of the step,
+//! [`Group::serve`] proposes all new writes together, or forwards them to the leader. Once the entry is
+//! committed, every server applies it, and the gateway of the server that has the client answers. Nothing
+//! here waits.
 
 use foldhash::fast::FixedState;
 use quorate_keyspace::view::FULL_DISK;
@@ -56,14 +57,14 @@ mod replicated_clock;
 mod requests;
 mod snapshots;
 
-/// See the module.
+/// This server's part in one Raft group: the Raft node, the state machine, and the requests in progress.
 pub(crate) struct Group {
     cluster: ClusterId,
     start: u64,
-    /// Changes only in [`Group::step`], which does what follows.
+    /// Changes only in [`Group::step`], which also performs the resulting effects.
     node: Node,
     pub(crate) machine: Machine,
-    /// The newest level that this program supports.
+    /// The newest format level that this binary supports.
     pub(crate) level_max: u16,
     // The requests of this server's clients.
     pub(crate) gateway: Gateway,
@@ -85,7 +86,7 @@ pub(crate) struct Group {
     pub(crate) checks: Checks,
     retention: LogRetention,
     pub(crate) transfers: Transfers,
-    /// The term and leader at the last look.
+    /// The term and the leader when they were last checked for a change.
     seen_leader: (Term, Option<NodeId>),
     /// Milliseconds since the start, counted in ticks. All timeouts use this clock.
     pub(crate) uptime_ms: u64,
@@ -141,8 +142,9 @@ impl Group {
         &self.node
     }
 
-    /// See [`Replica::knows_users`](crate::Replica::knows_users). The session of the gateway was opened after the start, by an
-    /// entry that this server has applied.
+    /// Whether the state is at least as recent as the start of this process, for
+    /// [`Replica::knows_users`](crate::Replica::knows_users). An open gateway session proves that: this
+    /// server has applied the entry that opened the session, and that entry was made after the start.
     pub(crate) fn is_current(&self) -> bool {
         self.gateway.session().is_some()
     }
@@ -180,7 +182,8 @@ impl Group {
         self.tell_time();
     }
 
-    /// `left_behind`: why this server cannot answer unless it leads.
+    /// Advances all timeouts by one tick. `left_behind` is the reason why this server cannot answer unless it
+    /// leads.
     pub(crate) fn tick(&mut self, left_behind: Option<ReplyError>, out: &mut Outbox) {
         self.uptime_ms += TICK_MS;
         self.gateway.set_now(self.uptime_ms);
@@ -201,7 +204,7 @@ impl Group {
         self.propose_time(out);
         self.propose_check(out);
         self.choose_memory_limit();
-        // A server that has stopped before a write needs a snapshot although its log has the entries.
+        // A server that has stopped at a quarantined write needs a snapshot although its log has the entries.
         let commit = self.node.apply_until().unwrap_or(self.node.commit()).min(self.node.commit());
         self.transfers.tick(self.uptime_ms, commit, out);
     }
@@ -260,7 +263,8 @@ impl Group {
             ServiceMessage::Held { place, answer } => self.told_about_held(from, place, answer, out),
             ServiceMessage::KeysRead { hashes } => self.receive_reads(&hashes),
             ServiceMessage::Clients { message } => out.actions.heard.push(Heard::Message(from, message)),
-            // A read for another leader: the sender will ask that one. The others are not about the group.
+            // This server does not lead, so the sender of a `ReadIndex` will ask the leader. The other two
+            // messages do not concern the group.
             ServiceMessage::ReadIndex { .. }
             | ServiceMessage::DiskRoom(_)
             | ServiceMessage::ServerReport { .. } => {}
@@ -377,8 +381,8 @@ impl Group {
         self.compare(out);
     }
 
-    /// Proposes or forwards all writes of this step together, and answers reads. For a leader, `is_stuck` forbids all writes,
-    /// and `shortage` those that add data.
+    /// Proposes or forwards all writes of this step together, and answers reads. On a leader, `is_stuck`
+    /// forbids all writes, and `shortage` forbids the writes that add data.
     pub(crate) fn serve(&mut self, is_stuck: bool, shortage: Option<&DiskShortage>, out: &mut Outbox) {
         match self.node.leader().filter(|_| !self.has_diverged()) {
             Some(leader) if leader == out.id => self.propose_all(is_stuck, shortage, out),
@@ -395,7 +399,7 @@ impl Group {
         self.begin_backups(out);
     }
 
-    /// Hands over what is for the clients of this server.
+    /// Moves the answers and notifications for this server's clients into the actions of this step.
     pub(crate) fn hand_out(&mut self, out: &mut Outbox) {
         out.actions.answers.append(&mut self.gateway.answers);
         out.actions.long_reads.append(&mut self.gateway.long_reads);

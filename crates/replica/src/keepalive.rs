@@ -1,4 +1,4 @@
-//! What another thread sends for a replica that works on one write for long.
+//! The keepalives that a second thread sends while the replica applies a long write.
 
 use quorate_raft::{Envelope, Keepalive, Node, NodeId, Position};
 use quorate_storage::{Boot, ClusterId, Incarnation};
@@ -7,10 +7,10 @@ use crate::event::Outbox;
 use crate::replica::Replica;
 use crate::wire::{PeerEnvelope, PeerMessage};
 
-/// See [`Keepalive`].
+/// Raft's [`Keepalive`], with the sender's identity that turns it into messages to other servers.
 #[derive(Clone, Debug)]
 pub struct KeepaliveMessages {
-    /// From which all messages follow. While this is the same, the others are, too.
+    /// Determines all messages: while this value stays equal, so do the other fields.
     pub of: Keepalive,
     cluster: Option<ClusterId>,
     from: NodeId,
@@ -19,7 +19,7 @@ pub struct KeepaliveMessages {
 }
 
 impl KeepaliveMessages {
-    /// The messages while this log entry is being applied.
+    /// The keepalives to send while the log entry at `running` is being applied.
     pub fn while_applying(&self, running: Position) -> Vec<PeerEnvelope> {
         let Self { cluster, from, incarnation, boot, .. } = *self;
         let envelope = |Envelope { to, message }| PeerEnvelope {
@@ -35,7 +35,7 @@ impl KeepaliveMessages {
 }
 
 impl Replica {
-    /// What another thread may send while this replica works.
+    /// The keepalives that a second thread may send while this replica is busy.
     pub fn signs(&self) -> KeepaliveMessages {
         let Outbox { cluster, id: from, incarnation, boot, .. } = self.outbox;
         let of = self.raft().map(Node::keepalive).unwrap_or_default();

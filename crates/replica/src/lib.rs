@@ -3,6 +3,30 @@
 //!
 //! [`Replica`] is one server. It combines consensus (`quorate-raft`) with the state machine ([`Machine`]),
 //! the table of client sessions, and the gateway that gives clients exactly-once writes.
+//!
+//! The modules, in reading order:
+//!
+//! | module | content |
+//! |---|---|
+//! | `event`, `request` | The inputs and outputs of a replica |
+//! | `command` | The operations of clients, and their replies and errors |
+//! | `config` | The settings and their defaults |
+//! | `replica` | One server: the step function, founding and joining, the identities of the other servers |
+//! | `member` | A server while it belongs to a cluster: changes of members, upgrades, full disks, shutdown |
+//! | `group` | Connects Raft, the gateway and the state machine: proposals, reads, time, log retention |
+//! | `gateway` | Forwards the writes of this server's clients to the leader, and retries them |
+//! | `machine` | The state machine: the formats of entries and snapshots, sessions, users, migrations |
+//! | `transfer` | Writes snapshots, sends them to followers, and serves backups |
+//! | `cluster` | Decisions about the other servers: founding, members, digests, format levels, recovery |
+//! | `wire` | The messages between servers, and their encoding |
+//! | `disk_queue` | The writes that wait for the disk |
+//! | `long_read` | Large reads, which run on another thread |
+//! | `keepalive` | The messages that a second thread sends during a long write |
+//! | `write_marks` | Records which write is running, so that a crash can be traced to it |
+//! | `status` | The figures for `INFO` and metrics |
+//! | `eviction_policy` | The choices of which keys to evict |
+//! | `bytes_read` | Checked decoding of bytes |
+//! | `sabotage` | Deliberate bugs for the simulator |
 
 #![forbid(unsafe_code)]
 

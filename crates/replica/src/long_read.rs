@@ -1,5 +1,5 @@
-//! Reads that would keep a server busy for so long that the others take its leader for dead. They run on another thread, on
-//! the state of the moment when they were due.
+//! Reads that would block a leader for so long that its followers would start an election. Such a read runs
+//! on another thread, on a frozen view of the state from the time when the read was due.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::request::{Answer, ConnectionId};
 /// Long reads of one server that are in progress. Further ones are refused.
 pub(crate) const LONG_READS_MAX: usize = 64;
 
-/// See the module.
+/// A read, with the frozen keyspace on which another thread runs it.
 pub struct LongRead {
     pub(crate) to: (ConnectionId, u64),
     pub(crate) command: Command,
@@ -23,7 +23,7 @@ pub struct LongRead {
 }
 
 impl LongRead {
-    /// Reads. Pass the result to [`Event::Read`](crate::Event::Read).
+    /// Runs the read. Pass the result to [`Event::Read`](crate::Event::Read).
     #[must_use]
     pub fn run(self) -> Answer {
         let context = Context::new(self.limits, self.clock_ms, self.seed).permitted(self.permissions);

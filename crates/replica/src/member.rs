@@ -1,7 +1,8 @@
-//! An active member of a cluster: its part in the Raft [`Group`], and what concerns this server as a whole. That is the
-//! room on the disks, which server should lead, the `MEMBERS` command, and the shutdown.
+//! An active member of a cluster: its part in the Raft [`Group`], and the matters that concern this server as
+//! a whole. These are the free space on the disks, the choice of the leader, the `MEMBERS` command, and the
+//! shutdown.
 //!
-//! The group knows nothing of this. It is told with each call what the disks allow.
+//! The group knows nothing of these matters. Each call tells the group which writes the disks allow.
 
 use quorate_raft::{Input, NodeId};
 
@@ -27,7 +28,7 @@ pub(crate) mod shutdown;
 pub(crate) mod succession;
 mod upgrade;
 
-/// See the module.
+/// A server while it belongs to a cluster.
 pub(crate) struct Member {
     pub(crate) group: Group,
     /// Servers that wait to become members.

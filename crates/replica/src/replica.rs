@@ -47,10 +47,10 @@ use crate::wire::ServiceMessage;
 
 /// Ticks between two announcements of a server that is not a member.
 const ANNOUNCE_TICKS: u64 = 10;
-/// Ticks between two messages in which a member tells the others only that it runs.
+/// Ticks between two `Started` messages, in which a member tells the others that it runs.
 const STARTED_TICKS: u64 = 100;
 
-/// The part that this server has in the cluster.
+/// The status of this server in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The cluster is not founded yet.
@@ -73,7 +73,7 @@ pub enum Standing {
         /// The states that differ.
         why: Agreement,
     },
-    /// It has stopped before a write that has ended servers. It votes and stores the log, but serves no clients.
+    /// It has stopped at a quarantined write. It votes and stores the log, but serves no clients.
     Holding {
         /// The write, and what happens next.
         why: String,
@@ -90,7 +90,7 @@ pub enum Standing {
     },
 }
 
-/// One server of the cluster. See the module.
+/// One server of the cluster, as a deterministic state machine that [`Replica::step`] drives.
 pub struct Replica {
     config: Config,
     identity: Identity,
@@ -102,12 +102,12 @@ pub struct Replica {
     dropped_messages: u64,
     /// [`Event::Leave`] has happened.
     is_leaving: bool,
-    /// See [`Replica::take_counted`].
+    /// The senders of the consensus replies that have counted, for [`Replica::take_counted`].
     #[cfg(feature = "sabotage")]
     counted: Vec<(NodeId, Incarnation, Boot)>,
     /// The cluster was founded since this process started.
     has_founded: bool,
-    /// Some membership in this server's log has named its data folder.
+    /// Some membership in this server's log has named its data directory.
     was_named: bool,
     /// Another member says that this server was removed, and its own log does not contradict that.
     removal: Option<Removal>,
@@ -120,11 +120,11 @@ pub struct Replica {
     routes: Option<Membership>,
     programs: Programs,
     leadership: Leadership,
-    /// The members to which the client side can talk, with their data folders.
+    /// The members that this server's frontend can talk to, with their data directories.
     neighbours: BTreeMap<NodeId, Incarnation>,
 }
 
-/// The life of a server.
+/// The stages in the life of a server. `joining.rs` has a diagram.
 enum Stage {
     /// The cluster is not founded yet.
     Founding {
@@ -140,10 +140,10 @@ enum Stage {
     },
     /// It waits until a cluster accepts it.
     Joining(Box<Joining>),
-    /// Its data folder is obsolete. It can only join again with a new one.
+    /// Its data directory is obsolete. It can only join again with a new one.
     Refused {
         why: Exclusion,
-        /// The incarnation of the new folder; `None` if that is being created, or not possible.
+        /// The incarnation of the new directory; `None` if that is being created, or not possible.
         fresh: Option<Incarnation>,
     },
     /// It votes and serves clients.
@@ -151,7 +151,7 @@ enum Stage {
 }
 
 impl Replica {
-    /// Starts from the durable content of a data folder: its identity, the known boots of the other servers,
+    /// Starts from the durable content of a data directory: its identity, the known boots of the other servers,
     /// the log, and the state of the latest snapshot, if there is one.
     ///
     /// # Panics
@@ -294,8 +294,8 @@ impl Replica {
         self.group().map(|group| &group.machine)
     }
 
-    /// Whether the users in its state are those that existed when it started, or later ones. Until it has applied everything
-    /// that was acknowledged before, it may have old ones.
+    /// Whether the users in its state are at least as recent as its start. Until the server has applied
+    /// everything that was acknowledged before its start, its users may be outdated.
     pub fn knows_users(&self) -> bool {
         match &self.stage {
             Stage::Founding { machine, .. } => machine.is_none() && self.identity.cluster().is_none(),
@@ -309,8 +309,9 @@ impl Replica {
         self.group().is_some_and(Group::is_current)
     }
 
-    /// Whether this server is a member that has applied its log since its start, also what was added to it meanwhile. Before that,
-    /// its clients would wait, and the next server of a rolling restart must not stop.
+    /// Whether this server is a member that has replayed its log since its start, including the entries that
+    /// arrived meanwhile. Before that, its clients would wait, and the next server of a rolling restart must
+    /// not stop.
     pub fn has_caught_up(&self) -> bool {
         sabotage!(has_caught_up(self));
         self.group().is_some_and(Group::has_caught_up)
@@ -327,19 +328,20 @@ impl Replica {
         self.group().is_some_and(|group| group.gateway.has_fresh_entry())
     }
 
-    /// Whether this server tells a leader the replicated time. Beside a fresh entry, it can have that time from its own term as a leader.
+    /// Whether this server reports the replicated time to a leader. It can know that time from a fresh entry,
+    /// or from its own term as leader.
     #[cfg(feature = "sabotage")]
     pub fn knows_time(&self) -> bool {
         self.group().is_some_and(Group::knows_time)
     }
 
-    /// Whether this server knows that no server runs this write.
+    /// Whether this server knows that all servers skip this write.
     #[cfg(feature = "sabotage")]
     pub fn skips(&self, place: quorate_storage::WritePlace) -> bool {
         self.group().is_some_and(|group| group.skips(place))
     }
 
-    /// The first write before which this server has stopped.
+    /// The first quarantined write, if this server has stopped.
     #[cfg(feature = "sabotage")]
     pub fn held_write(&self) -> Option<quorate_storage::WritePlace> {
         self.group().and_then(Group::held_write)
@@ -352,7 +354,7 @@ impl Replica {
         Some(&mut member.group.machine)
     }
 
-    /// The part that this server has in the cluster.
+    /// The status of this server in the cluster.
     pub fn standing(&self) -> Standing {
         match &self.stage {
             Stage::Founding { founding, .. } => {

@@ -1,4 +1,4 @@
-//! What clients ask, and the answers.
+//! The requests of clients, and their answers.
 
 use crate::command::{Operation, Reply};
 use crate::machine::users::Caller;
@@ -16,8 +16,9 @@ pub struct Request {
     /// Returned with the answer. Answers may come in any order; the connection puts them back in the order of
     /// requests.
     pub tag: u64,
-    /// The user. The permissions have been checked, except those of the command in [`LoggedWrite::Once`](crate::machine::entry::LoggedWrite::Once):
-    /// if it has run before, its client must get the reply.
+    /// The user. Its permissions have been checked, except for the command in
+    /// [`LoggedWrite::Once`](crate::machine::entry::LoggedWrite::Once): if that command has already run, its
+    /// client must get the stored reply.
     pub caller: Caller,
     /// What to do.
     pub operation: Operation,

@@ -45,9 +45,9 @@ thread_local! {
     static SERVER: Cell<u64> = const { Cell::new(0) };
     /// The indexes of entries, by their cluster and the number of their first write command.
     static ENTRIES: RefCell<BTreeMap<(ClusterId, u64), Index>> = const { RefCell::new(BTreeMap::new()) };
-    /// See [`take_read_work`].
+    /// The work of reads since the last [`take_read_work`].
     static READ_WORK: Cell<u64> = const { Cell::new(0) };
-    /// See [`take_scripts`].
+    /// The number of scripts that have run since the last [`take_scripts`].
     static SCRIPTS: Cell<u64> = const { Cell::new(0) };
     /// The clock of the server that steps now.
     static CLOCK_MS: Cell<u64> = const { Cell::new(0) };
@@ -66,7 +66,7 @@ pub(crate) fn note_flags(founding: &FoundingEntry, memory_bytes_max: u64) -> Opt
     None
 }
 
-// --- writes that end servers ---
+// --- writes that crash servers ---
 
 /// Makes promises that are not on the disk, or that are not true.
 pub(crate) fn asked_about_held(
@@ -171,7 +171,7 @@ pub(crate) fn limit_of_majority(own: u64) -> Option<u64> {
     is_on("memory-limit-of-leader").then_some(own)
 }
 
-/// No one cares that a server has no memory left.
+/// The leader ignores that a server has no memory left.
 pub(crate) fn lowest_ceiling() -> Option<Option<(NodeId, u64)>> {
     is_on("memory-left-ignored").then_some(None)
 }
@@ -322,16 +322,16 @@ pub(crate) fn digest_of(reports: Option<&VecDeque<Report>>) -> Option<Option<u64
     is_on("reports-of-any-check").then_some(Some(latest.digest))
 }
 
-// --- servers with a wrong data folder ---
+// --- servers with a wrong data directory ---
 
-/// Accepts messages from a server that runs on an old copy of its folder.
+/// Accepts messages from a server that runs on an old copy of its directory.
 pub(crate) fn screen(boots: &PeerBoots, envelope: &PeerEnvelope) -> Option<Screening> {
     let verdict = boots.latest().judge(envelope.from, envelope.incarnation, envelope.boot);
     let is_accepted = is_on("older-folder-votes") && matches!(verdict, Verdict::Outdated { .. });
     is_accepted.then(|| Screening::Accept(envelope.clone()))
 }
 
-/// Joins a cluster that was founded with another folder of this server.
+/// Joins a cluster that was founded with another directory of this server.
 pub(crate) fn adopt(
     founding: &Founding,
     (own, incarnation): (NodeId, Incarnation),
@@ -353,7 +353,7 @@ pub(crate) fn first_membership(identity: &Identity) -> Option<Membership> {
     is_on("empty-folder-votes").then(|| founding_membership(&identity.founding))
 }
 
-/// Takes messages although the sender's new folder makes its cluster another one.
+/// Takes messages although the sender's new directory makes its cluster another one.
 pub(crate) fn receive_from_cluster(replica: &mut Replica, envelope: &PeerEnvelope) -> Option<()> {
     let is_same_cluster =
         replica.machine().is_some_and(|machine| envelope.cluster == Some(machine.cluster()));

@@ -15,18 +15,18 @@ use crate::replica::Standing;
 use crate::transfer::SnapshotStatus;
 use crate::wire::DiskRoom;
 
-/// See the module.
+/// The status of one server at one point in time.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The server.
     pub id: NodeId,
     /// The cluster id in hexadecimal, if the server belongs to a cluster.
     pub cluster: Option<String>,
-    /// The data folder's incarnation.
+    /// The data directory's incarnation.
     pub incarnation: Incarnation,
-    /// The process on that folder.
+    /// The boot of the current process.
     pub boot: Boot,
-    /// Its part in the cluster.
+    /// Its status in the cluster.
     pub standing: Standing,
     /// Its role in consensus.
     pub role: Role,
@@ -42,11 +42,11 @@ pub struct Status {
     pub last: u64,
     /// The index of the latest snapshot; 0 if there is none.
     pub snapshot: u64,
-    /// Snapshots.
+    /// Statistics and progress of snapshots.
     pub snapshots: SnapshotStatus,
     /// Whether its state agrees with that of the other servers.
     pub agreement: Agreement,
-    /// The write before which it has stopped.
+    /// The quarantined write at which it has stopped.
     pub held: Option<WritePlace>,
     /// The latest comparisons.
     pub checks: CheckStatus,
@@ -62,9 +62,9 @@ pub struct Status {
     pub databases: Vec<(usize, u64, u64)>,
     /// How many keys have expired and were evicted since this server has loaded its state.
     pub removed_keys: (u64, u64),
-    /// The memory that the state uses.
+    /// The accounted memory of the state.
     pub memory: Memory,
-    /// The limit for that while this server leads, in bytes; 0 = no limit.
+    /// This server's limit for the accounted memory, in bytes; 0 = no limit.
     pub memory_bytes_max: u64,
     /// Its disk, if it is a member.
     pub disk: Option<DiskRoom>,
@@ -74,11 +74,11 @@ pub struct Status {
     pub log_memory_bytes: u64,
     /// Backups in progress.
     pub backups: u64,
-    /// How far the archive has come; `None` if no archive is expected.
+    /// How far the archive reaches; `None` if no archive is expected.
     pub archive: Option<ArchiveStatus>,
     /// The databases into which an import copies data.
     pub imported: Vec<u8>,
-    /// Moves of data from other servers, and back.
+    /// The migrations that the cluster knows.
     pub moves: Vec<Migration>,
     /// Another cluster has taken the place of this one.
     pub is_replaced: bool,
@@ -90,12 +90,13 @@ pub struct Status {
     pub time_ms: u64,
     /// The digest of the whole state at `applied`, independent of order.
     pub digest: u64,
-    /// The same for keys and values alone: a restored cluster has the digest of its backup.
+    /// The digest of the keys and values alone. A restored cluster has the data digest of its backup.
     pub data_digest: u64,
-    /// The programs of the other servers that have connected since the process started, in ascending order of
-    /// ids.
+    /// The greetings of the other servers that have connected since the process started, in ascending order
+    /// of ids.
     pub programs: Vec<Greeted>,
-    /// The level at which the cluster works ([`crate::cluster::versions`]), if the programs of all members are known.
+    /// The format level at which the cluster works ([`crate::cluster::versions`]); `None` until this server
+    /// is a member.
     pub level: Option<u16>,
     /// Messages of other servers that were dropped, for example because they belong to another cluster.
     pub dropped_messages: u64,
@@ -121,7 +122,7 @@ pub enum ArchiveStatus {
 }
 
 impl Status {
-    /// The age of the newest moment in the archive in milliseconds; 0 if there is no archive.
+    /// The age of the newest point in time in the archive, in milliseconds; 0 if there is no archive.
     pub fn archive_age_ms(&self) -> u64 {
         match self.archive {
             Some(ArchiveStatus::Remembered { stored_ms } | ArchiveStatus::Heard { stored_ms, .. }) => {
@@ -131,7 +132,7 @@ impl Status {
         }
     }
 
-    /// A server that has not read its data folder yet.
+    /// A server that has not read its data directory yet.
     pub fn loading(id: NodeId) -> Self {
         let identity = Identity::new(id, Incarnation(0));
         Self::new(&identity, Standing::Founding { missing: Vec::new(), conflict: None }, None, 0)

@@ -35,7 +35,8 @@ const GIVE_UP_MS: u64 = 2_000;
 const FETCH_AGAIN_MS: u64 = 2_000;
 /// Milliseconds after a snapshot could not be written until the next attempt.
 const TAKE_AGAIN_MS: u64 = 10_000;
-/// The same if a follower is waiting for the snapshot, because the majority may depend on that follower.
+/// Milliseconds until the next attempt if a follower is waiting for the snapshot. Shorter, because the
+/// majority may depend on that follower.
 const TAKE_AGAIN_FOR_LAGGARD_MS: u64 = 2_000;
 /// Milliseconds without a request after which snapshots are no longer kept open for other servers.
 const CLOSE_AFTER_MS: u64 = 30_000;
@@ -49,9 +50,10 @@ const BYTES_PER_WORK: u64 = 10;
 /// What applied entries cost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogCost {
-    /// In the log.
+    /// Their size in the log.
     pub(crate) bytes: u64,
-    /// To apply them again after a start, in the units of [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
+    /// The work of applying them again after a start, in the units of
+    /// [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
     pub(crate) work: u64,
 }
 
@@ -107,13 +109,14 @@ struct History {
     failure: String,
 }
 
-/// See the module documentation.
+/// The snapshots that this server is taking, sending and receiving, and when the next one is due.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
     /// The applied entries that no snapshot covers yet.
     log: LogCost,
-    /// Eighths of the longest log that are added to `log`, so that the servers do not all write their snapshots at the same time: this
-    /// server's share, and what is still to be added of it.
+    /// Staggers the snapshots of the servers, so that they do not all write at the same time. The unit is an
+    /// eighth of the longest log, added to `log`. The first number is this server's offset, and the second is
+    /// the offset that applies to the next snapshot.
     stagger: (u64, u64),
     taking: Option<Taking>,
     /// A snapshot of the current state was requested.
@@ -124,7 +127,7 @@ pub(crate) struct Transfers {
     fetching: Option<Fetching>,
     /// The state in a downloaded snapshot, until consensus installs it.
     pub(crate) loaded: Option<Box<Machine>>,
-    /// The last own snapshot that was found to be damaged.
+    /// The last local snapshot that was found to be damaged.
     damaged: Option<Position>,
     /// The next transfer may begin at this time, because the last one failed.
     fetch_not_before_ms: u64,

@@ -29,7 +29,7 @@
 //! | 10 | install snapshot | term (8), last position (16) |
 //! | 11 | timeout now | term (8) |
 //! | 12 | heartbeat reply | as 9, then the replicated time in ms (8) |
-//! | 32–47 | | what members need of each other to serve their clients: `wire/service.rs` |
+//! | 32–47 | | forwarded writes, reads, snapshots and other services: `wire/service.rs` |
 //! | 48–59 | | membership and identity: `wire/identity.rs` |
 //!
 //! An entry is its term (8), its kind (1: 0 no-op, 1 data, 2 membership), the length of its payload (4) and
@@ -55,7 +55,7 @@ pub use service::{CLIENTS_BYTES_MAX, DiskRoom, HeldAnswer, SERVER_REPORT_BYTES_M
 pub use versions::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 pub(crate) use versions::{VERSION_WITH_CLIENTS, VERSION_WITH_HELD_WRITES, fit};
 
-/// One message between servers. Its head identifies the sender's cluster, data folder and process, so that a
+/// One message between servers. Its head identifies the sender's cluster, data directory and process, so that a
 /// server never counts the votes or acknowledgements of a wrong one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerEnvelope {
@@ -65,7 +65,7 @@ pub struct PeerEnvelope {
     pub from: NodeId,
     /// The recipient.
     pub to: NodeId,
-    /// The incarnation of the sender's data folder.
+    /// The incarnation of the sender's data directory.
     pub incarnation: Incarnation,
     /// The boot of the sender's process.
     pub boot: Boot,
@@ -78,7 +78,7 @@ pub struct PeerEnvelope {
 pub enum PeerMessage {
     /// Consensus.
     Raft(Message),
-    /// What members need of each other to serve their clients.
+    /// Forwarded writes, reads, snapshots and the other messages with which members serve their clients.
     Service(ServiceMessage),
     /// About membership and identity.
     Identity(IdentityMessage),
@@ -118,10 +118,10 @@ const HEARTBEAT_REPLY: u8 = 9;
 const INSTALL_SNAPSHOT: u8 = 10;
 const TIMEOUT_NOW: u8 = 11;
 const HEARTBEAT_REPLY_WITH_TIME: u8 = 12;
-/// The first and the last kind of [`service`], …
+/// The first and the last kind of message in [`service`].
 const FORWARD: u8 = 32;
 const CLIENTS: u8 = 47;
-/// … and of [`identity`].
+/// The first and the last kind of message in [`identity`].
 const FOUNDING: u8 = 48;
 const INTRODUCTION: u8 = 59;
 

@@ -1,17 +1,18 @@
-//! Says which write of the log runs, so that the server knows it if its process ends there.
+//! Records which write of the log is running, so that the next process knows which write has crashed the
+//! server.
 
 use std::fmt::Debug;
 
 use quorate_raft::Position;
 use quorate_storage::WritePlace;
 
-/// Is told before and after each write. Must not wait: these calls are on the way of every write.
+/// Is called before and after each write. Must not block, because these calls are on the path of every write.
 pub trait WriteMarks: Debug + Send + Sync {
-    /// The writes of this log entry run next. The log has this level.
+    /// The writes of this log entry run next, at this format level.
     fn applies(&self, position: Position, level: u16);
     /// This write runs next.
     fn runs(&self, place: WritePlace);
-    /// It has run.
+    /// The write has run.
     fn has_run(&self);
 }
 

@@ -37,7 +37,7 @@ struct Cluster {
     servers: BTreeMap<NodeId, Server>,
     /// The boots of other servers that each server has stored.
     known_boots: BTreeMap<NodeId, KnownBoots>,
-    /// Servers whose folder must be reset to a new identity.
+    /// Servers whose directory must be reset to a new identity.
     reset_to: BTreeMap<NodeId, Identity>,
     network: VecDeque<PeerEnvelope>,
     cut: BTreeSet<NodeId>,
@@ -406,7 +406,7 @@ fn every_server_accepts_every_command() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
-/// They run on another thread, on the state of the moment when they were due.
+/// Long reads run on another thread, on the state from the time when they were due.
 #[test]
 fn long_reads_keep_their_place_in_the_order_of_a_connection() {
     let mut cluster = Cluster::configured(3, |config| config.quick_read_work_max = 0);

@@ -1,4 +1,4 @@
-//! Flips 200 random bits in each kind of file of a data folder, one at a time. The damage must be detected or
+//! Flips 200 random bits in each kind of file of a data directory, one at a time. The damage must be detected or
 //! have no effect; wrong data must never be recovered. Prints the results as a table.
 
 #![allow(clippy::unwrap_used, reason = "a helper of a test may fail as the test itself may")]
@@ -74,7 +74,7 @@ fn write_snapshot(disk: &SimDisk, machine: &Machine) {
     writer.finish(digest).unwrap();
 }
 
-/// What a server finds in a folder when it starts.
+/// The content that a server finds in a data directory when it starts.
 #[derive(Clone, Debug, PartialEq)]
 struct Recovered {
     /// Without the boot number, which increases with each start.
@@ -88,7 +88,7 @@ struct Recovered {
     received: u64,
 }
 
-/// An undamaged folder with all kinds of files.
+/// An undamaged directory with all kinds of files.
 struct Original {
     disk: SimDisk,
     truth: Recovered,
@@ -169,7 +169,7 @@ fn config() -> FolderConfig {
     }
 }
 
-/// Starts on the folder, applies the whole log, and finishes receiving the snapshot. Also returns how many
+/// Starts on the directory, applies the whole log, and finishes receiving the snapshot. Also returns how many
 /// bytes of it were there before.
 fn recover(disk: &SimDisk, sent: &Bytes) -> Result<(Recovered, u64), FolderError> {
     let mut machine = None;
@@ -227,7 +227,7 @@ struct Kind<'a> {
     judge: &'a dyn Fn(&SimDisk, &str) -> Effect,
 }
 
-/// Starts on the damaged folder and runs `verify`. Both must agree, except about the older snapshot.
+/// Starts on the damaged directory and runs `verify`. Both must agree, except about the older snapshot.
 fn start(original: &Original, flipped: &SimDisk, what: &str) -> Effect {
     let verified = verify::folder(&flipped.fork(), &mut |_, _| {});
     let disk = flipped.fork();

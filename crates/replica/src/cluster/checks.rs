@@ -1,4 +1,4 @@
-//! The servers compare their states, to detect corruption that no checksum finds: wrong memory, or a bug.
+//! The servers compare their states, to detect corruption that no checksum finds: faulty memory, or a bug.
 //!
 //! From time to time the leader appends a check entry. Every server computes the digest of its state after
 //! that entry and sends it to all others. All servers have applied the same log to the same state, so the
@@ -93,7 +93,7 @@ impl fmt::Display for Agreement {
 pub struct CheckStatus {
     /// The index of the latest check entry; 0 if there was none since the process started.
     pub last: u64,
-    /// The digest of this server after it.
+    /// The digest of this server after that check entry.
     pub digest: u64,
     /// The index of the latest check entry for which a majority had the same digest as this server; 0 if
     /// none.
@@ -124,7 +124,7 @@ struct Dispute {
     digests: BTreeMap<NodeId, u64>,
 }
 
-/// See the module.
+/// Collects the digests of recent check entries, and decides whether this server's state is right.
 #[derive(Debug)]
 pub(crate) struct Checks {
     interval_ms: u64,
@@ -134,7 +134,7 @@ pub(crate) struct Checks {
     others: BTreeMap<NodeId, VecDeque<Report>>,
     /// When a check was last applied or proposed.
     checked_ms: u64,
-    /// The latest own report is not sent yet.
+    /// The latest report of this server has not been sent yet.
     pub(crate) is_untold: bool,
     /// When missing reports were last requested, and how long to wait until the next request.
     asked_ms: u64,
@@ -208,7 +208,8 @@ impl Checks {
         }
     }
 
-    /// Another server reports. If it asks for the report of this server on the same check, returns that.
+    /// Stores the report of another server. If that server `asks`, returns this server's report on the same
+    /// check.
     pub(crate) fn heard(
         &mut self,
         from: NodeId,

@@ -1,5 +1,5 @@
-//! The logic of `quorate recover`: reads the folder of a server whose majority is lost forever, and turns it
-//! into a new cluster with this server as the only member. The command line is elsewhere.
+//! The logic of `quorate recover`, without its command line. Reads the data directory of a server whose group
+//! has lost its majority forever, and turns that server into the only member of a new cluster.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::machine::entry::{amended, describe_write};
 use crate::machine::{CannotApply, Machine};
 use crate::transfer::snapshot_worker;
 
-/// Why the folder could not be recovered.
+/// Why the directory could not be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// See [`ForceRecoverError`].
+    /// The storage layer cannot read or rewrite the data directory.
     #[error(transparent)]
     Folder(#[from] ForceRecoverError),
     /// The log contains an entry that this version does not understand.
@@ -27,26 +27,27 @@ pub enum RecoverError {
     Entry(CannotApply),
 }
 
-/// The kind of a folder.
+/// What a recovery finds in a data directory.
 pub enum Found {
-    /// The folder of a member.
+    /// The directory of a member.
     Survivor(Box<Survivor>),
-    /// A recovery of this folder has begun, but was interrupted.
+    /// A recovery of this directory has begun, but was interrupted.
     Unfinished(Unfinished),
 }
 
-/// The folder of a member, locked and unchanged, and the state after its last log entry.
+/// The directory of a member, locked and unchanged, and the state after its last log entry.
 pub struct Survivor {
     folder: force_recover::MemberFolder,
     machine: Machine,
     left_out: Vec<String>,
 }
 
-/// Reads the folder and applies all log entries, committed or not, but no writes that have ended servers. `machine_start` identifies the
-/// start of the machine. `progress` is called with the bytes read so far and their total.
+/// Reads the directory and applies all log entries, committed or not, except writes that have crashed servers.
+/// `machine_start` identifies the current boot of the operating system. `progress` is called with the bytes
+/// read so far and their total.
 ///
 /// # Errors
-/// If a server uses the folder or would refuse it, if one of its snapshots is damaged, or if there is nothing
+/// If a server uses the directory or would refuse it, if one of its snapshots is damaged, or if there is nothing
 /// to recover.
 pub fn open(
     disk: &Arc<dyn Disk>,
@@ -88,12 +89,12 @@ pub fn open(
 }
 
 impl Survivor {
-    /// The content of the folder.
+    /// The content of the directory.
     pub fn folder(&self) -> &force_recover::MemberFolder {
         &self.folder
     }
 
-    /// The writes of the log that have not run, because they have ended servers.
+    /// The writes in the log that were skipped, because they have crashed servers.
     pub fn left_out(&self) -> &[String] {
         &self.left_out
     }
@@ -103,9 +104,9 @@ impl Survivor {
         &self.machine
     }
 
-    /// Turns the folder into that of a new cluster with this member alone. The new cluster starts with this
-    /// state, but all sessions have expired. `progress` is called with the bytes of the new snapshot. The
-    /// result is durable.
+    /// Rewrites the data directory so that this server is the only member of a new cluster. The new cluster
+    /// starts with this state, but all sessions have expired. `progress` is called with the bytes of the new
+    /// snapshot. The result is durable.
     ///
     /// # Errors
     /// See [`force_recover::MemberFolder::found_new_cluster`].

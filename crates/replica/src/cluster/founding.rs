@@ -1,15 +1,15 @@
 //! How the founding members of a new cluster agree on the list of members. Does not involve consensus.
 //!
-//! Each new data folder has a random number, its *incarnation*. The members send each other the incarnations
+//! Each new data directory has a random number, its *incarnation*. The members send each other the incarnations
 //! that they have seen. A member accepts the list when **every** other member has reported exactly the same
-//! list. From then on its folder belongs to that cluster for good.
+//! list. From then on its directory belongs to that cluster permanently.
 //!
 //! Two different lists can never both be accepted by a majority: some member would have reported one list and
-//! accepted the other, so its folder must have been replaced in between. That is why an incarnation that was
+//! accepted the other, so its directory must have been replaced in between. That is why an incarnation that was
 //! replaced by a newer one is never accepted again.
 //!
-//! Folders that were restored from a backup also name the backup. All members must start from the same one,
-//! or all from empty folders.
+//! Directories that were restored from a backup also name the backup. All members must start from the same one,
+//! or all from empty directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +21,9 @@ use quorate_storage::{Founder, Incarnation, Origin};
 pub(crate) struct Founding {
     id: NodeId,
     members: BTreeSet<NodeId>,
-    /// The backup that this folder was restored from.
+    /// The backup that this directory was restored from.
     origin: Option<Origin>,
-    /// The same for the other members.
+    /// The backup that each other member was restored from.
     origins: BTreeMap<NodeId, Option<Origin>>,
     seen: BTreeMap<NodeId, Incarnation>,
     replaced: BTreeSet<(NodeId, Incarnation)>,
@@ -41,7 +41,7 @@ impl Founding {
         Self { id, members, origin, origins, seen, replaced: BTreeSet::new(), reports }
     }
 
-    /// The backup that this folder was restored from.
+    /// The backup that this directory was restored from.
     pub(crate) fn origin(&self) -> Option<Origin> {
         self.origin
     }
@@ -103,8 +103,8 @@ impl Founding {
         is_complete.then(|| to_founders(&self.seen()))
     }
 
-    /// The list that another member has already accepted, if it names this folder. An earlier process on this
-    /// folder has reported it then.
+    /// Adopts the list that another member has already accepted, if the list names this data directory. In
+    /// that case an earlier process on this directory has reported the list.
     pub(crate) fn adopt(&self, members: &[(NodeId, Incarnation)]) -> Option<Vec<Founder>> {
         sabotage!(adopt(self, (self.id, self.seen[&self.id]), members));
         let ids_agree = members.iter().map(|(id, _)| id).eq(self.members.iter());
@@ -173,7 +173,7 @@ mod tests {
             founding.on_report(member(2, 20), theirs, all.clone());
             assert_eq!((founding.agreed(), founding.missing()), (None, vec![id(2)]));
             assert!(founding.conflict().is_some_and(|text| text.contains("server 2 ")));
-            // Server 2 gets a new folder.
+            // Server 2 gets a new directory.
             founding.on_report(member(2, 21), ours, vec![member(1, 10), member(2, 21)]);
             assert_eq!(founding.conflict(), None);
             assert!(founding.agreed().is_some());

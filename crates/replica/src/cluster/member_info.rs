@@ -1,4 +1,4 @@
-//! What a membership stores for each member besides its vote: its data folder and its address. Consensus
+//! What a membership stores for each member besides its vote: its data directory and its address. Consensus
 //! carries it as bytes that it does not interpret.
 //!
 //! Little-endian: version (1): 1; incarnation (8); length of the address (1), the address as text.
@@ -15,10 +15,11 @@ pub const ADDRESS_BYTES_MAX: usize = 255;
 const VERSION: u8 = 1;
 const _: () = assert!(1 + 8 + 1 + ADDRESS_BYTES_MAX <= MEMBER_INFO_BYTES_MAX);
 
-/// See the module.
+/// The data directory and the address of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Its data folder. Replies from another folder with the same id do not count.
+    /// Identifies the member's data directory. Replies from another directory with the same node id do not
+    /// count.
     pub incarnation: Incarnation,
     /// The address of its peer port; empty if only `--peers` names it.
     pub address: Box<str>,
@@ -57,7 +58,7 @@ impl MemberInfo {
     }
 }
 
-/// The data folder of a member, like [`MemberInfo::of`], but without reading the address: this runs for every
+/// The data directory of a member, like [`MemberInfo::of`], but without reading the address: this runs for every
 /// message.
 pub(crate) fn incarnation_of(membership: &Membership, id: NodeId) -> Option<Incarnation> {
     let info = membership.info(id)?;
@@ -66,7 +67,7 @@ pub(crate) fn incarnation_of(membership: &Membership, id: NodeId) -> Option<Inca
     (*version == VERSION).then(|| Incarnation(u64::from_le_bytes(*incarnation)))
 }
 
-/// The first bytes of the information about a member with this folder, whatever its address is.
+/// The first bytes of the information about a member with this directory, whatever its address is.
 pub(crate) fn prefix(incarnation: Incarnation) -> Bytes {
     let mut out = BytesMut::with_capacity(9);
     out.put_u8(VERSION);

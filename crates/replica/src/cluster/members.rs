@@ -32,10 +32,11 @@ pub struct MembersCall {
 pub enum MembersAsk {
     /// `MEMBERS LIST`.
     List,
-    /// `MEMBERS FINISH-UPGRADE`: the servers may use all formats that they support, and the older program cannot come
-    /// back.
+    /// `MEMBERS FINISH-UPGRADE`: the servers may use all formats that they support. After that, a downgrade
+    /// to the older binary is impossible.
     FinishUpgrade {
-        /// The newest level that the programs of all members support, if they are known. The replica fills it in.
+        /// The newest format level that all members support, if their versions are known. The replica fills
+        /// it in.
         level: Option<u16>,
     },
     /// All other subcommands.
@@ -71,7 +72,7 @@ pub enum Change {
         /// The address of the new server for the other members.
         address: Box<str>,
     },
-    /// Accepts a member with a new data folder.
+    /// Accepts a member with a new data directory.
     Rebuild {
         /// The member.
         id: NodeId,
@@ -107,9 +108,9 @@ pub struct Neighbour {
     pub dialled: Box<str>,
     /// Its address for clients.
     pub client: Box<str>,
-    /// The version of its program.
+    /// The version of its binary.
     pub version: Box<str>,
-    /// The newest level that its program supports, from its greeting; 0 without one.
+    /// The newest format level that its binary supports, from its greeting; 0 if it has sent no greeting.
     pub level_max: u16,
 }
 
@@ -149,7 +150,7 @@ pub enum Health {
     Down,
     /// It is alive, but lacks much of the log.
     Behind,
-    /// It runs on another data folder than the one that the cluster knows.
+    /// It runs on another data directory than the one that the cluster knows.
     Refused,
 }
 
@@ -200,7 +201,7 @@ pub struct MembersReport {
 pub struct MemberRow {
     /// Its id.
     pub id: NodeId,
-    /// The incarnation of its data folder.
+    /// The incarnation of its data directory.
     pub incarnation: Incarnation,
     /// Whether it leads.
     pub is_leader: bool,
@@ -222,18 +223,18 @@ pub struct MemberRow {
     pub address: Box<str>,
     /// Its address for clients.
     pub client: Box<str>,
-    /// The version of its program.
+    /// The version of its binary.
     pub version: Box<str>,
-    /// The newest level that its program supports; 0 if that is unknown.
+    /// The newest format level that its binary supports; 0 if unknown.
     pub level_max: u16,
 }
 
-/// A server that is not a member, or not with its current data folder.
+/// A server that is not a member, or not with its current data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingRow {
     /// Its id.
     pub id: NodeId,
-    /// The incarnation of its data folder.
+    /// The incarnation of its data directory.
     pub incarnation: Incarnation,
     /// Its address for the other members, according to itself.
     pub address: Box<str>,

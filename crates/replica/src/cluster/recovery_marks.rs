@@ -1,5 +1,8 @@
-//! A write that has ended servers would also end `quorate recover`, which runs the log again. So it leaves out what the server must not
-//! run, and what has ended two processes in succession, whether they were servers or recoveries.
+//! Keeps `quorate recover` from crashing on a write that has crashed servers.
+//!
+//! A recovery applies the log again, so such a write would crash the recovery too. The recovery therefore
+//! skips quarantined writes. It also skips a write that has crashed two processes in a row, whether those
+//! were servers or recoveries.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,8 @@ use quorate_storage::{
 use crate::command::{Reply, Seq, SessionKey};
 use crate::machine::{ApplyObserver, Machine};
 
-/// As long as a recovery runs the log, it notes here what a server notes in [`PROCESS_FILE`].
+/// While a recovery applies the log, it records the running write in this file, as a server does in
+/// [`PROCESS_FILE`].
 const FILE: &str = "recovery-process";
 
 /// Notes each write before it runs.
@@ -49,7 +53,8 @@ fn read(disk: &dyn Disk, name: &str) -> Result<Option<ProcessRecord>, DiskError>
 }
 
 impl RecoveryMarks {
-    /// The whole log has run. The next recovery must leave out the same writes, because operators look first and recover then.
+    /// Called when the whole log is applied. Keeps the record of a suspect write: operators inspect the
+    /// result first and recover in a second run, which must skip the same writes.
     pub(super) fn finish(mut self, disk: &dyn Disk) -> Result<(), DiskError> {
         if self.record.suspect.is_none() {
             drop(self.file);
@@ -63,7 +68,7 @@ impl RecoveryMarks {
 impl ApplyObserver for RecoveryMarks {
     fn runs(&mut self, place: WritePlace) {
         self.record.running = Some(place);
-        // If the disk is full, only the next attempt knows less.
+        // Ignoring a full disk is safe: the next attempt merely knows less.
         let _ = self.file.write_at(0, &self.record.encode());
     }
     fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}

@@ -1,38 +1,42 @@
-//! The program versions of the servers, and the level at which the cluster works.
+//! The versions of the servers' binaries, and the format level at which the cluster works.
 //!
-//! A **level** is a version of what the log and snapshots contain. A program supports a range of levels, so that
-//! servers can be upgraded one after the other. The level is part of the replicated state. A new cluster begins at
-//! the newest level that all its members support. After that, the level rises only if the operator asks for it
-//! ([`crate::cluster::members::MembersAsk::FinishUpgrade`]): until then, the older program can come back.
+//! A **format level** is a version of the contents of the log and of snapshots. Each binary supports a range
+//! of levels, so that servers can be upgraded one after the other. The level is part of the replicated state.
+//! A new cluster begins at the newest format level that all its members support. After that, the level rises only if
+//! the operator asks for it ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a server
+//! can be downgraded to the older binary.
 
 use std::collections::BTreeMap;
 
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-/// The newest level that this program supports. Five were ever in use: 1, that of version 0.1.0 ([`LEVEL_OF_RELEASE`]), 10, 11, and this one.
-/// A new level needs a new version of the program, which a test in `tidy` enforces.
+/// The newest format level that this binary supports. The levels that were ever in use are 1, the level of
+/// version 0.1.0 ([`LEVEL_OF_RELEASE`]), 10, 11 and 12. A new level needs a new version number of the binary,
+/// which a test in `tidy` enforces.
 pub const LEVEL_MAX: u16 = 12;
-/// The oldest level that this program supports.
+/// The oldest format level that this binary supports.
 pub const LEVEL_MIN: u16 = 1;
 
-/// From this level on, `SESSION USE` works, too: a session keeps all replies that have room, and a command that waits for an element can be
-/// tried again under the same number.
+/// From this level on, `SESSION USE` works. Also, a session keeps all replies that fit, and a command that
+/// waits for an element can be retried with the same sequence number.
 pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
 /// From this level on, a session does not expire while its client waits, and a refusal is final for a command that a server has counted.
 pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 
-/// From this level on, the state knows how far moves from other servers have come.
+/// From this level on, the state records the progress of migrations.
 pub const LEVEL_OF_MIGRATIONS: u16 = 11;
 
-/// From this level on, the state remembers that the cluster has an archive, and how far it has come.
+/// From this level on, the state records that the cluster has an archive, and how far the archive reaches.
 pub const LEVEL_OF_ARCHIVES: u16 = 12;
 
-/// From this level on, only the current run of a move can write the users that it copies, and the state remembers their names.
+/// From this level on, only the current run of a migration can write the users that it copies, and the state
+/// records their names.
 pub const LEVEL_OF_COPIED_USERS: u16 = 12;
 
-/// From this level on, an old server has at most one move, and the move stays known when other moves have taken all its databases.
+/// From this level on, a source has at most one migration. That migration stays known even after other
+/// migrations have taken over all its databases.
 pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;
 
 /// The level of a state that does not name one.
@@ -40,7 +44,7 @@ pub(crate) const LEVEL_FIRST: u16 = 1;
 
 const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
 
-/// Servers whose programs are remembered: all members, and room for candidates.
+/// The most servers whose greetings are remembered: all members, and room for servers that want to join.
 const PROGRAMS_MAX: usize = 64;
 
 /// What a server says about itself when it connects.
@@ -48,38 +52,38 @@ const PROGRAMS_MAX: usize = 64;
 pub struct Greeted {
     /// The server.
     pub node: NodeId,
-    /// Its data folder.
+    /// Its data directory.
     pub incarnation: Incarnation,
-    /// Its address for other servers, as it says.
+    /// Its address for other servers, according to itself.
     pub address: Box<str>,
     /// Its address for clients; empty if unknown.
     pub client_address: Box<str>,
-    /// The version of its program.
+    /// The version of its binary.
     pub program: Box<str>,
     /// The protocol version used with it.
     pub protocol: u16,
-    /// The oldest level that it supports.
+    /// The oldest format level that it supports.
     pub level_min: u16,
-    /// The newest level that it supports.
+    /// The newest format level that it supports.
     pub level_max: u16,
 }
 
-/// What the other servers have said since this process started.
+/// The greetings that the other servers have sent since this process started.
 #[derive(Debug)]
 pub(crate) struct Programs {
-    /// The newest level that this server supports.
+    /// The newest format level that this server supports.
     own_level_max: u16,
     by_node: BTreeMap<NodeId, Greeted>,
 }
 
 impl Programs {
-    /// `own_level_max` is the newest level that this server supports.
+    /// `own_level_max` is the newest format level that this server supports.
     pub(crate) fn new(own_level_max: u16) -> Self {
         Self { own_level_max, by_node: BTreeMap::new() }
     }
 
-    /// A server has connected. If there are too many, further ones stay unknown, which is safe: the level
-    /// stays low.
+    /// Stores the greeting of a server that has connected. Above the limit, further servers stay unknown.
+    /// That is safe, because the level then stays low.
     pub(crate) fn note(&mut self, greeted: Greeted) {
         if self.by_node.len() < PROGRAMS_MAX || self.by_node.contains_key(&greeted.node) {
             self.by_node.insert(greeted.node, greeted);
@@ -90,13 +94,13 @@ impl Programs {
         self.by_node.get(&node)
     }
 
-    /// All of them, in ascending order of ids.
+    /// All greetings, in ascending order of node ids.
     pub(crate) fn all(&self) -> Vec<Greeted> {
         self.by_node.values().cloned().collect()
     }
 
-    /// The newest level that this server and all of `others` support. `None` if one of them has not connected
-    /// yet, or only with another data folder: it may run an older program.
+    /// The newest format level that this server and all of `others` support. `None` if one of them has not connected
+    /// yet, or only with another data directory: it may run an older binary.
     pub(crate) fn level(
         &self,
         others: impl IntoIterator<Item = (NodeId, Option<Incarnation>)>,
@@ -137,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_cluster_works_at_the_level_of_its_oldest_program() {
-        // A later program.
+        // A later binary.
         let mut programs = Programs::new(3);
         programs.note(greeted(2, (1, 4)));
         assert_eq!(programs.level([known(2)]), Some(3), "this program knows no newer one");

@@ -40,7 +40,7 @@ impl WaitingRead {
     }
 }
 
-/// What it costs to keep a read while it waits.
+/// The memory that a waiting read takes, in bytes.
 pub(crate) fn read_bytes(command: &Command) -> usize {
     const OVERHEAD_BYTES: usize = 128;
     OVERHEAD_BYTES + command.bytes()

@@ -43,7 +43,7 @@ impl Gateway {
         self.answers.push(Answer { connection, tag, reply });
     }
 
-    /// Adds the clients of this server that have changed these keys since the last call.
+    /// Pairs each changed key with the client of this server that has changed it since the last call, if any.
     pub(crate) fn who_changed(&mut self, changed: Vec<Changed>) -> Vec<ChangedKey> {
         let own = std::mem::take(&mut self.own);
         let by =

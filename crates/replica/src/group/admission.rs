@@ -18,7 +18,8 @@ use crate::machine::entry::{
 
 /// The smallest write that can be refused: an append to the empty key.
 const WRITE_BYTES_MIN: usize = 1 + 1 + 1 + 2 + 4 + 4 + 4;
-/// The size of a batch in which every write is refused. The names of the users stay, and were part of the bundle before.
+/// The largest size of a batch in which every write is refused. The second term covers the names of the
+/// users, which stay in the batch.
 const REFUSED_BATCH_BYTES_MAX: usize =
     BUNDLE_BYTES_MAX / WRITE_BYTES_MIN * REFUSED_PLAIN_BYTES_MAX + BUNDLE_BYTES_MAX;
 

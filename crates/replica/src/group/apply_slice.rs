@@ -1,26 +1,31 @@
-//! How much of the log one step applies. Heartbeats and answers leave only between two steps, and a write can take 0.2 s.
-//! So after long work, the next step applies nothing, and lets all others have their turn.
+//! Limits the apply slice: the part of the log that one step applies.
+//!
+//! Heartbeats and answers leave only between two steps, and a single write can take 0.6 s. So a step stops
+//! applying when its slice is full. After a long slice, the next step applies nothing, which lets ticks,
+//! messages and clients catch up.
 
 use quorate_raft::{Entry, Input};
 
 use super::Group;
 use crate::event::Outbox;
 
-/// Bytes of small commands that take as long as one unit of [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
+/// Bytes of small commands that take as long as one unit of work
+/// ([`WORK_NS`](quorate_keyspace::view::WORK_NS)).
 const BYTES_PER_WORK: u64 = 10;
-/// Ticks are late after this many times the work that a step usually does, which is about 10 ms.
+/// A slice counts as long at this multiple of its usual size. That is about 10 ms, after which ticks are
+/// late.
 const LONG_WORK: u64 = 16;
 
-/// See the module.
+/// Measures how much the current step has applied.
 #[derive(Debug)]
 pub(super) struct ApplySlice {
     /// [`Config::apply_bytes_max`](crate::Config).
     bytes_max: u64,
     /// There are committed entries that are not applied yet: after a start, perhaps the whole log.
     pub(super) has_more: bool,
-    /// What this step has applied.
+    /// The bytes that this step has applied, plus their work converted to bytes.
     bytes: u64,
-    /// This step applies nothing.
+    /// This step applies nothing, because the previous slice was long.
     rests: bool,
 }
 
@@ -50,7 +55,7 @@ impl ApplySlice {
 }
 
 impl Group {
-    /// An entry was applied.
+    /// Adds an applied entry and its work to the slice.
     pub(super) fn note_work(&mut self, entry: &Entry, out: &mut Outbox) {
         sabotage!(note_work());
         self.apply_slice.bytes += entry.cost() as u64 + self.machine.take_work() * BYTES_PER_WORK;

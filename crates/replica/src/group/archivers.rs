@@ -1,5 +1,5 @@
-//! An archiver says with each request for the log how much it has stored. The server that it asks writes this into the log
-//! ([`crate::machine::archive`]).
+//! Tracks the progress of the archive. With each request for the log, an archiver reports how much it has
+//! stored. The server that gets the request writes this progress into the log ([`crate::machine::archive`]).
 
 use super::Group;
 use crate::machine::entry::LoggedWrite;
@@ -9,8 +9,8 @@ use crate::status::ArchiveStatus;
 /// A server writes the progress of the archive into the log at most once in this many milliseconds.
 const NOTE_EVERY_MS: u64 = 1_000;
 
-/// What this process has heard from archivers. It counts only while the replicated state knows no archive: below the level that
-/// remembers one, and until an archiver has stored its first file.
+/// What this process has heard from archivers. Used only while the replicated state knows of no archive:
+/// below the format level that records archives, and until an archiver has stored its first file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeardArchiver {
     /// The replicated time in ms until which everything is stored, or that of the first request if that is later.
@@ -28,7 +28,7 @@ impl Group {
         let first = HeardArchiver { stored_ms: asked_ms, asked_ms, next_note_ms: 0 };
         let before = self.heard_archiver().unwrap_or(first);
         let mut heard = HeardArchiver { stored_ms: before.stored_ms.max(stored_ms), asked_ms, ..before };
-        // If the write is lost, the next request repeats it.
+        // If the write is lost, the next request causes a retry.
         if self.uptime_ms >= heard.next_note_ms && self.must_note_archive(stored_ms) {
             heard.next_note_ms = self.uptime_ms + NOTE_EVERY_MS;
             self.gateway.push((&Caller::owner(), &LoggedWrite::NoteArchive { stored_ms }), None, Vec::new());
@@ -43,7 +43,7 @@ impl Group {
             && self.gateway.has_room()
     }
 
-    /// `BACKUP FORGET` also ends what each server has heard before.
+    /// What this process has heard from archivers since the last `BACKUP FORGET`.
     fn heard_archiver(&self) -> Option<HeardArchiver> {
         self.archiver.filter(|heard| heard.asked_ms > self.machine.archive().forgotten_ms)
     }

@@ -60,7 +60,8 @@ impl Group {
         out.answer(to, reply);
     }
 
-    /// Both kinds of requests need everything that was acknowledged before.
+    /// Queues a `BACKUP BEGIN` or `BACKUP LOG`. Both must see every write that was acknowledged before the
+    /// request.
     fn ask_backup(
         &mut self,
         to: (ConnectionId, u64),
@@ -177,7 +178,7 @@ impl Group {
                 submit(BackupJob::Open { number: *number, cluster, position }, out);
             }
         }
-        // Not at once after a failure, no matter how many backups begin.
+        // After a failed snapshot, wait before the next attempt, no matter how many backups begin.
         if is_wanted && self.transfers.may_take(self.uptime_ms) {
             self.transfers.ask();
         }
@@ -186,7 +187,8 @@ impl Group {
         }
     }
 
-    /// A snapshot of this position was written, so it can be looked for again.
+    /// A snapshot at this position was written, so backups that have missed its file may try to open it
+    /// again.
     pub(super) fn look_again(&mut self, position: Position) {
         for backup in self.backups.open.values_mut() {
             backup.looked_for.take_if(|looked_for| *looked_for == position);

@@ -17,7 +17,8 @@ impl Group {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }
 
-    /// Whether the state may be wrong, or has stopped before a write: clients and other servers must not see it.
+    /// Whether the state may be wrong, or has stopped at a quarantined write. Clients and other servers must
+    /// not see such a state.
     pub(crate) fn is_in_doubt(&self) -> bool {
         *self.checks.agreement() != Agreement::Sound || self.is_holding()
     }

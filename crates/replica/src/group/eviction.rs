@@ -21,18 +21,19 @@ use crate::wire::{READS_REPORTED_MAX, ServiceMessage};
 
 /// Bytes of the items that remove keys in one entry. A single longer one is allowed.
 const ITEM_BYTES_MAX: usize = 512 << 10;
-/// Random keys of which the least recently used is removed, as in Redis.
+/// The number of random keys from which the least recently used one is picked, as in Redis.
 const SAMPLES: usize = 5;
 /// Random keys that are examined for one entry, so that this takes only a few milliseconds.
 const SAMPLES_PER_ENTRY: usize = 20_000;
-/// Random choices in a row that give only keys which were chosen before. Then few are left.
+/// After this many random picks in a row that hit already chosen keys, few keys are left and the search
+/// stops.
 const REPEATS_MAX: usize = 50;
-/// The most by which small writes can enlarge the state, as a multiple of their size in the log. Only commands
-/// that copy values can exceed it; they are refused until enough keys are removed.
+/// The largest factor by which small writes can enlarge the state, relative to their size in the log. Only
+/// commands that copy values can exceed it; they are refused until enough keys are evicted.
 const GROWTH_FACTOR: u64 = 5;
-/// The part of the limit that is kept free for writes in progress, at most.
+/// The largest fraction (1/n) of the limit that is kept free for writes in progress.
 const GROWTH_PART: u64 = 8;
-/// Milliseconds between two such messages.
+/// Milliseconds between two messages in which a follower reports its reads to the leader.
 const REPORT_EVERY_MS: u64 = 100;
 /// Slots of the table of reads.
 const READ_SLOTS_MIN: usize = 1 << 12;
@@ -51,7 +52,8 @@ impl ReadTimes {
             self.0 = vec![0; wanted.next_power_of_two()];
         }
         while self.0.len() < wanted {
-            // A hash has its place in the lower half or at the same distance from there.
+            // In a table of twice the size, a hash maps to its old slot or to the copy of that slot in the
+            // upper half.
             self.0.extend_from_within(..);
         }
     }
@@ -86,7 +88,7 @@ pub(super) struct Victims {
     pub(super) is_full: bool,
 }
 
-/// See the module documentation.
+/// Chooses the keys to evict, and tracks the evictions that are proposed but not applied.
 #[derive(Debug)]
 pub(crate) struct Eviction {
     pub(crate) policy: EvictionPolicy,
@@ -228,7 +230,7 @@ impl Group {
             return 0;
         }
         let in_progress = self.node.unapplied_bytes().saturating_sub(eviction.item_bytes) as u64;
-        // A run is longer than this only if it contains a large value.
+        // A batch is longer than one bundle's limit only if it contains a large value.
         let small_bytes = batch_bytes.min(BUNDLE_BYTES_MAX) as u64;
         let batch_growth = batch_bytes as u64 + (GROWTH_FACTOR - 1) * small_bytes;
         let growth = (GROWTH_FACTOR * in_progress).min(limit / GROWTH_PART).max(in_progress) + batch_growth;

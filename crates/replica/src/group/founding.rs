@@ -1,4 +1,4 @@
-//! The first entries in the log of a cluster: its level, its limits, and the seed of its key hashes.
+//! The first entries in the log of a cluster: its format level, its limits, and the seed of its key hashes.
 
 use quorate_raft::{Input, Term};
 
@@ -21,7 +21,7 @@ pub(super) struct FoundingProposal {
 }
 
 impl FoundingProposal {
-    /// The cluster begins at this level; `None` if a program is not known.
+    /// `level` is the format level at which the cluster begins; `None` if the version of a member is unknown.
     pub(super) fn new(config: &Config, level: Option<u16>) -> Self {
         let entry =
             FoundingEntry { seed: config.seed, limits: config.founding_limits, placement: config.placement };
@@ -48,11 +48,12 @@ impl Group {
             return true;
         }
         if self.founding.level > LEVEL_FIRST {
-            // After a restart, the founding entry is perhaps in the log, and not applied yet. Then the level must stay as it is, because the operator has
-            // perhaps not finished an upgrade.
+            // After a restart, the founding entry may be in the log without being applied yet. Then the level
+            // must stay as it is, because the operator may be in the middle of an upgrade.
             let is_new = self.node.last().index.0 < NEW_CLUSTER_ENTRIES;
             let level = if is_new { self.founding.level } else { LEVEL_FIRST };
-            // First, so that a cluster that is founded also has its level. If this is lost, the next leader proposes both again.
+            // The level comes first, so that every founded cluster has its level. If this entry is lost, the
+            // next leader proposes both entries again.
             self.step(Input::Propose { payload: entry::level(level) }, out);
         }
         let payload = entry::founding(&self.founding.entry);

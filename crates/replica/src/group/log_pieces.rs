@@ -1,4 +1,4 @@
-//! `BACKUP LOG`: committed entries for an archive, which can then build the state of any moment.
+//! `BACKUP LOG`: gives committed entries to the archiver, for point-in-time recovery.
 
 use quorate_keyspace::Reply as Data;
 use quorate_raft::Position;
@@ -24,7 +24,8 @@ impl Group {
             if entry.position.index > applied.index || is_full {
                 break;
             }
-            // No server runs its skipped writes, and neither must the archive.
+            // The servers do not run the skipped writes of an entry, so a restore from the archive must not
+            // run them either.
             entry_bytes::put(&mut entries, self.held.amended(entry).as_ref().unwrap_or(entry));
             last = entry.position;
         }
@@ -33,7 +34,7 @@ impl Group {
         LogPiece { cluster: self.cluster, clock_ms, last, digest, entries }.into()
     }
 
-    /// What came later may never have happened.
+    /// The last position that may be archived. Later entries may never be committed.
     fn archive_end(&self) -> Position {
         sabotage!(archive_end(&self.node));
         self.machine.applied_position()

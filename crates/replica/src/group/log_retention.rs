@@ -1,12 +1,13 @@
 //! How long log entries stay in memory and on disk.
 //!
-//! - **On disk** stay all entries that no snapshot covers, and a tail before the newest snapshot. A snapshot is taken when these entries
-//!   are too many, or when a start would need too long to apply them.
-//! - **In memory** stay the entries that are not applied or not durable here, and a tail for followers that
-//!   are slightly behind.
-//! - **On a leader**, both also keep what connected followers still need. Otherwise, a follower that has just
-//!   received a snapshot would find that the log after it is gone, and would start again, forever.
-//!   [`HELD_LOGS_MAX`] and [`HELD_PART`] limit this.
+//! - **The disk** keeps all entries that no snapshot covers, and a tail before the newest snapshot. A
+//!   snapshot is taken when the uncovered entries are too large, or when a restart would take too long to
+//!   apply them.
+//! - **Memory** keeps the entries that are not applied or not durable here, and a tail for followers that are
+//!   slightly behind.
+//! - **On a leader**, disk and memory also keep what connected followers still need. Otherwise, a follower
+//!   that has just received a snapshot would find that the log after it is gone, and would start again,
+//!   forever. [`HELD_LOGS_MAX`] and [`HELD_PART`] limit this.
 //!
 //! If a follower needs an entry that has left memory, it gets a snapshot. If no snapshot covers everything
 //! that has left memory, a new one is taken at once.
@@ -26,24 +27,27 @@ use crate::config::Config;
 use crate::event::{Compaction, Outbox, TICK_MS};
 use crate::transfer::LogCost;
 
-/// Divisor: while the disk is full, a snapshot is taken after an n-th of the usual log size, to free space.
+/// While the disk is full, a snapshot is taken after this fraction (1/n) of the usual log size, to free
+/// space.
 const LOG_PART_WHEN_SHORT: u64 = 8;
-/// Bytes of the state for each unit of work that its log must need before a snapshot is worth its cost. Writing one takes about a tenth of
-/// that work, so a large state is not written again and again.
+/// A snapshot is worth its cost only when applying the log needs one unit of work per this many bytes of the
+/// state. Writing the snapshot takes about a tenth of that work, so a large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
 /// The log of a leader may grow to this many times `--log-max` (plus the tail) while a follower needs it. A
-/// snapshot is taken at one time `--log-max`, so a follower has between one and two such intervals to catch
-/// up.
+/// snapshot is taken whenever the log has grown by `--log-max`, so a follower has between one and two such
+/// intervals to catch up.
 const HELD_LOGS_MAX: u64 = 2;
-/// It may also grow to this fraction (1/n) of the data's memory: the larger the snapshot, the more is written while a follower receives it.
+/// The leader's log may also grow to this fraction (1/n) of the accounted memory: the larger the snapshot,
+/// the more is written while a follower receives it.
 const HELD_PART: u64 = 8;
-/// If that was too little, it may grow to twice as much during the next transfer, up to this fraction. Without a limit, a follower that is
-/// always too slow would take the leader's memory.
+/// If a transfer was useless because the leader kept too little log, the log may grow twice as large during
+/// the next transfer, up to this fraction (1/n) of the accounted memory. Without a limit, a follower that is
+/// always too slow would exhaust the leader's memory.
 const HELD_PART_AT_LAST: u64 = 2;
 /// Milliseconds of silence after which a follower no longer holds back entries.
 const SILENT_MS: u64 = 1_000;
-/// The same for a follower that is receiving a snapshot. Long enough for a restart, after which the transfer
-/// continues.
+/// Milliseconds of silence after which a follower that is receiving a snapshot no longer holds back entries.
+/// Long enough for a restart, after which the transfer continues.
 const FETCHING_SILENT_MS: u64 = 30_000;
 /// Entries that leave in one tick.
 const SLICE_ENTRIES_MAX: usize = 4_096;
@@ -52,17 +56,17 @@ const SLICE_BYTES_MAX: usize = 8 << 20;
 
 const _: () = assert!(SILENT_MS <= FETCHING_SILENT_MS);
 
-/// See the module documentation.
+/// Decides which log entries may leave memory and the disk.
 #[derive(Debug)]
 pub(super) struct LogRetention {
     pub(super) marks: LogMarks,
-    /// Bytes of committed entries that stay in memory...
+    /// Bytes of committed entries that stay in memory.
     memory_bytes: u64,
-    /// ...or this fraction (1/n) of the state's memory, if that is more.
+    /// Raises `memory_bytes` to this fraction (1/n) of the state's memory, if that is more.
     memory_part: u64,
     /// Bytes of the log after which a snapshot is taken.
     log_bytes_max: u64,
-    /// [`Config::replay_work_max`].
+    /// The work of applying the log after which a snapshot is taken ([`Config::replay_work_max`]).
     replay_work_max: u64,
     bytes_max: u64,
     /// The disk of this server is full, so it keeps no log for others.
@@ -121,7 +125,7 @@ impl LogRetention {
         }
     }
 
-    /// The log after which a snapshot is taken. `data` is the memory of the state.
+    /// The size and work of the log after which a snapshot is taken. `data` is the accounted memory.
     fn log_max(&self, data: u64) -> LogCost {
         let part = if self.is_disk_short { LOG_PART_WHEN_SHORT } else { 1 };
         let work = self.replay_work_max.max(data / DATA_BYTES_PER_WORK);
@@ -154,7 +158,7 @@ impl LogRetention {
         self.fetched.insert(follower, snapshot);
     }
 
-    /// A follower has requested this snapshot in vain.
+    /// A follower has requested this snapshot, but the log after the snapshot is already gone.
     pub(super) fn refused(&mut self, snapshot: Index) {
         if snapshot > self.vain.last {
             self.vain = VainTransfers { count: self.vain.count + 1, last: snapshot };
@@ -197,14 +201,14 @@ fn is_heard(progress: &Progress, now_tick: u64, silent_ms: u64) -> bool {
 }
 
 impl Group {
-    /// The log after which a snapshot is taken.
+    /// The size and work of the log after which a snapshot is taken.
     pub(super) fn log_max(&self) -> LogCost {
         let LogCost { bytes, work } = self.retention.log_max(self.machine.memory().total());
-        // During a replay, a snapshot would only make it longer.
+        // A snapshot during the replay of the log would only slow the replay down.
         LogCost { bytes, work: if self.has_caught_up() { work } else { u64::MAX } }
     }
 
-    /// The disk of this server is full, or it is not any more.
+    /// Records whether the disk of this server is full.
     pub(crate) fn note_disk(&mut self, is_short: bool) {
         if std::mem::replace(&mut self.retention.is_disk_short, is_short) && !is_short {
             self.transfers.space_freed();
@@ -238,8 +242,8 @@ impl Group {
         self.trim(out);
     }
 
-    /// Removes one slice of these entries from memory. When all of them have left memory, the disk may delete
-    /// them, too.
+    /// Removes one slice of the entries that a snapshot covers from memory. When all covered entries have
+    /// left memory, the disk may delete them too.
     pub(super) fn trim(&mut self, out: &mut Outbox) {
         let Some(Removal { compaction: Compaction { snapshot, through: all }, on_disk }) =
             self.retention.removal
@@ -307,7 +311,7 @@ impl Group {
         }
     }
 
-    /// Called on each tick.
+    /// Resets the count of useless transfers once all followers have caught up. Called on each tick.
     pub(super) fn note_caught_up(&mut self) {
         if self.retention.vain.count == 0 {
             return;

@@ -1,8 +1,10 @@
-//! The memory limit that the leader writes into each entry. It is not simply its own: otherwise keys would be evicted, or
-//! writes refused, as soon as a server with a smaller limit happens to lead.
+//! The memory limit that the leader writes into each entry. It is the highest limit that a majority of the
+//! servers has, not simply the leader's own. Otherwise keys would be evicted, or writes refused, as soon as a
+//! server with a smaller limit happens to lead.
 //!
-//! The limit is about the count of the state. A process needs more, by an amount that no formula knows. So each server also says how much
-//! it can still grow, and the data must stop growing before any of them has nothing left.
+//! The limit applies to the accounted memory. A process needs more than that, by an amount that no formula
+//! predicts. So each server also reports how much its process can still grow, and the leader lowers the limit
+//! so that the data stops growing before any server runs out of memory.
 
 use std::collections::BTreeMap;
 
@@ -11,23 +13,25 @@ use quorate_raft::{NodeId, Term};
 use super::Group;
 use crate::eviction_policy::EvictionPolicy;
 
-/// The data may take this part of what a server has left until its next report, because it may need more than it counts.
+/// The fraction of a server's free memory that the data may take until the server's next report. It is below
+/// 1, because data may need more memory than is accounted.
 const LEFT_PART: (u64, u64) = (3, 4);
 /// After this many milliseconds without a report, a server no longer limits the others. It may be dead.
 const CEILING_LASTS_MS: u64 = 5_000;
 
-/// How far the count of the state may rise for the sake of one server.
+/// The highest accounted memory that one server has room for.
 #[derive(Clone, Copy, Debug)]
 struct Ceiling {
     left_bytes: u64,
-    /// `None` unless this server leads, and has applied the entries of earlier leaders. Before that, its count may be far too low, which is
-    /// no reason to evict the difference.
+    /// The ceiling in bytes. `None` unless this server leads and has applied the entries of earlier leaders.
+    /// Before that, its accounted memory may be far too low, and a ceiling based on it would evict keys
+    /// needlessly.
     fixed_bytes: Option<u64>,
     heard_ms: u64,
 }
 
 impl Ceiling {
-    /// `used` is the count of this server.
+    /// The ceiling in bytes. `used` is the accounted memory on this server.
     fn bytes(&self, used: u64) -> u64 {
         // A write is refused only above the limit, and 0 would be no limit.
         let allowed = used.saturating_add(self.left_bytes / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
@@ -35,20 +39,21 @@ impl Ceiling {
     }
 }
 
-/// All limits are in bytes; 0 = no limit.
+/// The figures from which a leader chooses the memory limit. All limits are in bytes; 0 = no limit.
 #[derive(Debug)]
 pub(crate) struct MemoryLimit {
     /// `--memory-max` of this server.
     pub(crate) own: u64,
-    /// That of the latest entry.
+    /// The limit in the latest applied entry.
     pub(super) in_log: Option<u64>,
     /// What this leader writes into entries.
     pub(super) current: u64,
-    /// The term in which the operator has changed the limit of this leader. It counts until another server leads.
+    /// The term in which the operator has changed the limit on this leader. That limit applies until another
+    /// server leads.
     set_in: Option<Term>,
-    /// `--memory-max` of the other voters, as far as they have said it.
+    /// `--memory-max` of the other voters, as far as they have reported it.
     pub(crate) others: BTreeMap<NodeId, u64>,
-    /// Of the members, including this one.
+    /// The ceiling of each member, including this server.
     ceilings: BTreeMap<NodeId, Ceiling>,
 }
 
@@ -92,8 +97,8 @@ impl Group {
         })
     }
 
-    /// Whether the log still has a limit that the data exceeds, although this leader has a higher one. All servers report a shortage until an
-    /// entry brings it.
+    /// Whether the data exceeds the limit in the log, although this leader has a higher limit. All servers
+    /// report a shortage until an entry carries the higher limit.
     pub(super) fn has_memory_again(&self) -> bool {
         let used = self.machine.memory().total();
         let is_exceeded = |limit: u64| limit != 0 && used > limit;
@@ -108,7 +113,8 @@ impl Group {
         ceilings.retain(|other, _| membership.contains(*other));
         if let Some(left_bytes) = left_bytes.filter(|_| membership.contains(node)) {
             let mut new = Ceiling { left_bytes, fixed_bytes: None, heard_ms };
-            // One write can exceed a limit. If the next limit included it, there would be no end.
+            // One write can exceed a ceiling. If the next ceiling included that excess, the data could grow
+            // without end.
             let kept = before.and_then(|before| before.fixed_bytes).filter(|_| keeps_ceiling(left_bytes));
             new.fixed_bytes = kept.map(|kept| kept.min(new.bytes(used)));
             ceilings.insert(node, new);
@@ -125,7 +131,7 @@ impl Group {
         }
     }
 
-    /// The server that allows least, and what it allows.
+    /// The server with the lowest ceiling, and that ceiling.
     fn lowest_ceiling(&self) -> Option<(NodeId, u64)> {
         sabotage!(lowest_ceiling());
         let used = self.machine.memory().total();
@@ -134,7 +140,8 @@ impl Group {
         recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Why the cluster must not go to this level: its count of the same data would exceed the limit.
+    /// Why the cluster must not go to this format level: at that level, the accounted memory of the same data
+    /// would exceed the limit.
     pub(crate) fn memory_refuses_level(&self, level: u16) -> Option<String> {
         let [before, after] =
             [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
@@ -182,12 +189,12 @@ impl Group {
         if is_set { self.memory_limit.own } else { self.limit_of_majority() }
     }
 
-    /// The highest limit that a majority of the servers has. If that of a server is not known, it is assumed not to be lower than
-    /// the one in the log.
+    /// The highest limit that a majority of the servers has. An unknown limit is assumed to be at least the
+    /// limit in the log.
     fn limit_of_majority(&self) -> u64 {
         let MemoryLimit { own, in_log, ref others, .. } = self.memory_limit;
         sabotage!(limit_of_majority(own));
-        // No limit is the highest one.
+        // 0 means no limit, so it must sort highest.
         let shifted = |limit: u64| limit.wrapping_sub(1);
         let unknown = in_log.map_or(shifted(own), |in_log| shifted(in_log).max(shifted(own)));
         let limit_of = |node: NodeId| match others.get(&node) {

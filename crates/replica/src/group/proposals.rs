@@ -20,11 +20,12 @@ const STAGED_BYTES_MAX: usize = 128 << 20;
 /// The least time in milliseconds between two entries that only advance the replicated time.
 const TIME_ENTRY_MS: u64 = 1_000;
 
-/// Entries that only remove keys, before the writes of one step.
+/// The most extra entries that only evict keys, before the writes of one step.
 const EVICTION_ENTRIES_MAX: u32 = 4;
 
-/// The most writes in one entry that can be long, but never were. One that was long, or is not known, counts as this many: if an
-/// entry had two of them, no heartbeat could leave while a server applies it.
+/// The most potentially long writes in one entry, if they have always been short. A write that has been long
+/// before, or whose duration is unknown, counts as this many. So an entry has at most one such write, because
+/// no heartbeat can leave while a server applies an entry.
 const LONG_WRITES_MAX: usize = 16;
 
 /// Items of a gateway that wait to be proposed.
@@ -41,7 +42,7 @@ pub(crate) struct Proposals {
     /// Writes to propose as soon as consensus accepts them. Empty unless this server leads.
     staged: VecDeque<Staged>,
     staged_bytes: usize,
-    /// Whether the gateway can have writes that can be long.
+    /// Whether the gateway may hold potentially long writes.
     has_long_writes: bool,
     /// Servers that have forwarded writes since all writes were last proposed: their clients wait for the
     /// commit.
@@ -80,7 +81,8 @@ impl Proposals {
         self.staged.iter().take(count).map(|staged| staged.items.clone()).collect()
     }
 
-    /// Another server may lead. The gateways send their writes to it again.
+    /// Drops the staged writes, because another server may lead. The gateways send their writes again to the
+    /// new leader.
     pub(super) fn clear(&mut self) {
         self.staged.clear();
         self.staged_bytes = 0;
@@ -103,8 +105,8 @@ impl Group {
         }
     }
 
-    /// Whether these items can be of this server's gateway. The session may be unknown, because its
-    /// opening may not be applied here yet.
+    /// Whether these items can come from the gateway of the server `from`. The session may be unknown,
+    /// because its opening may not be applied here yet.
     fn are_from(&self, from: NodeId, items: &[Item]) -> bool {
         items.iter().all(|item| match item {
             Item::OpenGateway { node, .. } => *node == from,
@@ -115,7 +117,8 @@ impl Group {
         })
     }
 
-    /// Proposes all writes of this step together; see [`Group::serve`].
+    /// Proposes all writes of this step together. `is_stuck` forbids all writes, and `shortage` forbids the
+    /// writes that add data.
     pub(super) fn propose_all(&mut self, is_stuck: bool, shortage: Option<&DiskShortage>, out: &mut Outbox) {
         self.stage_own();
         if !is_stuck {
@@ -214,7 +217,7 @@ impl Group {
             }
             let victims = self.evictions(batch_bytes);
             if victims.is_full && extra_entries > 0 {
-                // These writes need the room of more keys than one entry can remove.
+                // To make room for these writes, more keys must be evicted than fit into one entry.
                 extra_entries -= 1;
                 let payload = entry::batch(stamp_ms, self.memory_limit.current, &victims.items);
                 let Some(Ok(position)) = self.step(Input::Propose { payload }, out) else { return };

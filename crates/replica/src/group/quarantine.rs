@@ -1,20 +1,25 @@
-//! Writes that have ended or blocked servers: the last resort if a command has a bug that no limit stops.
+//! Quarantines writes that have crashed or blocked servers: the last resort if a command has a bug that no
+//! limit stops.
 //!
-//! A write that has ended this process twice does not run a third time. This server stops before its entry, but still votes
-//! and stores the log. Once a second, it asks all members about the write:
+//! A write that has crashed this server twice does not run a third time. The server stops applying before the
+//! write's entry, but still votes and stores the log. Once a second, it asks all members about the write:
 //!
-//! - **One has run it.** Its clients may have seen the result, so the write counts. This server continues with a snapshot of
-//!   that member.
-//! - **All have promised** that no one has seen an effect of that entry from them, and that they do not apply it before there is
-//!   a verdict. Then no one ever will, and that is the verdict: the write is skipped. A server that has all
-//!   promises knows it, so it does not matter which ones die in between.
-//! - **One cannot be asked, or does not know.** Then no server skips it.
+//! | answers | outcome |
+//! |---|---|
+//! | A member has run the write. | Clients may have seen the result, so the write counts. This server continues from a snapshot of that member. |
+//! | All members have promised. | The verdict is that all servers skip the write. |
+//! | A member is unreachable, or does not know whether it has run the write. | No server skips the write. |
 //!
-//! Promises and verdicts are on disk before they count. No member can be missed: a server that has stopped adds none, and a
-//! promise counts only if the members have not changed since that entry.
+//! With a **promise**, a member states that it has shown no effect of the entry to anyone, and that it will
+//! not apply the entry before there is a verdict. Once all members have promised, no client will ever see an
+//! effect. Any server that has collected all promises knows the verdict, so it does not matter which servers
+//! die in between.
 //!
-//! A skipped write is replaced when its entry is applied, and before the entry is sent to a server that may not know the
-//! verdict. So all servers apply the same.
+//! Promises and verdicts count only once they are on disk. No member can be overlooked: a stopped server adds
+//! no members, and a promise counts only if the members have not changed since the entry.
+//!
+//! A skipped write is replaced when its entry is applied, and before the entry is sent to a server that may
+//! not know the verdict. So all servers apply the same writes.
 
 use std::collections::BTreeMap;
 
@@ -29,26 +34,28 @@ use crate::event::Outbox;
 use crate::machine::entry::{self, describe_write};
 use crate::wire::{HeldAnswer, ServiceMessage, VERSION_WITH_HELD_WRITES};
 
-/// Milliseconds between two questions.
+/// Milliseconds between two rounds of questions about a quarantined write.
 const ASK_EVERY_MS: u64 = 1_000;
 
-/// See the module.
+/// This server's promises and verdicts, and the answers of the other members.
 #[derive(Debug)]
 pub(super) struct Quarantine {
     writes: QuarantinedWrites,
-    /// The same as on disk, …
+    /// The promises and verdicts that are on disk.
     stored: QuarantinedWrites,
-    /// … and on its way there.
+    /// The promises and verdicts that are being written to disk.
     storing: Option<QuarantinedWrites>,
-    /// No one has seen an effect of a later entry from an earlier process of this server. `None` if that is not known.
+    /// The last entry whose effect an earlier process of this server may have shown to anyone. `None` if
+    /// unknown.
     seen: Option<Index>,
-    /// This process has applied an entry that was made after its start. All entries that earlier ones have applied come before.
+    /// This process has applied an entry that was made after its start. So it has also applied every entry
+    /// that earlier processes had applied.
     is_current: bool,
     answers: BTreeMap<(WritePlace, NodeId), HeldAnswer>,
     asked_ms: Option<u64>,
-    /// Servers that have stopped before a write which has run here, and when they asked last.
+    /// The servers that have stopped at a write which has run here, and when each asked last.
     stopped: BTreeMap<NodeId, u64>,
-    /// The data folder, for the operator.
+    /// The data directory, for the operator.
     folder: Box<str>,
 }
 
@@ -80,7 +87,8 @@ impl Quarantine {
         held
     }
 
-    /// Whether no one has seen an effect of this entry, or of a later one, from this server. The entry is not applied.
+    /// Whether this server has never shown anyone an effect of this entry or of a later one. The entry must
+    /// not be applied yet.
     fn is_unseen(&self, index: Index) -> bool {
         self.is_current || self.seen.is_some_and(|seen| seen < index)
     }
@@ -97,7 +105,7 @@ impl Quarantine {
         open.map(|place| place.index).filter(|index| *index > applied).min().map(Index::previous)
     }
 
-    /// The entry as all servers apply it, without its skipped writes, if it has any.
+    /// The entry as all servers apply it, without its skipped writes. `None` if it has no skipped write.
     pub(super) fn amended(&self, entry: &Entry) -> Option<Entry> {
         entry::amended(entry, &self.writes.skipped)
     }
@@ -115,7 +123,7 @@ impl Quarantine {
 }
 
 impl Group {
-    /// Whether this server has stopped before a write.
+    /// Whether this server has stopped at a quarantined write.
     pub(crate) fn is_holding(&self) -> bool {
         self.node.apply_until().is_some()
     }
@@ -125,7 +133,7 @@ impl Group {
         self.held.writes.skipped.contains(&place)
     }
 
-    /// A deliberate bug.
+    /// A deliberate bug: assumes a promise from servers whose version cannot give one.
     #[cfg(feature = "sabotage")]
     pub(crate) fn assume_promises(&mut self, out: &Outbox) {
         let promised = HeldAnswer::Promised { members: self.node.membership_index() };
@@ -137,13 +145,13 @@ impl Group {
         }
     }
 
-    /// An entry was applied.
+    /// Notes whether this process is up to date. Called after each applied entry.
     pub(super) fn note_current(&mut self) {
         self.held.is_current |= self.gateway.session().is_some();
     }
 
-    /// Called at the beginning of each step, and after each change: stops the state machine, or lets it go on, and stores what
-    /// has changed.
+    /// Stops or resumes the state machine, and stores changed promises and verdicts. Called at the beginning
+    /// of each step, and after each change.
     pub(crate) fn hold(&mut self, out: &mut Outbox) {
         if self.held.is_settled() && !self.is_holding() {
             return;
@@ -176,7 +184,7 @@ impl Group {
         self.hold(out);
     }
 
-    /// Called at every tick.
+    /// Asks the other members about the quarantined writes when that is due. Called at every tick.
     pub(super) fn tick_held(&mut self, out: &mut Outbox) {
         let is_due = self.held.asked_ms.is_none_or(|asked_ms| self.uptime_ms - asked_ms >= ASK_EVERY_MS);
         if !is_due || self.held.writes.promised.is_empty() {
@@ -184,7 +192,8 @@ impl Group {
         }
         self.held.asked_ms = Some(self.uptime_ms);
         sabotage!(tick_held(self, out));
-        // This server leads only because it had the longest log.
+        // A stopped server leads only because it had the longest log. It hands over to a server that has run
+        // the write.
         let has_run = |answer: &HeldAnswer| matches!(answer, HeldAnswer::HasRun { .. });
         let better = self.held.answers.iter().find(|(_, answer)| has_run(answer)).map(|((_, id), _)| *id);
         if let (true, Some(to)) = (self.is_leader(), better) {
@@ -200,7 +209,7 @@ impl Group {
         self.judge_held(out);
     }
 
-    /// Another server has stopped before this write.
+    /// Answers another server that has stopped at this write.
     pub(super) fn asked_about_held(&mut self, from: NodeId, place: WritePlace, out: &mut Outbox) {
         sabotage!(asked_about_held(self, from, place, out));
         let answer = if self.held.writes.skipped.contains(&place) {
@@ -215,7 +224,7 @@ impl Group {
         } else if self.held.stored.promised.get(&place) == Some(&true) {
             HeldAnswer::Promised { members: self.node.membership_index() }
         } else if self.held.writes.promised.get(&place) == Some(&true) {
-            // On its way to the disk. The other server asks again.
+            // The promise is not durable yet. The other server will ask again.
             return;
         } else if self.held.is_unseen(place.index) && self.held.writes.promised.len() < HELD_WRITES_MAX {
             self.held.writes.promised.insert(place, true);
@@ -256,7 +265,8 @@ impl Group {
         self.judge_held(out);
     }
 
-    /// The connection to this server works again. If the operator has decided without it, it may not know of skipped writes.
+    /// Reports the skipped writes to a server whose connection works again. That server may not know them if
+    /// the operator has decided in its absence.
     pub(super) fn tell_skipped(&mut self, to: NodeId, out: &mut Outbox) {
         if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
             for place in &self.held.writes.skipped {
@@ -265,19 +275,20 @@ impl Group {
         }
     }
 
-    /// See [`Event::SkipWrite`](crate::Event::SkipWrite).
+    /// Skips a quarantined write by the operator's decision ([`Event::SkipWrite`](crate::Event::SkipWrite)).
     pub(crate) fn skip_write(&mut self, place: WritePlace, out: &mut Outbox) {
         if self.held.writes.promised.contains_key(&place) {
             self.skip(place, out);
         }
     }
 
-    /// Whether this server has stopped before a write which has run here. It needs a snapshot, but no entries after it: its log has them.
+    /// Whether the server `id` has stopped at a write which has run here. That server needs a snapshot, but
+    /// no entries after the snapshot, because its own log has them.
     pub(super) fn has_stopped(&self, id: NodeId) -> bool {
         self.held.stopped.get(&id).is_some_and(|asked_ms| self.uptime_ms - asked_ms <= 3 * ASK_EVERY_MS)
     }
 
-    /// The first write before which this server has stopped.
+    /// The first quarantined write, if this server has stopped.
     pub(crate) fn held_write(&self) -> Option<WritePlace> {
         self.held.writes.promised.keys().next().copied().filter(|_| self.is_holding())
     }
@@ -298,7 +309,7 @@ impl Group {
         self.node.membership_index() < place.index && !self.node.membership().is_joint()
     }
 
-    /// The other members that have not promised to leave this write out.
+    /// The other members that have not given their promise for this write.
     fn without_promise(&self, place: WritePlace) -> Vec<NodeId> {
         let promised = HeldAnswer::Promised { members: self.node.membership_index() };
         let mut others = self.node.membership().others(self.node.id());
@@ -346,7 +357,7 @@ impl Group {
     }
 
     pub(super) fn holding_error(&self) -> Option<ReplyError> {
-        // Without a text, it waits until its disk holds the verdict.
+        // Without a text, the server only waits until the verdict is on disk.
         let why = || self.held_text().unwrap_or_else(|| "it is about to apply its log".to_owned());
         self.is_holding().then(|| ReplyError::NotServing(why()))
     }

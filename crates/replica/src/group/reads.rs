@@ -29,7 +29,8 @@ const READ_DELAY_MAX_MS: u64 = 1_000;
 struct DelayedRead {
     token: ReadToken,
     arrived_ms: u64,
-    /// The time when it arrived, or when this leader learnt the time after that.
+    /// The replicated time when the request arrived. If the leader did not know the time then, the first time
+    /// that it learned afterwards.
     clock_ms: Option<u64>,
 }
 
@@ -91,11 +92,12 @@ impl Group {
         }
     }
 
-    /// How many milliseconds a request waits that has certainly not run, and the answer after that.
+    /// How many milliseconds a request may wait if it has certainly not run, and the error that it gets after
+    /// that.
     pub(super) fn patience(&self, left_behind: Option<ReplyError>) -> (u64, ReplyError) {
         let Timeouts { election_hold_ms, request_timeout_ms: limit_ms } = self.gateway.timeouts;
         if let Some(error) = self.replaying() {
-            // It came before this server knew how much of its log it must apply.
+            // The request arrived before this server knew how much of its log it must apply.
             (0, error)
         } else if self.node.leader().is_some() {
             let left_behind = left_behind.filter(|_| !self.is_leader());
@@ -105,7 +107,8 @@ impl Group {
         }
     }
 
-    /// Refuses the reads that came until then. A read has no effect, so it simply was not executed.
+    /// Refuses the reads that arrived up to `arrived_ms_max`. A read has no effect, so the error can say "not
+    /// executed".
     pub(super) fn refuse_reads(&mut self, arrived_ms_max: u64, error: &ReplyError, out: &mut Outbox) {
         for WaitingRead { connection, tag, .. } in self.reads.take_older(arrived_ms_max) {
             self.backups.forget((connection, tag));

@@ -1,4 +1,5 @@
-//! After a start, a server applies the log behind its snapshot. That can take seconds, and until then it cannot answer.
+//! After a start, a server replays the log after its snapshot. That can take seconds, during which the server
+//! cannot answer.
 
 use quorate_raft::Index;
 
@@ -29,9 +30,10 @@ impl Replay {
 }
 
 impl Group {
-    /// Called at the end of each step, because only a log that is left then takes long.
+    /// Tracks the progress of the replay. Called at the end of each step, because a replay is long only if
+    /// entries are left then.
     pub(super) fn note_replay(&mut self) {
-        // While it applied what was committed before its start, the others have gone on.
+        // The other servers have continued while this server applied what was committed before its start.
         self.replay.is_over |= self.is_current()
             && (!self.apply_slice.has_more
                 || self.clock.now_ms().saturating_sub(self.machine.now_ms()) <= CAUGHT_UP_MS);
@@ -40,7 +42,7 @@ impl Group {
         }
     }
 
-    /// See [`Replica::has_caught_up`](crate::Replica::has_caught_up).
+    /// Whether the replay is over, for [`Replica::has_caught_up`](crate::Replica::has_caught_up).
     pub(crate) fn has_caught_up(&self) -> bool {
         self.replay.is_over
     }

@@ -1,6 +1,9 @@
-//! The replicated time between two log entries. Deadlines depend on how much time has *passed*, so every server measures
-//! that since the latest entry, and a leader stamps its entries with the result. Wall clocks count only if no server knows
-//! how much time has passed, and to slow the replicated time down. They never speed it up: that would end lifetimes early.
+//! The replicated time between two log entries.
+//!
+//! TTLs depend on how much time has *passed*. So every server measures the time since the latest entry with
+//! its monotonic clock, and a leader stamps its entries with the result. Wall clocks are used only if no
+//! server knows how much time has passed, and to slow the replicated time down. They never speed it up,
+//! because keys and sessions would then expire early.
 
 use quorate_raft::{ClockReading, Clocks, Entry, Payload, Term};
 
@@ -8,24 +11,25 @@ use super::Group;
 use crate::event::{Now, TICK_MS};
 use crate::machine::entry;
 
-/// The wall clocks hold the replicated time back by this many microseconds in a tick, at most: 0.05 %. The clock of a healthy
-/// machine is no better.
+/// The most microseconds per tick by which the wall clocks slow the replicated time down: 0.05 %. The clock
+/// of a healthy machine drifts as much.
 const CORRECTION_US: u64 = TICK_MS * 1_000 / 2_000;
-/// An entry that arrives late sets the time of a follower back by this part of the time since the previous one, at most. So
-/// a follower that applies entries slowly does not lose that time, and one with a fast clock still follows the leader.
+/// An entry that arrives late sets a follower's time back by at most this fraction (1/n) of the time since
+/// the previous entry. So a follower that applies entries slowly does not lose that time, and a follower with
+/// a fast clock still follows the leader.
 const SETBACK_PART: u64 = 16;
-/// The longest time in milliseconds for which all servers can have been off. If the wall clocks say more, they are wrong, for
-/// example because all machines have started in the wrong year.
+/// The longest plausible downtime of all servers, in milliseconds. Wall clocks that show a longer one are
+/// wrong, for example because all machines have started in the wrong year.
 const OFF_MS_MAX: u64 = 100 * 24 * 3_600 * 1_000;
 
-/// See the module. All times are in microseconds, because corrections are small.
+/// This server's estimate of the replicated time. Kept in microseconds, because corrections are small.
 #[derive(Debug)]
 pub(super) struct ReplicatedClock {
     /// The replicated time at `steady_us`; 0 before the first entry.
     time_us: u64,
     /// The highest replicated time that this server has proposed or applied, in milliseconds.
     pub(super) stamp_ms: u64,
-    /// The clocks of this machine at the latest look.
+    /// The latest reading of this machine's clocks.
     now: Now,
     /// [`Now::steady_us`] when the latest entry arrived, and its term.
     entry: (u64, Term),
@@ -56,15 +60,16 @@ impl ReplicatedClock {
         self.now = Now { steady_us: self.now.steady_us.max(now.steady_us), ..now };
     }
 
-    /// What other servers may know of the clocks here.
+    /// The reading of this server's clocks that is reported to other servers.
     fn reading(&self) -> ClockReading {
         let replicated = if self.is_known { self.now_ms() } else { 0 };
         // Zero means "no clock known".
         ClockReading { wall: self.now.wall_ms.max(1), replicated }
     }
 
-    /// An entry of another leader with this time has arrived. It was made earlier, so at least this much time has passed. A new
-    /// leader may continue a little late, and then everyone is late: otherwise, the next leader would end lifetimes early.
+    /// Follows the timestamp of an entry from another server. The entry was made earlier, so at least this
+    /// much time has passed. A new leader may continue with a slightly earlier time, and then all servers
+    /// adopt that time. Otherwise the next leader would let keys and sessions expire early.
     fn follow(&mut self, stamp_ms: u64, term: Term) {
         let (before_us, before) = std::mem::replace(&mut self.entry, (self.now.steady_us, term));
         let setback_us =
@@ -78,7 +83,7 @@ impl ReplicatedClock {
         (self.stamp_ms, self.is_known) = (stamp_ms, false);
     }
 
-    /// The state has this time.
+    /// Advances the time to at least `stamp_ms`.
     fn reach(&mut self, stamp_ms: u64) {
         self.time_us = self.time_us.max(stamp_ms.saturating_mul(1_000));
     }
@@ -93,8 +98,8 @@ impl ReplicatedClock {
         }
     }
 
-    /// Waits slowly for the wall clocks, as long as a majority shows an earlier time. Called at every tick, with the clocks if
-    /// this server leads.
+    /// Slows the replicated time down while the wall clocks of a majority show an earlier time. Called at
+    /// every tick; `clocks` is set if this server leads.
     fn correct(&mut self, clocks: Option<Clocks>) {
         let Some(clocks) = clocks.filter(|_| self.is_known) else { return };
         let ahead_us = self.time_us.saturating_sub(clocks.not_passed.saturating_mul(1_000));
@@ -109,7 +114,8 @@ impl ReplicatedClock {
 }
 
 impl Group {
-    /// A leader that asks must not learn the time before a freeze or a setback, and none at all if this server does not know it.
+    /// Gives Raft a fresh clock reading. A leader that asks must not get a reading from before a freeze or a
+    /// setback, and must get no replicated time if this server does not know it.
     pub(crate) fn tell_time(&mut self) {
         self.node.set_clock(self.clock.reading(), self.clock.now.steady_us / 1_000);
     }
@@ -122,7 +128,7 @@ impl Group {
             return None;
         }
         if !self.clock.is_known {
-            // Until then, this server does not know the latest entry.
+            // Before it has applied everything, this server does not know the latest entry.
             let has_applied_all = self.node.is_leader_ready() && !self.apply_slice.has_more;
             self.clock.learn(&self.node.clocks().filter(|_| has_applied_all)?);
         }
@@ -134,9 +140,11 @@ impl Group {
         self.time_ms().unwrap_or(self.clock.stamp_ms)
     }
 
-    /// The timestamp of the next entry; see [`Group::time_ms`].
+    /// The timestamp of the next entry. `None` if [`Group::time_ms`] is `None`, or if this server must not
+    /// propose.
     pub(super) fn next_stamp(&mut self) -> Option<u64> {
-        // A server that has stopped before a write leads only to pass its log on. Its state is too old for proposals.
+        // A server that has stopped at a quarantined write leads only to pass its log on. Its state is too
+        // old for proposals.
         if self.is_holding() {
             return None;
         }
@@ -161,7 +169,7 @@ impl Group {
         self.clock.reading().replicated > 0
     }
 
-    /// These entries are written to the log.
+    /// Follows the timestamps of entries that are being written to the log.
     pub(super) fn follow_time(&mut self, entries: &[Entry]) {
         let is_own = |entry: &Entry| self.is_leader() && entry.position.term == self.node.term();
         let is_by_another = entries.last().is_some_and(|entry| !is_own(entry));
@@ -179,7 +187,7 @@ impl Group {
         }
     }
 
-    /// An entry was applied.
+    /// Advances the clock to the time of the state. Called after each applied entry.
     pub(super) fn note_time(&mut self) {
         let stamp_ms = self.machine.now_ms();
         self.clock.stamp_ms = self.clock.stamp_ms.max(stamp_ms);

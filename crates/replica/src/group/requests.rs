@@ -29,7 +29,8 @@ impl Group {
         order.last_write = Some(self.gateway.push((caller, write), Some(to), before));
     }
 
-    /// Checks a write of a client. If it cannot succeed, this is its answer. Leaves out what older programs cannot read.
+    /// Checks a write of a client. If the write cannot succeed, the error is its reply. Clears the flags that
+    /// servers of an older version cannot read.
     pub(crate) fn admit(&self, write: &mut LoggedWrite) -> Result<(), Reply> {
         match write {
             LoggedWrite::Plain(command) => self.check(command),
@@ -77,7 +78,8 @@ impl Group {
         }
     }
 
-    /// The answer to a write in a session of this cluster, if that is another one.
+    /// The reply to a write whose session belongs to another cluster; `None` if the session belongs to this
+    /// cluster.
     pub(crate) fn foreign(&self, cluster: ClusterId, write: &LoggedWrite) -> Option<Reply> {
         let ends = matches!(write, LoggedWrite::CloseSession { .. } | LoggedWrite::ExtendSession { .. });
         (cluster != self.cluster)

@@ -1,5 +1,5 @@
-//! What the cluster remembers of its archive. It is part of the replicated state, so an archive that has ended is noticed after
-//! restarts, and by servers that have joined since then.
+//! What the cluster records about its archive. The record is part of the replicated state. So a stopped
+//! archiver is noticed even after restarts, and by servers that have joined since.
 
 use quorate_keyspace::mix;
 
@@ -7,7 +7,7 @@ use super::Machine;
 use crate::cluster::versions::LEVEL_OF_ARCHIVES;
 use crate::command::Reply;
 
-/// How far the archive has come. Both times only grow, so a write that is repeated or late changes nothing.
+/// How far the archive reaches. Both times only grow, so a duplicated or late write changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveMark {
     /// Everything until this replicated time in ms was stored in an archive; 0 if nothing was.
@@ -29,7 +29,8 @@ impl ArchiveMark {
         stored_ms > self.stored_ms.max(self.forgotten_ms)
     }
 
-    /// The mark of a cluster that begins with a copy of this state. The archive cannot follow it, and its time begins again.
+    /// The mark of a new cluster that begins with a copy of this state. The existing archive cannot continue
+    /// for that cluster, and the cluster's replicated time starts over.
     pub(super) fn inherited(self) -> Self {
         Self { is_inherited: self.is_expected(), ..Self::default() }
     }
@@ -49,12 +50,13 @@ impl Machine {
         self.archive
     }
 
-    /// Whether the cluster works at a level at which it remembers its archive.
+    /// Whether the cluster's format level is high enough to record the archive.
     pub fn remembers_archives(&self) -> bool {
         self.level >= LEVEL_OF_ARCHIVES
     }
 
-    /// A time in the future would hide the end of the archive, so it counts as the present.
+    /// Records the archiver's progress. A time in the future would hide a stopped archiver, so it counts as
+    /// the present.
     pub(super) fn note_archive(&mut self, stored_ms: u64) -> Reply {
         let stored_ms = stored_ms.min(self.now_ms());
         if self.remembers_archives() && self.archive.is_behind(stored_ms) {

@@ -5,14 +5,14 @@ use quorate_raft::Index;
 
 use crate::command::SessionKey;
 
-/// See the module.
+/// The counters and limits that apply while the state machine runs one entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Batch {
     /// The key of the next session that the entry opens.
     pub(super) next_key: SessionKey,
     /// The leader's memory limit, the same for all servers.
     pub(crate) memory_bytes_max: u64,
-    /// See [`super::Machine::room_for_reply`].
+    /// The memory that the current command may add, from [`super::Machine::room_for_reply`].
     pub(super) room: Option<u64>,
     /// The write belongs to an import.
     pub(super) is_import: bool,

@@ -9,8 +9,8 @@ use quorate_keyspace::mix;
 use crate::command::{Seq, SessionKey};
 use crate::machine::replies::Replies;
 
-/// With 1,024 shards, copying one shard takes microseconds at 100,000 sessions, and so does cloning the
-/// pointers to all of them.
+/// The sessions are spread over this many tables. At 100,000 sessions, copying one table takes microseconds,
+/// and so does cloning the pointers to all tables.
 const CLIENT_TABLES: usize = 1_024;
 
 /// The name of a user. In a type of its own, so that a pointer to it takes only 8 bytes of each session.
@@ -26,7 +26,8 @@ pub(crate) struct Client {
     pub(crate) deadline_ms: u64,
     /// The highest sequence the client has acknowledged. Commands up to here never run again.
     pub(crate) floor: Seq,
-    /// The last command that was refused for good. Those before it that have no reply never run, either. Zero below level 10.
+    /// The last command whose refusal is final. Earlier commands without a stored reply never run either.
+    /// Zero below format level 10.
     pub(crate) refused: Seq,
     /// The replies of all commands above the floor.
     pub(crate) replies: Replies,
@@ -44,7 +45,7 @@ pub(crate) struct Clients {
 
 impl Default for Clients {
     fn default() -> Self {
-        // All shards start as the same empty one.
+        // All tables start as one shared empty table.
         Self { tables: vec![Arc::default(); CLIENT_TABLES], count: 0 }
     }
 }
@@ -60,7 +61,7 @@ impl Clients {
 
     pub(crate) fn get_mut(&mut self, key: SessionKey) -> Option<&mut Client> {
         let table = &mut self.tables[table_of(key)];
-        // `make_mut` copies a shared shard.
+        // `make_mut` would copy a shared table even if the key is missing.
         if Arc::get_mut(table).is_none() && !table.contains_key(&key) {
             return None;
         }

@@ -9,7 +9,7 @@ use quorate_raft::NodeId;
 
 use crate::bytes_read::{Malformed, Reader};
 
-/// The longest folder name in an error. Longer ones are cut at the front.
+/// The longest directory name in an error. Longer ones are cut at the front.
 pub const FOLDER_BYTES_MAX: usize = 64;
 /// Replaces the part that was cut.
 const CUT: &str = "…";
@@ -20,7 +20,7 @@ pub(crate) const SHORTAGE_BYTES_MAX: usize = 3 * 8 + 4 + FOLDER_BYTES_MAX;
 /// The full disk of the leader, or of a server that is needed for a majority.
 ///
 /// Encoding, little-endian: node id of the server (8), free bytes (8), reserve in bytes (8), length of the
-/// folder's name (4), the name.
+/// directory's name (4), the name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskShortage {
     /// The server.
@@ -29,11 +29,11 @@ pub struct DiskShortage {
     pub free: u64,
     /// `--disk-reserve` of that server, in bytes.
     pub reserve: u64,
-    /// Its data folder, shortened by [`folder_name`].
+    /// Its data directory, shortened by [`folder_name`].
     pub folder: Box<str>,
 }
 
-/// Cuts the name of a folder to [`FOLDER_BYTES_MAX`].
+/// Cuts the name of a directory to [`FOLDER_BYTES_MAX`].
 pub fn folder_name(folder: &str) -> Box<str> {
     if folder.len() <= FOLDER_BYTES_MAX {
         return folder.into();

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | 1, batch | replicated time in ms (8), the leader's memory limit in bytes (8), items to the end |
 //! | 2, founding | version (2), the seed of the key hashes (8), the limits of the state, 8 bytes each, in the order of [`StateLimits`]; in version 2, the number of this group (1) and of all groups (1) |
-//! | 3, level | the level at which the cluster works from here on (2), see [`crate::cluster::versions`] |
+//! | 3, level | the format level at which the cluster works from here on (2), see [`crate::cluster::versions`] |
 //!
 //! and an item of a batch is one of
 //!
@@ -23,7 +23,7 @@
 //! |---|---|
 //! | 1, plain | the command ([`Command::encode`]) |
 //! | 16, once | session index (8), ordinal (4), sequence (8), acknowledged (8), the command |
-//! | 17, open session | lifetime in ms (8), 0 for the default |
+//! | 17, open session | TTL in ms (8), 0 for the default |
 //! | 18, close session | session index (8), ordinal (4) |
 //! | 19, keep alive | |
 //! | 20, refused | the full disk ([`DiskShortage`]), 0 for a plain write, or 1 and for one of a client's session: session index (8), ordinal (4), sequence (8), acknowledged (8), checksum of the command (4) |
@@ -33,14 +33,14 @@
 //! | 24, delete users | number of names (4), length (4) and text of each |
 //! | 25, skipped | 0 for a plain write, or 1 and a command of a client's session, as in 20 |
 //! | 26, extend a client's session | session |
-//! | 27 and 28 | as 16 and 21, for a command that a server has counted |
+//! | 27 and 28 | as 16 and 21, for a command that a server has numbered |
 //! | 29, join an import | session, its number (8), databases (2) |
 //! | 30, end an import | its number (8) |
-//! | 31, a step of a move | its kind (1), and its fields (`writes/migrations.rs`) |
+//! | 31, a step of a migration | its kind (1), and its fields (`writes/migrations.rs`) |
 //! | 40, note the archive | the replicated time in ms until which everything is stored (8) |
 //! | 41, forget the archive | |
 //!
-//! A write without a user is one of [`Caller::default`].
+//! A write without a user belongs to [`Caller::default`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_keyspace::Placement;
@@ -67,7 +67,7 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 const FOUNDING_VERSION: u16 = 1;
-/// Only for one of several groups, so that older programs refuse no other cluster.
+/// Used only in a sharded cluster, so that older versions can still read all other clusters.
 const FOUNDING_VERSION_OF_GROUPS: u16 = 2;
 
 const ITEM_RUN: u8 = 1;
@@ -79,10 +79,10 @@ const BUNDLE_HEAD_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
 /// Bytes of a bundle besides its writes.
 pub(crate) const BUNDLE_OVERHEAD_BYTES: usize = 1 + 4 + BUNDLE_HEAD_BYTES;
 
-/// Writes of a bundle for which there is room from the start: most bundles have one.
+/// The most writes for which memory is reserved before they are parsed. Most bundles have one write.
 const WRITES_EXPECTED_MAX: usize = 16;
 
-/// An entry's payload, taken apart.
+/// The decoded payload of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryPayload {
     /// Commands.
@@ -91,7 +91,7 @@ pub enum EntryPayload {
         stamp_ms: u64,
         /// The leader's memory limit in bytes; 0 = no limit.
         memory_bytes_max: u64,
-        /// In order.
+        /// The items, in order.
         items: Vec<Item>,
     },
     /// The first entry of a cluster.
@@ -112,7 +112,7 @@ pub struct FoundingEntry {
 }
 
 impl FoundingEntry {
-    /// For a cluster that has all keys.
+    /// For a cluster without sharding.
     pub fn new(seed: u64, limits: StateLimits) -> Self {
         Self { seed, limits, placement: Placement::ALONE }
     }
@@ -141,8 +141,7 @@ pub enum Item {
         /// The version that the leader has seen.
         version: u64,
     },
-    /// Every replica compares its state with those of the others, as it is behind this entry ([`crate::cluster::checks`]).
-    /// Changes nothing.
+    /// Changes nothing. All servers compare their digests after this entry ([`crate::cluster::checks`]).
     Check,
 }
 
@@ -170,7 +169,7 @@ pub struct UserWrite {
     pub write: LoggedWrite,
 }
 
-/// A write as it stands in the log. Its session is of this cluster.
+/// A write as the log stores it. Its session, if any, belongs to this cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoggedWrite {
     /// A plain command.
@@ -179,12 +178,13 @@ pub enum LoggedWrite {
     Once {
         /// The client's session.
         session: SessionKey,
-        /// Its number.
+        /// The sequence number of the command.
         seq: Seq,
-        /// The session's floor as the client names it.
+        /// The highest sequence number whose reply the client has acknowledged.
         acknowledged: Seq,
-        /// Whether a server has given it the number (`SESSION USE`): a refusal for lack of memory, disk space or a permission is final then. A
-        /// client that numbers its commands itself can send this one again later. Since level 10.
+        /// Whether a server has numbered the command (`SESSION USE`). Then a refusal for lack of memory, disk
+        /// space or permission is final, whereas a client that numbers its own commands may retry. Since
+        /// level 10.
         is_counted: bool,
         /// The command.
         command: Command,
@@ -195,41 +195,41 @@ pub enum LoggedWrite {
         session: SessionKey,
         /// The number of the command.
         seq: Seq,
-        /// As in [`Self::Once`].
+        /// The highest sequence number whose reply the client has acknowledged.
         acknowledged: Seq,
-        /// As in [`Self::Once`].
+        /// Whether a server has numbered the command, as in [`Self::Once`].
         is_counted: bool,
     },
     /// Opens a client's session.
     OpenSession {
-        /// Its lifetime; `None` for the default.
+        /// Its TTL; `None` for the default.
         ttl_ms: Option<u64>,
     },
     /// Closes a client's session.
     CloseSession {
-        /// Which.
+        /// The session to close.
         session: SessionKey,
     },
-    /// Extends a client's session as a command of it would, because the client waits. Since level 10.
+    /// Renews the TTL of a client's session while the client waits. Since level 10.
     ExtendSession {
-        /// Which.
+        /// The session to extend.
         session: SessionKey,
     },
     /// This session writes for an import. Since level 10.
     JoinImport {
-        /// Which.
+        /// The session that joins.
         session: SessionKey,
-        /// The number of the import. Another one that is open ends, and so do its sessions.
+        /// The number of the import. Any other open import ends, and so do its sessions.
         number: u64,
         /// The databases that only the import can change, one bit for each.
         databases: u16,
     },
     /// Ends the import with this number, and its sessions. Since level 10.
     EndImport {
-        /// Which.
+        /// The number of the import.
         number: u64,
     },
-    /// A step of a move from another server, or back. Since level 11.
+    /// A step of a migration, or of migrating back. Since level 11.
     Migration(Box<MigrationStep>),
     /// Creates, changes or deletes users.
     ChangeUsers(UserChange),
@@ -240,20 +240,20 @@ pub enum LoggedWrite {
     },
     /// The operator has ended the archive on purpose. Since level 12.
     ForgetArchive,
-    /// Nothing: the gateway shows that it lives, or gives up a sequence it has never sent.
+    /// Does nothing. The gateway keeps its session alive, or gives up a sequence that it has never sent.
     KeepAlive,
-    /// What the leader has put in the place of a write that it refused: the write's sequence is used, and answered with
+    /// Replaces a write that the leader has refused. The write's sequence number is used up and answered with
     /// the refusal, but nothing is executed.
     Refused {
-        /// Why.
+        /// The full disk that caused the refusal.
         shortage: DiskShortage,
-        /// Which command of a client's session it was, if it was one: if an earlier send of it has run, that is the answer.
+        /// Set for a command of a client's session. If an earlier attempt has run, its reply is the answer.
         once: Option<OnceName>,
     },
-    /// What stands in the place of a write that has ended or blocked servers ([`quorate_storage::quarantine`]). It is never
-    /// proposed: the servers replace the write when they apply its entry, and before they send it to others.
+    /// Replaces a quarantined write that all servers skip ([`quorate_storage::quarantine`]). Never proposed:
+    /// the servers replace the write when they apply its entry, and before they send it to others.
     Skipped {
-        /// Which command of a client's session it was, if it was one.
+        /// Set for a command of a client's session.
         once: Option<OnceName>,
     },
 }
@@ -265,16 +265,16 @@ impl UserWrite {
     }
 }
 
-/// A command of a client's session, without what it does.
+/// Identifies a command of a client's session, without the command itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OnceName {
     /// The client's session.
     pub session: SessionKey,
-    /// Its number.
+    /// The sequence number of the command.
     pub seq: Seq,
-    /// The session's floor as the client names it.
+    /// The highest sequence number whose reply the client has acknowledged.
     pub acknowledged: Seq,
-    /// As in [`LoggedWrite::Once`].
+    /// Whether a server has numbered the command, as in [`LoggedWrite::Once`].
     pub is_counted: bool,
     /// [`checksum_of`] the command.
     pub checksum: u32,
@@ -329,13 +329,13 @@ impl LoggedWrite {
         }
     }
 
-    /// What stands in its place if it is refused.
+    /// The write that replaces this write if the leader refuses it.
     #[must_use]
     pub(crate) fn refused(&self, shortage: DiskShortage) -> Self {
         Self::Refused { shortage, once: self.once_name() }
     }
 
-    /// The command of a client's session that it runs, without what it does.
+    /// Identifies the command, if it belongs to a client's session.
     fn once_name(&self) -> Option<OnceName> {
         match self {
             Self::Once { session, seq, acknowledged, is_counted, command } => Some(OnceName {
@@ -363,7 +363,7 @@ impl LoggedWrite {
     }
 }
 
-/// Lays out the payload of a batch: `items` are bytes of items, as [`bundle`] and [`open_gateway`] make them.
+/// Encodes the payload of a batch. `items` are encoded items, such as from [`bundle`] and [`open_gateway`].
 pub fn batch(stamp_ms: u64, memory_bytes_max: u64, items: &[Bytes]) -> Bytes {
     let length = 1 + 8 + 8 + items.iter().map(Bytes::len).sum::<usize>();
     let mut out = BytesMut::with_capacity(length);
@@ -376,7 +376,7 @@ pub fn batch(stamp_ms: u64, memory_bytes_max: u64, items: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// Lays out the payload of a founding entry.
+/// Encodes the payload of a founding entry.
 pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> Bytes {
     let mut out = BytesMut::with_capacity(77);
     out.put_u8(PAYLOAD_FOUNDING);
@@ -391,7 +391,7 @@ pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> By
     out.freeze()
 }
 
-/// Lays out the payload that raises the level.
+/// Encodes the payload that raises the level.
 pub fn level(level: u16) -> Bytes {
     let [low, high] = level.to_le_bytes();
     Bytes::copy_from_slice(&[PAYLOAD_LEVEL, low, high])
@@ -410,7 +410,7 @@ pub struct BundleHead {
     pub first: Seq,
 }
 
-/// Lays out a bundle of writes that are encoded already, as [`encode_write`] does.
+/// Encodes a bundle of writes that are encoded already, as [`encode_write`] does.
 pub fn bundle<'a>(head: BundleHead, writes: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes {
     let length: usize = writes.clone().map(Bytes::len).sum();
     let mut out = BytesMut::with_capacity(BUNDLE_OVERHEAD_BYTES + length);
@@ -428,7 +428,7 @@ pub fn bundle<'a>(head: BundleHead, writes: impl Iterator<Item = &'a Bytes> + Cl
     out.freeze()
 }
 
-/// Lays out the opening of a gateway's session.
+/// Encodes the opening of a gateway's session.
 pub fn open_gateway(node: NodeId, boot_nonce: u64, opening: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(25);
     out.put_u8(ITEM_OPEN_GATEWAY);
@@ -438,12 +438,12 @@ pub fn open_gateway(node: NodeId, boot_nonce: u64, opening: u64) -> Bytes {
     out.freeze()
 }
 
-/// Lays out the item that asks replicas to compare themselves.
+/// Encodes the item that asks replicas to compare themselves.
 pub fn check() -> Bytes {
     Bytes::from_static(&[ITEM_CHECK])
 }
 
-/// Lays out the item that removes a key to free memory.
+/// Encodes the item that removes a key to free memory.
 pub fn evict(database: u8, key: &[u8], version: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + 1 + 8 + 4 + key.len());
     out.put_u8(ITEM_EVICT);
@@ -461,10 +461,10 @@ pub fn batch_head(payload: &[u8]) -> Option<(u64, u64)> {
     Some((u64::from_le_bytes(*stamp), u64::from_le_bytes(*rest.first_chunk()?)))
 }
 
-/// Takes a payload apart, without copying keys or values.
+/// Decodes a payload, without copying keys or values.
 ///
 /// # Errors
-/// What breaks the layout. Nothing of such an entry may be applied.
+/// If the payload violates the format. Nothing of such an entry may be applied.
 pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
     let mut reader = Reader::new(payload.clone());
     match reader.u8()? {
@@ -496,10 +496,10 @@ pub fn parse(payload: &Bytes) -> Result<EntryPayload, Malformed> {
     }
 }
 
-/// Takes the items of a batch apart, as a gateway forwards them.
+/// Decodes the items of a batch, as a gateway forwards them.
 ///
 /// # Errors
-/// What breaks the layout.
+/// If the items violate the format.
 pub fn parse_items(items: &Bytes) -> Result<Vec<Item>, Malformed> {
     parse_items_from(Reader::new(items.clone()))
 }
@@ -541,7 +541,7 @@ fn parse_bundle(mut reader: Reader) -> Result<Bundle, Malformed> {
     if first.0 <= acknowledged.0 || first.0.checked_add(u64::from(count)).is_none() {
         return Err(Malformed("a bundle whose sequences are out of range"));
     }
-    // What the bytes say of themselves is not believed before they are read.
+    // The count is untrusted, so it must not decide how much memory is reserved.
     let mut writes = Vec::with_capacity((count as usize).min(WRITES_EXPECTED_MAX));
     let mut caller = Caller::default();
     for _ in 0..count {

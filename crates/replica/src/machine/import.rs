@@ -1,5 +1,8 @@
-//! An import below the level that knows moves ([`super::migrations`]). The replicated state knows which sessions belong to it: only their commands change the databases into which it
-//! copies data. A new import closes the sessions of the one before, so nothing that is still on its way can run.
+//! Imports below format level 11. From that level on, [`super::migrations`] replaces this module.
+//!
+//! The replicated state knows which sessions belong to the import. Only their commands can change the
+//! databases into which the import copies data. A new import closes the sessions of the previous import,
+//! which fences off all of its commands that are still in flight.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +14,22 @@ use super::Machine;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError, SessionKey};
 
-/// Its steps would be guesses.
+/// The refusal of an older `quorate import`. It does not know the phases of a migration, and would have to
+/// guess its steps.
 pub(crate) const OLD_PROGRAM: &str = "this import could lose writes, because its program is older than the servers: use the one of their version";
 /// Sessions that can write at the same time. If there are more, the oldest one is closed.
 const WRITERS_MAX: usize = 64;
 /// The largest encoding.
 pub(crate) const IMPORT_BYTES_MAX: u64 = 2 + 8 + 4 + (WRITERS_MAX as u64) * 12;
 
-/// See the module.
+/// An open import: its databases, and the sessions that may write to them.
 ///
-/// Encoding, little-endian: databases, one bit for each (2), number (8), number of sessions (4), their keys (8 and 4 each).
+/// Encoding, little-endian: databases, one bit for each (2), number (8), number of sessions (4), their keys
+/// (8 and 4 each).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Import {
     databases: Imported,
-    /// Chosen by the program that imports.
+    /// Chosen by the importing process.
     number: u64,
     writers: BTreeSet<SessionKey>,
 }
@@ -68,7 +73,8 @@ impl Machine {
         self.import.as_ref().is_some_and(|import| import.writers.contains(&session))
     }
 
-    /// This session writes for the import with this number from now on. Another import ends, and its databases belong to this one.
+    /// Lets this session write for the import with this number. Any other import ends, and this import takes
+    /// over its databases.
     pub(super) fn join_import(&mut self, session: SessionKey, number: u64, databases: u16) -> Reply {
         if self.knows_moves() {
             return Reply::Error(ReplyError::ImportRefused(OLD_PROGRAM.to_owned()));
@@ -105,7 +111,7 @@ impl Machine {
         Reply::OK
     }
 
-    /// Nothing that they have sent can run any more.
+    /// Closes the sessions of an import, so that none of its commands can run any more.
     pub(super) fn close_writers(&mut self, import: Option<Import>) {
         for writer in import.into_iter().flat_map(|import| import.writers) {
             self.sessions.close_client(writer);
@@ -118,7 +124,7 @@ impl Machine {
         self.close_databases();
     }
 
-    /// Only runs of imports and moves can change them.
+    /// Closes the databases of imports and migrations to all other writers.
     pub(super) fn close_databases(&mut self) {
         let of_import = self.import.as_ref().map(Import::databases).unwrap_or_default();
         self.keyspace.set_imported(Imported(of_import.0 | self.moves.closed().0));

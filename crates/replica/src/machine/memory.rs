@@ -1,4 +1,4 @@
-//! The memory that the state uses, by a formula that gives the same result on all servers.
+//! Accounted memory: the size of the state, by a formula that gives the same result on all servers.
 
 use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_FUSES};
 use quorate_keyspace::{CommandError, Reply};
@@ -10,20 +10,20 @@ use crate::machine::replies::REPLY_OVERHEAD_BYTES;
 /// Memory of a client's session besides its stored replies.
 pub const SESSION_OVERHEAD_BYTES: u64 = 200;
 
-/// When memory is full, the reply of a client's command may still need this much more than the command frees. Otherwise, no session could
-/// delete anything.
+/// When memory is full, the stored reply of a client's command may still need this many bytes more than the
+/// command frees. Otherwise no session could delete anything.
 const SMALL_REPLY_BYTES: u64 = 1 << 10;
-/// Such replies may take this part of the limit, …
+/// When memory is full, small replies may take this fraction (1/n) of the limit.
 const SMALL_REPLIES_PART: u64 = 4;
-/// … and this much in any case.
+/// Bytes that small replies may take however low the limit is.
 const SMALL_REPLIES_BYTES_MIN: u64 = 16 << 20;
 
-/// The memory that the state uses. The process needs more.
+/// The accounted memory of the state. The process needs more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// Bytes of keys and values.
     pub data_bytes: u64,
-    /// What keys and their deadlines need besides.
+    /// Bytes of bookkeeping for keys and their deadlines.
     pub overhead_bytes: u64,
     /// Clients' sessions and their stored replies.
     pub session_bytes: u64,
@@ -37,20 +37,22 @@ impl Memory {
 }
 
 impl Machine {
-    /// The memory in use now.
+    /// The accounted memory at the current format level.
     pub fn memory(&self) -> Memory {
         self.memory_at(self.level)
     }
 
-    /// The same by the formulas of another level.
+    /// The accounted memory by the formulas of the given format level.
     pub(crate) fn memory_at(&self, level: u16) -> Memory {
         let [data_bytes, overhead_bytes] = self.keyspace().used_bytes(level);
         Memory { data_bytes, overhead_bytes, session_bytes: self.session_bytes() }
     }
 
-    /// By how many bytes the data may grow together with the values in the stored reply of a client's next command; `None` if there is no
-    /// limit yet. A command that finds no room changes nothing and is not recorded: the client can send it again. It must not be refused
-    /// after it has run, because then it would run twice.
+    /// The bytes that a client's next command may add, counting both the data and the values in its stored
+    /// reply. `None` if no limit applies yet.
+    ///
+    /// A command that finds no room changes nothing and is not recorded, so the client can retry it. The
+    /// command must not be refused after it has run, because the retry would run it twice.
     ///
     /// # Errors
     /// If there is no room for any reply.

@@ -1,7 +1,9 @@
-//! Moves of data between old servers and this cluster ([`quorate_cutover`]). Their phases are part of the replicated state, so a command that is
-//! repeated or late can only take a legal step.
+//! Migrations between a source and this cluster ([`quorate_cutover`]). Their phases are part of the
+//! replicated state, so a duplicated or late command can only take a legal step.
 //!
-//! A run of a program writes in sessions that the state knows. The next run closes them, so nothing that is still on its way can run.
+//! A **run** is one execution of `quorate import` or `quorate export`. A run writes in sessions that the
+//! state knows. The next run closes these sessions, which fences off all commands of the earlier run that are
+//! still in flight.
 
 mod encoding;
 mod exit;
@@ -24,42 +26,43 @@ pub(crate) use encoding::MOVES_BYTES_MAX;
 use exit::Exit;
 pub use users::UserCopy;
 
-/// A run that writes nothing for so long has ended, in milliseconds.
+/// A run that has written nothing for this many milliseconds counts as ended.
 pub const RUN_IDLE_MS_MAX: u64 = 15_000;
 /// The key with the position of an import. It changes in the same transactions as the data, and disappears when the import ends.
 pub const RECORD: &str = quorate_keyspace::slots::IMPORT_RECORD;
-/// Bytes of each text of a move.
+/// The most bytes of each text of a migration.
 pub const TEXT_BYTES_MAX: usize = 8 << 10;
 /// Sessions that can write at the same time. If there are more, the oldest one is closed.
 const WRITERS_MAX: usize = 64;
-/// Moves that stay known although other moves have taken all their databases. If there are more, the oldest one is forgotten.
+/// The most migrations that stay known after other migrations have taken all their databases. Above this
+/// limit, the oldest one is forgotten.
 const MOVES_WITHOUT_DATABASES_MAX: usize = 16;
 
-/// A step of a run, as it stands in the log.
+/// A step of a run, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MigrationStep {
-    /// Changes nothing.
+    /// Changes nothing, and returns the state of all migrations.
     Look,
-    /// Begins to copy an old server.
+    /// Begins to copy a source.
     Begin {
-        /// Writes the copy.
+        /// The session that writes the copy.
         session: SessionKey,
-        /// The run, and the databases that the old server uses.
+        /// The run that begins the migration.
         run: RunName,
-        /// One bit for each.
+        /// The databases that the source uses, one bit for each.
         databases: u16,
-        /// Keys that are there are deleted, if no application can have written them after an earlier move.
+        /// Deletes existing keys, unless applications may have written them after an earlier migration.
         replaces: bool,
     },
-    /// A run takes the place of another one, or gets a further session.
+    /// A run replaces the previous run, or adds a session.
     Join {
-        /// Writes for the run.
+        /// The session that writes for the run.
         session: SessionKey,
         /// [`Migration::number`].
         number: u64,
-        /// The run whose place it takes.
+        /// The run that is replaced.
         after: u64,
-        /// The run.
+        /// The run that joins.
         run: RunName,
     },
     /// Goes on to another phase.
@@ -70,27 +73,28 @@ pub enum MigrationStep {
         run: u64,
         /// The phase that the run expects.
         from: Phase,
-        /// The next one; `None` ends the move and deletes the copy.
+        /// The next phase; `None` ends the migration and deletes the copy.
         next: Option<Phase>,
-        /// Databases that the old server has begun to use.
+        /// Databases that the source has begun to use, one bit for each.
         databases: u16,
         /// Replaces [`Migration::note`].
         note: Option<Bytes>,
     },
-    /// Another cluster takes the place of this one, or does not after all.
+    /// Closes this cluster for a cutover to another cluster, or opens it again.
     Exit {
-        /// The run that has had the last word. If it was another one, nothing changes.
+        /// The run that is expected to have taken the last such step. If a third run has taken it, nothing
+        /// changes.
         after: u64,
         /// The run that asks for it.
         run: u64,
         /// Whether all databases refuse writes from now on. `None` leaves that as it is.
         closes: Option<bool>,
     },
-    /// Writes or deletes a user of the old server. Since level 12.
+    /// Writes or deletes a user that is copied from the source. Since level 12.
     User(UserCopy),
 }
 
-/// A run, and what it knows.
+/// Identifies a run and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunName {
     /// A random number.
@@ -111,11 +115,12 @@ impl MigrationStep {
     }
 }
 
-/// All moves that the cluster knows, in the order in which they began. Each database belongs to one at most.
+/// All migrations that the cluster knows, in the order in which they began. Each database belongs to at most
+/// one migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Migrations {
     all: Vec<Known>,
-    /// Databases with keys that applications may use, although no move has them.
+    /// Databases with keys that applications may use, and that belong to no migration.
     used: Imported,
     exit: Exit,
 }
@@ -124,7 +129,7 @@ pub(crate) struct Migrations {
 struct Known {
     it: Migration,
     writers: BTreeSet<SessionKey>,
-    /// The users that the move has copied. Each name belongs to at most one move.
+    /// The users that the migration has copied. Each name belongs to at most one migration.
     users: UserVersions,
 }
 
@@ -139,7 +144,7 @@ impl Migrations {
         *self == Self::default()
     }
 
-    /// What programs see.
+    /// The migrations as a run sees them, without their sessions and users.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Migration> {
         self.all.iter().map(|known| &known.it)
     }
@@ -148,9 +153,11 @@ impl Migrations {
         self.all().find(|it| Imported(it.databases).contains(database))
     }
 
-    /// Takes databases from the moves that have them. The position of an import stands in a database of its own, never in that of another move.
+    /// Takes databases away from the migrations that have them. A migration keeps its position record in one
+    /// of its own databases (its `home`), never in a database of another migration.
     ///
-    /// `kept_max` moves stay known without any database. If such a move were forgotten, a repeated import would copy its outdated keys again.
+    /// Up to `kept_max` migrations stay known without any database. If such a migration were forgotten, a
+    /// repeated import would copy its outdated keys again.
     fn release(&mut self, databases: u16, kept_max: usize) {
         for Known { it, .. } in &mut self.all {
             it.databases &= !databases;
@@ -170,7 +177,8 @@ impl Migrations {
         self.all.iter().position(|known| known.it.number == number)
     }
 
-    /// For each move its fields, and the time of the cluster. `with_users`: also the names and versions of its users, if it has copied any.
+    /// The fields of each migration, and the replicated time. With `with_users`, also the names and versions
+    /// of the users that it has copied, if any.
     fn reply(&self, now_ms: u64, with_users: bool) -> Reply {
         let text = |text: &str| Data::Value(Value::copy_from(text.as_bytes()));
         let pairs = |Known { it, users, .. }: &Known| {
@@ -189,14 +197,14 @@ impl Migrations {
     }
 }
 
-/// Texts come from programs that have checked them.
+/// Decodes a text of a migration. The run that sent the text has already checked it.
 pub(crate) fn text(bytes: Bytes) -> Result<String, Malformed> {
     let text = String::from_utf8(bytes.into()).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
     text.ok_or(Malformed("a text of a move is too long, or no text"))
 }
 
 impl Machine {
-    /// All moves.
+    /// All migrations.
     pub fn moves(&self) -> impl Iterator<Item = &Migration> {
         self.moves.all()
     }
@@ -207,15 +215,16 @@ impl Machine {
         self.close_databases();
     }
 
-    /// Whether this session may write into closed databases. Its run lives.
+    /// Whether this session may write into closed databases. If so, also notes that its run is alive.
     pub(super) fn writes_for_run(&mut self, session: SessionKey) -> bool {
         let now_ms = self.now_ms();
         let known = self.moves.all.iter_mut().find(|known| known.writers.contains(&session));
         known.map(|known| known.it.heard_ms = now_ms).is_some()
     }
 
-    /// From now on, the state knows moves. An import that an older program has begun belongs to a server that still has everything, because no one else
-    /// could write into the copy. All other keys may be in use.
+    /// Converts the state when it reaches the format level of migrations. An import that an older version has
+    /// begun becomes a migration whose source still has all data, because only the import could write into
+    /// the copy. All other keys may be in use.
     pub(super) fn begin_moves(&mut self) {
         let import = self.import.take();
         let databases = import.as_ref().map_or(0, |import| import.databases().0);
@@ -241,7 +250,8 @@ impl Machine {
         self.set_moves(moves);
     }
 
-    /// The state belongs to another cluster from now on. It has no runs, and all keys may be in use.
+    /// Forgets all migrations, because the state becomes that of a new cluster. That cluster has no runs, and
+    /// all its keys may be in use.
     pub(super) fn forget_moves(&mut self) {
         if self.knows_moves() {
             self.set_moves(Migrations {
@@ -255,7 +265,8 @@ impl Machine {
         self.keyspace.sizes().fold(0, |all, (database, ..)| all | 1 << database)
     }
 
-    /// If the run that gives the data back has ended before its last step, applications must not wait for it.
+    /// Opens the cluster again if the run that migrates back has ended before its last step. Applications
+    /// must not wait for that run.
     pub(super) fn resume_after_return(&mut self) {
         let now_ms = self.now_ms();
         let is_late = |it: &Migration| it.phase == Phase::Returning && now_ms > it.heard_ms + RUN_IDLE_MS_MAX;
@@ -269,7 +280,8 @@ impl Machine {
         self.set_moves(moves);
     }
 
-    /// Takes a step if it is legal, and returns how far all moves have come then. So a repeated step has the same answer as the first.
+    /// Takes a step if it is legal, and returns the resulting state of all migrations. So a duplicate of a
+    /// step gets the same answer as the original.
     pub(super) fn take_step(
         &mut self,
         batch: &mut Batch,
@@ -284,7 +296,7 @@ impl Machine {
             MigrationStep::Look => Ok(()),
             MigrationStep::Exit { after, run, closes } => return self.exit((*after, *run), *closes),
             MigrationStep::User(copy) => return self.copy_user(copy),
-            // It has begun already.
+            // A duplicate: this run has already begun its migration.
             MigrationStep::Begin { run, .. } if self.moves.all().any(|it| it.run == run.number) => Ok(()),
             MigrationStep::Begin { session, run, databases, replaces } => {
                 self.check_free(*databases, *replaces).map(|full| {
@@ -324,8 +336,9 @@ impl Machine {
         it.run == run && it.phase == from && (next == Some(from) || it.may_become(next))
     }
 
-    /// Whether this old server has a move already. A run can sleep between its look and its first step, while other runs finish the whole move. If the
-    /// databases are empty at that moment, a second move would close them, and bring back keys that applications have deleted.
+    /// Whether this source already has a migration. A run can be suspended between its `Look` and its first
+    /// step, while other runs finish the whole migration. If the databases are empty when that run wakes up,
+    /// a second migration would close them, and bring back keys that applications have deleted.
     fn has_move_of(&self, source: &[u8]) -> bool {
         sabotage!(has_move_of());
         let source = String::from_utf8_lossy(source);
@@ -337,7 +350,7 @@ impl Machine {
         if self.level >= LEVEL_OF_UNIQUE_MIGRATIONS { MOVES_WITHOUT_DATABASES_MAX } else { 0 }
     }
 
-    /// Whether a move can have these databases. Returns those that must be emptied for it.
+    /// Checks that a migration can have these databases. Returns the databases that must be emptied first.
     fn check_free(&self, databases: u16, replaces: bool) -> Result<u16, String> {
         sabotage!(check_free(databases));
         if databases == 0 {
@@ -364,7 +377,8 @@ impl Machine {
         self.check_others(databases).map(|()| full)
     }
 
-    /// An open move needs its databases, even if they are empty.
+    /// Checks that no migration in progress has closed one of these databases, even an empty one, and that no
+    /// other cluster has replaced this cluster.
     fn check_others(&self, databases: u16) -> Result<(), String> {
         if self.is_replaced() {
             return Err("another cluster has taken the place of this one".to_owned());
@@ -435,7 +449,7 @@ impl Machine {
         if databases == 0 {
             return Ok(());
         }
-        // Nothing is ever deleted for it.
+        // Keys are never deleted to add a database.
         self.check_free(databases, false)?;
         let mut moves = self.moves.clone();
         moves.release(databases, self.moves_without_databases_max());
@@ -458,14 +472,15 @@ impl Machine {
         if next.is_none() || (before.phase, next) == (Phase::GivenBack, Some(Phase::Copying)) {
             self.flush(batch, caller, before.databases, limits);
         }
-        // If the move has no database, a record in its former home belongs to another move.
+        // If the migration has no database, a record in its former home belongs to another migration.
         if next == Some(Phase::TakenOver) && before.databases != 0 {
             self.run_for_moves(batch, caller, (before.home, &["del", RECORD]), limits);
         }
         let (mut moves, now_ms) = (self.moves.clone(), self.now_ms());
         let ended = match next {
             None => {
-                // Applications can use them from now on, also if the import is repeated with --replace.
+                // Applications can use these databases from here on, so a later import with --replace must
+                // not empty them.
                 moves.used.0 |= before.databases;
                 moves.all.remove(place).writers
             }

@@ -1,4 +1,5 @@
-//! What follows from the entries that were applied since the last step, besides the state.
+//! The by-products of the entries that were applied since the last step: published messages, changed keys,
+//! and memory to free.
 
 use quorate_keyspace::keyspace::Discarded;
 use quorate_keyspace::{Changed, Published, Wanted};
@@ -6,29 +7,29 @@ use quorate_keyspace::{Changed, Published, Wanted};
 use super::Machine;
 
 impl Machine {
-    /// See [`quorate_keyspace::Keyspace::take_published`].
+    /// Takes the messages for subscribers that were published since the last call.
     pub fn take_published(&mut self) -> Published {
         sabotage!(take_published(self));
         self.keyspace.take_published()
     }
 
-    /// See [`quorate_keyspace::Keyspace::take_discarded`].
+    /// Takes the databases that were emptied since the last call, so that another thread can free them.
     pub(crate) fn take_discarded(&mut self) -> Vec<Discarded> {
         self.keyspace.take_discarded()
     }
 
-    /// See [`quorate_keyspace::Keyspace::take_changed`].
+    /// Takes the keys that have changed since the last call. `None` if any key may have changed.
     pub(crate) fn take_changed(&mut self) -> Option<Vec<Changed>> {
         sabotage!(take_changed(self));
         self.keyspace.take_changed()
     }
 
-    /// See [`quorate_keyspace::history::History::limit`].
+    /// Limits the bytes of recent changes that are kept for clients that follow changes.
     pub fn limit_history(&mut self, bytes_max: usize) {
         self.keyspace.history_mut().limit(bytes_max);
     }
 
-    /// See [`quorate_keyspace::Keyspace::want`].
+    /// Sets what the keyspace must record about applied writes, such as the changed keys.
     pub(crate) fn want(&mut self, wanted: Wanted) {
         self.keyspace.want(wanted);
     }

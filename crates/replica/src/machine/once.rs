@@ -1,4 +1,5 @@
-//! Commands of clients' sessions: each changes the data once, however often it is sent. What a session knows is in `session.rs`.
+//! Exactly-once commands of clients' sessions: each changes the data once, however often it is sent. The
+//! table of sessions is in `session.rs`.
 
 use quorate_keyspace::{Command, CommandError, ErrorText, Reply as Data};
 
@@ -42,22 +43,24 @@ impl Machine {
         }
     }
 
-    /// Whether a repeat of this command gets the same reply. If not, it has changed nothing, and may run later.
+    /// Whether the reply is stored for retries of this command. If not, the command has changed nothing, and
+    /// may run later.
     pub(super) fn is_recorded(&mut self, session: SessionKey, command: &Command, reply: &Data) -> bool {
         let waits = matches!(command, Command::Single(call) if call.spec.is_blocking());
         if waits && matches!(reply, Data::Nil | Data::NilArray) && self.continues_sessions() {
             self.sessions.touch_client(session, self.now_ms());
             return false;
         }
-        // For lack of memory or disk space, nothing has run.
+        // A command that lacked memory or disk space has not run.
         !lacks_room(reply)
     }
 
-    /// A command was refused that had a right to run. A client that has numbered it may send it again when there is room. One whose commands
-    /// the servers count has perhaps sent copies already, through several servers. It takes this answer for the last word, so none may run.
+    /// Makes a refusal final if a server has numbered the command. Such a client may already have sent
+    /// duplicates through several servers, and takes this refusal as final, so no duplicate may run. A client
+    /// that numbers its own commands may retry when there is room.
     fn refuse_copies(&mut self, name: &OnceName) {
         sabotage!(refuse_copies());
-        // Older programs cannot read it in a snapshot.
+        // Older versions cannot read a final refusal in a snapshot.
         if name.is_counted && self.level >= LEVEL_OF_EXTENDED_SESSIONS {
             self.sessions.refuse_client(name.session, name.seq);
         }
@@ -67,8 +70,8 @@ impl Machine {
         self.level >= LEVEL_OF_RELEASE
     }
 
-    /// This write has ended servers, so no server runs it. A command of a client's session keeps the error as its reply: a
-    /// client that sends it again must not end the servers again.
+    /// Skips a write that has crashed servers. A command of a client's session stores the error as its reply,
+    /// so that a retry does not crash the servers again.
     pub(super) fn skip(&mut self, once: Option<&OnceName>, limits: &StateLimits) -> Reply {
         let skipped = Data::Error(CommandError::Plain(ErrorText::Skipped));
         let Some(name) = once else { return skipped.into() };
@@ -170,7 +173,7 @@ mod tests {
         }
     }
 
-    /// The same, if a server has counted the command.
+    /// Runs a command of a session that a server has numbered.
     fn counted(log: &mut Log, session: SessionKey, seq: u64, command: &Command) -> Reply {
         let (seq, acknowledged, command) = (Seq(seq), Seq(0), command.clone());
         log.run(LoggedWrite::Once { session, seq, acknowledged, is_counted: true, command })
@@ -202,7 +205,8 @@ mod tests {
             assert!(log.machine.memory().total() <= MEMORY_BYTES_MAX + ONE_VALUE_BYTES);
         }
         assert!((190..200).contains(&refused.len()), "{}", refused.len());
-        // A refused command leaves no trace, so it can be sent again, also if its client acknowledges others.
+        // A refused command leaves no trace, so it can be retried, even if its client acknowledges other
+        // commands.
         let (session, seq) = refused[0];
         assert!(lacks_memory(&log.once(session, seq, &read)));
         log.run(LoggedWrite::CloseSession { session: sessions[0] });
@@ -260,7 +264,7 @@ mod tests {
         }
     }
 
-    /// Its client may have sent it through two servers, and takes the first answer for the last word.
+    /// The client may have sent the command through two servers, and takes the first answer as final.
     #[test]
     fn a_refusal_is_final_if_a_server_has_counted_the_command() {
         let mut log = Log::new(LEVEL_OF_EXTENDED_SESSIONS);
@@ -318,7 +322,7 @@ mod tests {
         }
     }
 
-    /// They need memory, too.
+    /// Small replies need memory too.
     #[test]
     fn small_replies_have_a_limit_when_memory_is_full() {
         let mut log = Log::new(LEVEL_OF_FUSES);

@@ -1,5 +1,5 @@
-//! How long the writes that can be long have taken here, at most. The leader puts several short ones into one entry. This is no part of the
-//! replicated state.
+//! The most work that each potentially long command has needed on this server. The leader uses it to put
+//! several short writes into one entry. It is not part of the replicated state.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
@@ -7,10 +7,10 @@ use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
 use foldhash::fast::FixedState;
 use quorate_keyspace::Command;
 
-/// With more names, everything is forgotten.
+/// The most commands and scripts that are tracked. At this limit, the table is cleared.
 const NAMES_MAX: usize = 1_000;
 
-/// See the module. The work is in the units of [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
+/// The most work by command or script, in the units of [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PastWork(BTreeMap<u64, u64>);
 
@@ -26,13 +26,13 @@ impl PastWork {
         }
     }
 
-    /// `None` if nothing is known.
+    /// The most work that this command has needed; `None` if unknown.
     pub(crate) fn most(&self, command: &Command) -> Option<u64> {
         self.0.get(&name(command)).copied()
     }
 }
 
-/// The same for all runs of a script, and for all uses of another command.
+/// The key in the table: a hash of the script, or of the command's name if it runs no script.
 fn name(command: &Command) -> u64 {
     let mut hasher = FixedState::default().build_hasher();
     for call in command.calls().iter().filter(|call| call.spec.can_be_long()) {

@@ -23,7 +23,7 @@ impl Machine {
         (!user.may_do_everything()).then(|| Arc::clone(user) as Arc<dyn Permissions>)
     }
 
-    /// The same as [`Machine::is_allowed`] for a command that changes nothing.
+    /// Whether the user may still run this read. [`Machine::is_allowed`] checks writes.
     pub(super) fn may_read(&self, caller: &Caller, command: &Command) -> bool {
         sabotage!(may_read());
         self.users.still_allow(caller, |user| user.allows(command))

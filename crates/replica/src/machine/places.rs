@@ -1,4 +1,5 @@
-//! Names the writes of an entry, see [`quorate_storage::quarantine`].
+//! Numbers the writes of an entry, so that the quarantine can identify a write
+//! ([`quorate_storage::quarantine`]).
 
 use quorate_raft::Index;
 use quorate_storage::WritePlace;

@@ -26,12 +26,13 @@ pub(crate) struct Recorded {
 }
 
 impl Recorded {
-    /// What it counts against [`StateLimits::session_reply_bytes_max`](crate::machine::entry::StateLimits).
+    /// The bytes that the reply counts against
+    /// [`StateLimits::session_reply_bytes_max`](crate::machine::entry::StateLimits).
     fn bytes(&self) -> u64 {
         REPLY_OVERHEAD_BYTES + self.reply.value_bytes() as u64
     }
 
-    /// The same, but nothing if the reply is large.
+    /// The bytes of a small reply; 0 for a large reply.
     pub(crate) fn small_bytes(&self) -> u64 {
         Some(self.bytes()).filter(|bytes| *bytes <= REPLY_OVERHEAD_BYTES + SMALL_BYTES).unwrap_or(0)
     }
@@ -47,7 +48,7 @@ pub(crate) enum Replies {
     Many(Arc<Many>),
 }
 
-/// Two replies or more, in order. Nearly always, the next one is the last.
+/// Two or more replies, in order. A new reply nearly always belongs at the end.
 #[derive(Clone, Debug)]
 pub(crate) struct Many {
     replies: VecDeque<(Seq, Recorded)>,
@@ -107,7 +108,7 @@ impl Replies {
         }
     }
 
-    /// Takes the lowest, if it is not above `floor`.
+    /// Removes the reply with the lowest sequence, unless that sequence is above `floor`.
     pub(crate) fn take_first(&mut self, floor: Seq) -> Option<(Seq, Recorded)> {
         if self.first().is_none_or(|first| first > floor) {
             return None;
@@ -126,7 +127,7 @@ impl Replies {
         Some(first)
     }
 
-    /// All, in order.
+    /// All replies, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Seq, &Recorded)> {
         let (one, many) = match self {
             Self::None => (None, None),
@@ -137,7 +138,7 @@ impl Replies {
         one.into_iter().chain(many)
     }
 
-    /// Bytes of all.
+    /// Bytes of all replies.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Self::None => 0,
@@ -146,9 +147,9 @@ impl Replies {
         }
     }
 
-    /// Bytes of those up to `floor`.
+    /// Bytes of the replies up to `floor`.
     pub(crate) fn bytes_upto(&self, floor: Seq) -> u64 {
-        // Nearly always, they were forgotten with an earlier command.
+        // An earlier command has nearly always removed these replies.
         if self.first().is_none_or(|first| first > floor) {
             return 0;
         }

@@ -1,11 +1,11 @@
 //! Sessions: each command runs once, however often it is sent. They are part of the replicated state, so they
-//! use the time of the log, never a clock. They know nothing of keys and values.
+//! use the replicated time, never a clock. They know nothing of keys and values.
 //!
 //! There are two kinds:
 //!
 //! - A **client** numbers its own commands. They may arrive in any order within a window above the last
-//!   sequence that the client has acknowledged. Their replies are stored, so that a repeated command gets the
-//!   same reply.
+//!   sequence that the client has acknowledged. Their replies are stored, so that a retry gets the same
+//!   reply.
 //! - A **gateway** numbers all writes that one server sends to the leader. They run without gaps, so the
 //!   writes of a connection keep their order even when they are sent again.
 //!
@@ -53,9 +53,9 @@ pub struct Sessions {
     gateways: BTreeMap<SessionKey, GatewaySession>,
     gateway_of: BTreeMap<NodeId, SessionKey>,
     deadlines: BTreeSet<(u64, SessionKey)>,
-    /// Bytes of all stored replies of clients, …
+    /// Bytes of all stored replies of clients.
     reply_bytes: u64,
-    /// … and of the small ones among them.
+    /// Bytes of the small stored replies.
     small_reply_bytes: u64,
     digest: u64,
 }
@@ -84,7 +84,7 @@ impl Sessions {
         self.reply_bytes
     }
 
-    /// Bytes of all small replies among them.
+    /// Bytes of the small stored replies of clients.
     pub(crate) fn small_reply_bytes(&self) -> u64 {
         self.small_reply_bytes
     }
@@ -112,7 +112,7 @@ impl Sessions {
     // --- clients ---
 
     /// # Errors
-    /// If the lifetime is too long, or the cluster has [`StateLimits::sessions_max`] sessions. No session is
+    /// If the TTL is too long, or the cluster has [`StateLimits::sessions_max`] sessions. No session is
     /// evicted.
     pub(crate) fn open_client(
         &mut self,
@@ -228,7 +228,7 @@ impl Sessions {
             client.floor < seq && acknowledged < seq,
             "a command ran although the client has acknowledged it"
         );
-        // The commands of an entry usually share both.
+        // The commands of one entry usually have the same floor and deadline.
         let is_changed = client.floor < acknowledged || client.deadline_ms < client.deadline_after(now_ms);
         if is_changed {
             self.digest = self.digest.wrapping_sub(client.digest(key));
@@ -253,8 +253,8 @@ impl Sessions {
         }
     }
 
-    /// The client hears that this command was refused, so no copy of it may run later. The client has numbered its commands in the order in
-    /// which they run: so one number is enough to know all that were refused, however many there are.
+    /// Makes the refusal of this command final, so that no duplicate runs later. The commands are numbered in
+    /// the order in which they run, so one number covers all refused commands.
     pub(crate) fn refuse_client(&mut self, key: SessionKey, seq: Seq) {
         let Some(client) = self.clients.get_mut(key).filter(|client| client.refused < seq) else { return };
         self.digest = self.digest.wrapping_sub(client.digest(key));
@@ -262,19 +262,19 @@ impl Sessions {
         self.digest = self.digest.wrapping_add(client.digest(key));
     }
 
-    /// The lifetime of a client's session after its last command.
+    /// The TTL of a client's session, counted from its last command.
     pub fn ttl_ms(&self, key: SessionKey) -> Option<u64> {
         self.clients.get(key).map(|client| client.ttl_ms)
     }
 
-    /// Extends a client's session, because it waits. An expired one stays expired.
+    /// Extends a client's session, because the client waits. An expired session stays expired.
     pub(crate) fn extend_client(&mut self, key: SessionKey, now_ms: u64) {
         if self.clients.get(key).is_some_and(|client| client.deadline_ms > now_ms) {
             self.touch_client(key, now_ms);
         }
     }
 
-    /// Extends a client's session, because it has repeated a command.
+    /// Extends a client's session, because the client has retried a command.
     pub(crate) fn touch_client(&mut self, key: SessionKey, now_ms: u64) {
         let Some(client) = self.clients.get_mut(key) else { return };
         self.digest = self.digest.wrapping_sub(client.digest(key));
@@ -289,8 +289,8 @@ impl Sessions {
         self.gateways.get(&key).map(|gateway| gateway.node)
     }
 
-    /// Whether this request has already opened the server's current session. Then the request is a copy and
-    /// is ignored.
+    /// Whether this request has already opened the server's current session. Then the request is a duplicate
+    /// and is ignored.
     pub(crate) fn is_opened(&self, node: NodeId, boot_nonce: u64, opening: u64) -> bool {
         let gateway = self.gateway_of.get(&node).and_then(|key| self.gateways.get(key));
         gateway.is_some_and(|gateway| (gateway.boot_nonce, gateway.opening) == (boot_nonce, opening))
@@ -347,7 +347,7 @@ impl Sessions {
     }
 
     /// Records that `count` commands from `first` on have run. Their replies are not stored: only the gateway
-    /// itself repeats a command, and it has seen the reply when it applied the command.
+    /// itself retries a command, and it has seen the reply when it applied the command.
     pub(crate) fn record_gateway(&mut self, key: SessionKey, first: Seq, count: u64) {
         self.change_gateway(key, |gateway| {
             assert_eq!(gateway.last.0 + 1, first.0, "a gateway's command was applied twice, or with a gap");
@@ -470,7 +470,7 @@ fn key_digest(key: SessionKey) -> u64 {
     mix(key.index ^ mix(u64::from(key.ordinal)))
 }
 
-/// Whether a client may ask for this lifetime.
+/// Checks that a client may ask for this TTL.
 pub(crate) fn check_ttl(ttl_ms: Option<u64>, limits: &StateLimits) -> Result<(), ReplyError> {
     match ttl_ms.filter(|ttl_ms| *ttl_ms > limits.session_ttl_ms_max) {
         Some(ttl_ms) => Err(ReplyError::TtlTooLong { ttl_ms, limit_ms: limits.session_ttl_ms_max }),

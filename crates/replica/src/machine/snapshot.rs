@@ -1,8 +1,9 @@
 //! Encodes the state machine at one applied position as a sequence of blocks, and decodes it again. Knows
 //! neither files nor the network.
 //!
-//! Taking an [`MachineSnapshot`] lasts microseconds, because it shares all data with the state machine. If a shard
-//! changes while the image still needs it, the shard is copied. Any thread can encode the image.
+//! Taking a [`MachineSnapshot`] lasts microseconds, because it shares all data with the state machine. If a
+//! key table changes while the snapshot still needs it, the table is copied. Any thread can encode the
+//! snapshot.
 //!
 //! # Format
 //!
@@ -19,31 +20,32 @@
 //! | n | replicated time, in ms since 1970 |
 //! | 8 | seed of the key hashes |
 //! | n | number of write commands so far |
-//! | 1 | sum of: 1 = the limits follow, 2 = the membership follows, 4 = the users follow, 8 = the level follows, 16 = the scripts follow, 32 = the last changes follow, 64 = an import follows, 128 = the group follows |
+//! | 1 | sum of: 1 = the limits follow, 2 = the membership follows, 4 = the users follow, 8 = the format level follows, 16 = the scripts follow, 32 = the last changes follow, 64 = an import or the migrations follow, 128 = the group follows |
 //! | 8 times n | the limits, in the order of [`StateLimits`]; missing before the founding entry |
 //! | n length, bytes | the membership ([`Membership::to_bytes`]); missing while the members are the founding ones |
 //! | n length, bytes | the users (`users/snapshot.rs`); missing until the first change |
-//! | n | the level ([`crate::cluster::versions`]); missing while it is 1 |
+//! | n | the format level ([`crate::cluster::versions`]); missing while it is 1 |
 //! | n length, bytes | the scripts ([`quorate_keyspace::scripts::Scripts::to_bytes`]); missing if there are none |
-//! | n length, bytes | the import that is open (`import.rs`), from level 11 on all moves (`migrations.rs`); missing if there is none |
-//! | 1, 1 | the number of this group, and of all groups; missing if there is only one |
+//! | n length, bytes | below level 11 the open import (`import.rs`), from level 11 on all migrations (`migrations/encoding.rs`); missing if there is none |
+//! | 1, 1 | the number of this group, and of all groups; missing without sharding |
 //! | n, n, 1 | the archive, in the order of [`ArchiveMark`]; missing below level 12 |
-//! | n | number of parts of the last changes; missing below level 7 |
+//! | n | number of parts of the last changes; missing below level 9 |
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
-//! Then follow all gateway sessions, all client sessions with their replies, all databases from which keys
-//! were removed, the last changes in their order, and all keys, each in any order:
+//! The head is followed by all gateway sessions, all client sessions with their replies, all databases from
+//! which keys were removed, the last changes in their order, and all keys, each in any order:
 //!
 //! | record | fields |
 //! |---|---|
 //! | gateway session | key: n index, n ordinal; n node id; 8 boot nonce; n opening; n deadline in ms; n last sequence |
-//! | client session | key: n index, n ordinal; n length, name of its user (empty for the default user; missing if the head has no users); n lifetime in ms; n deadline in ms; n acknowledged; n last command that was refused for good (missing below level 10); n number of replies |
+//! | client session | key: n index, n ordinal; n length, name of its user (empty for the default user; missing if the head has no users); n TTL in ms; n deadline in ms; n acknowledged; n last command whose refusal is final (missing below level 10); n number of replies |
 //! | its replies, ascending | n sequence minus the previous one (or minus *acknowledged*); 4 checksum of the command; n length, reply ([`quorate_keyspace::Reply::encode`]) |
-//! | database | 1 number; n last write command that emptied it; n number of shards from which keys were removed; for each: n number of the shard minus the previous one, n highest version of a removed key |
+//! | database | 1 number; n last write command that emptied it; n number of key tables from which keys were removed; for each: n number of the key table minus the previous one, n highest version of a removed key |
 //! | changes | n length, a part of the last changes ([`quorate_keyspace::history::Chunk::encode`]) |
 //! | key | 1 number of the database, plus 16 if it expires, plus 32 times the type; n version; n deadline in ms if it expires; n length, key; n length, value |
 //!
-//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list. [`quorate_keyspace::Collection`] describes the values of the last four.
+//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list. [`quorate_keyspace::Collection`] describes
+//! the values of the last four.
 
 mod blocks;
 mod cursor;
@@ -76,7 +78,8 @@ use crate::machine::migrations::Migrations;
 use crate::machine::session::GatewaySession;
 use crate::machine::users::Users;
 
-/// The version of the format. The next one is 3, because programs before the first format used 2.
+/// The version of the format. The next version must be 3, because binaries from before the first format used
+/// 2.
 pub const MACHINE_SNAPSHOT_FORMAT: u64 = 1;
 const HAS_LIMITS: u8 = 1;
 const HAS_MEMBERSHIP: u8 = 2;
@@ -94,7 +97,7 @@ const HAS_DEADLINE: u8 = 16;
 /// The number of the type begins at this bit of the same byte.
 const KIND_SHIFT: u32 = 5;
 
-/// Whether clients' sessions know which commands were refused for good.
+/// Whether, at this format level, clients' sessions record their last final refusal.
 fn have_refusals(level: u16) -> bool {
     level >= LEVEL_OF_EXTENDED_SESSIONS
 }
@@ -140,8 +143,8 @@ impl MachineSnapshot {
     }
 
     /// Encodes the state in blocks of [`quorate_storage::snapshot::BLOCK_BYTES_MAX`]. Besides the current
-    /// block, only one session or value is in memory. Each encoded shard is released, so later writes need
-    /// not copy it.
+    /// block, only one session or value is in memory. Each encoded key table is released, so later writes
+    /// need not copy it.
     pub fn blocks(self) -> Blocks {
         Blocks::new(self, quorate_storage::snapshot::BLOCK_BYTES_MAX)
     }

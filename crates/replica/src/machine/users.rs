@@ -49,7 +49,7 @@ pub struct User {
     /// The number of the change that created it or changed it last.
     changed: u64,
     is_on: bool,
-    /// Every password is right.
+    /// Any password is accepted.
     needs_no_password: bool,
     /// Hashes, as text that begins with `$`.
     passwords: Vec<Arc<str>>,
@@ -64,7 +64,7 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller(Option<Arc<Login>>);
 
-/// See [`Caller`].
+/// The content of a [`Caller`]: the user, and what was known when the command was checked.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Login {
     /// The name; empty for the owner of the server, who may do everything.
@@ -93,7 +93,7 @@ pub struct Action<'a> {
     pub has_patterns: bool,
 }
 
-/// The writes that are no commands on keys. The server has them in its table of commands, with the same categories.
+/// The writes that are not commands on keys. The server's command table lists them with the same categories.
 #[allow(missing_docs, reason = "the names say it")]
 impl Action<'static> {
     pub const OPEN_SESSION: Self = Self::of("session|open", SESSION);
@@ -115,14 +115,14 @@ impl Action<'static> {
 const SESSION: Categories = Categories::WRITE.and(Categories::FAST);
 const ADMIN: Categories = Categories::ADMIN.and(Categories::SLOW).and(Categories::DANGEROUS);
 
-/// A change to the users, as it stands in the log.
+/// A change to the users, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserChange {
     /// Creates or changes a user.
     Set {
         /// Its name.
         name: Bytes,
-        /// See [`Users::check`].
+        /// The rules of `ACL SETUSER`, which [`Users::check`] validates.
         rules: Vec<Bytes>,
         /// This is the first user: the default user can no longer log in. Does nothing if any user was ever changed.
         is_first: bool,
@@ -131,7 +131,8 @@ pub enum UserChange {
     Delete(Vec<Bytes>),
 }
 
-/// What a user lacks for a command. Of several selectors, the one that comes farthest counts.
+/// The permission that a user lacks for a command. With several selectors, the selector that passes the most
+/// checks decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lacks {
     /// The permission for the command.
@@ -193,7 +194,8 @@ impl Users {
     /// Finds out whether these rules can be applied now.
     ///
     /// # Errors
-    /// The number of the first wrong rule, and what is wrong. Beyond the last rule: all of them together are.
+    /// The number of the first wrong rule, and what is wrong. A number beyond the last rule means that the
+    /// name is wrong, or that the rules together exceed a limit.
     pub fn check(&self, name: &[u8], rules: &[impl AsRef<[u8]>]) -> Result<(), (usize, RuleError)> {
         self.changed(name, rules).map(|_| ())
     }
@@ -203,7 +205,7 @@ impl Users {
         if name.is_empty() || name.len() > USER_NAME_BYTES_MAX || rules::has_spaces(name) {
             return all(RuleError::Name);
         }
-        // Applying the rules takes time by the square of their number.
+        // The time to apply the rules is quadratic in their number.
         if rules.iter().map(|rule| rule.as_ref().len()).sum::<usize>() > USER_BYTES_MAX {
             return all(RuleError::TooLong);
         }
@@ -244,8 +246,8 @@ impl Users {
         true
     }
 
-    /// Whether the login of this caller is still valid, and `allows` says that the user may do what it wants to do. Does not
-    /// ask if nothing has changed since the command was checked.
+    /// Whether the caller's login is still valid, and `allows` permits the command. Does not call `allows` if
+    /// the user has not changed since the command was checked.
     pub fn still_allow(&self, caller: &Caller, allows: impl FnOnce(&User) -> bool) -> bool {
         let Login { user, checked, password } = caller.login();
         if user.is_empty() {
@@ -266,20 +268,20 @@ impl Caller {
         Self(Some(Arc::new(Login { user: Arc::default(), checked: 0, password: 0 })))
     }
 
-    /// See [`Login`].
+    /// The caller with this login.
     pub fn new(login: Login) -> Self {
         let is_first = login == **FIRST;
         Self((!is_first).then(|| Arc::new(login)))
     }
 
-    /// The same user. The replica checks the permissions.
+    /// This caller with its check reset, so that the replica checks the permissions itself.
     #[must_use]
     pub fn unchecked(&self) -> Self {
         let Login { user, password, .. } = self.login();
         Self::new(Login { user: Arc::clone(user), checked: 0, password: *password })
     }
 
-    /// Who it is.
+    /// The user and password of this caller.
     pub fn login(&self) -> &Login {
         self.0.as_ref().unwrap_or(&FIRST)
     }
@@ -316,7 +318,7 @@ impl User {
         self.is_on
     }
 
-    /// Whether every password is right.
+    /// Whether any password is accepted.
     pub fn needs_no_password(&self) -> bool {
         self.needs_no_password
     }
@@ -341,7 +343,7 @@ impl User {
     /// Whether the user may run this command with these keys.
     ///
     /// # Errors
-    /// What it lacks.
+    /// The permission that the user lacks.
     pub fn check(&self, action: &Action<'_>, keys: &[(&[u8], Access)]) -> Result<(), Lacks> {
         let mut lacks = Lacks::Command;
         for selector in std::iter::once(&self.root).chain(&self.selectors) {
@@ -386,10 +388,10 @@ impl User {
         self.check(&action, &[]).is_ok()
     }
 
-    /// The same for a command on keys.
+    /// Checks that the user may run a command on keys.
     ///
     /// # Errors
-    /// What it lacks.
+    /// The permission that the user lacks.
     pub fn check_call(&self, call: &Call) -> Result<(), Lacks> {
         if self.may_do_everything() { Ok(()) } else { self.check_command(call.spec, &call.arguments()) }
     }

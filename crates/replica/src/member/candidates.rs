@@ -15,15 +15,15 @@ const CANDIDATE_MS: u64 = 5_000;
 /// A server that waits to be added or rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Its data folder.
+    /// Its data directory.
     pub(crate) incarnation: Incarnation,
-    /// Its address for other servers, as it says.
+    /// Its address for other servers, according to itself.
     pub(crate) address: Box<str>,
     /// When it last sent a message, in milliseconds of uptime.
     pub(crate) heard_ms: u64,
 }
 
-/// See the module.
+/// The servers that have recently announced that they want to become members.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     by_id: BTreeMap<NodeId, Candidate>,

@@ -14,7 +14,7 @@ use crate::wire::{DiskRoom, ServiceMessage};
 
 /// Milliseconds after which a server repeats that its disk is full.
 const TELL_AGAIN_MS: u64 = 1_000;
-/// Milliseconds for which such a message is valid. The server may have stopped since.
+/// Milliseconds for which the report of a full disk is valid. The server may have stopped since.
 const BELIEVED_MS: u64 = 3_000;
 /// The most bytes of committed entries that may be missing on the leader's own disk, which is not needed for
 /// a majority. With more, it proposes nothing.
@@ -22,25 +22,26 @@ const BEHIND_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of log entries that may wait for free space on the disk of a follower before it refuses new writes. The
 /// leader stops sending at 8 MiB, so that the follower can still answer the writes that it has accepted.
 const HELD_BYTES_MAX: u64 = 4 << 20;
-/// Divisor: this part of `--disk-reserve` is left for deletes, even if no other majority is alive.
+/// This fraction (1/n) of `--disk-reserve` is left for deletes, even if no other majority is alive.
 const RESERVE_FOR_DELETES: u64 = 4;
-/// A server that has been silent for this many milliseconds does not return soon.
+/// A server that has been silent for this many milliseconds is not expected back soon.
 const GONE_MS: u64 = 10_000;
 
 const _: () = assert!(TELL_AGAIN_MS < BELIEVED_MS);
 
-/// Whether a majority may use this disk if it must. A server whose log has no room says that nothing is free.
+/// Whether a majority may use this disk if there is no other choice. A server whose log has no room reports 0
+/// free bytes.
 fn is_usable(room: &DiskRoom) -> bool {
     !room.is_short || room.free_bytes > room.reserve_bytes / RESERVE_FOR_DELETES
 }
 
-/// See the module.
+/// The free space on this server's disk, and the full disks of other servers.
 #[derive(Debug)]
 pub(crate) struct Disks {
     pub(crate) own: DiskRoom,
-    /// The log has no room on it.
+    /// This server's disk has no room for the log.
     is_held: bool,
-    /// Bytes of log entries that wait for free space on it.
+    /// Bytes of log entries that wait for free space on this server's disk.
     pub(crate) held_bytes: u64,
     /// When the others were last told that this disk is full; `None` if they know that it is not.
     told_ms: Option<u64>,
@@ -68,7 +69,7 @@ impl Disks {
     }
 
     /// The full disk that forbids `leader` to accept writes that add data: its own, or one that is needed for
-    /// a majority. `is_gone`: a server that does not return soon.
+    /// a majority. `is_gone` says whether a server is not expected back soon.
     pub(super) fn shortage(
         &self,
         id: NodeId,
@@ -98,8 +99,8 @@ impl Disks {
 }
 
 impl Member {
-    /// The refusal of a new write, without the way through the log. A write of a client session must take
-    /// that way: an earlier attempt may be in progress, and both must get the same answer.
+    /// Refuses a new write at once, without a log entry. A write of a client's session must go through the
+    /// log instead: an earlier attempt may be in progress, and both attempts must get the same answer.
     pub(super) fn refusal(&self, write: &LoggedWrite) -> Option<Reply> {
         let LoggedWrite::Plain(command) = write else { return None };
         // A follower that falls behind may soon be unable to see the results of new writes.
@@ -157,13 +158,14 @@ impl Member {
         }
     }
 
-    /// Whether a server has too little space, as far as this one knows.
+    /// Whether the server `id` has too little space, as far as this server knows.
     pub(super) fn is_disk_short(&self, id: NodeId) -> bool {
         let is_own = id == self.group.node().id();
         if is_own { self.disks.own.is_short } else { self.disks.others.contains_key(&id) }
     }
 
-    /// Whether a majority may use this server's disk if it must, as far as this one knows.
+    /// Whether a majority may use the disk of the server `id` if there is no other choice, as far as this
+    /// server knows.
     pub(super) fn is_disk_usable(&self, id: NodeId) -> bool {
         if id == self.group.node().id() {
             !self.disks.is_held && is_usable(&self.disks.own)
@@ -172,7 +174,7 @@ impl Member {
         }
     }
 
-    /// Whether this leader has not heard the server for so long that it does not return soon.
+    /// Whether this leader has not heard from the server for so long that it is not expected back soon.
     pub(super) fn is_gone(&self, id: NodeId) -> bool {
         self.group.is_leader()
             && id != self.group.node().id()
@@ -191,7 +193,8 @@ impl Member {
         self.tell_disk(out);
     }
 
-    /// Another server has connected. Perhaps it has just started: if it leads before it knows of a full disk, it may hand over to this server.
+    /// Reports a full disk again, because another server has connected. That server may have just started. If
+    /// it became leader without knowing of the full disk, it could hand leadership to this server.
     pub(crate) fn tell_disk_again(&mut self) {
         self.disks.told_ms = None;
     }

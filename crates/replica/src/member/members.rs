@@ -228,7 +228,7 @@ impl Member {
         self.group.node().ticks().saturating_sub(heard_tick).saturating_mul(TICK_MS)
     }
 
-    /// Whether this leader has heard the server lately.
+    /// Whether this leader has heard from the server recently.
     pub(crate) fn is_connected(&self, id: NodeId) -> bool {
         self.silent_ms(self.progress_of(id)) <= SILENT_MS
     }
@@ -253,7 +253,7 @@ impl Member {
         }
     }
 
-    /// Whether a follower has all entries that were committed [`LAG_MS`] ago. One with index 0 has not
+    /// Whether a follower has all entries that were committed [`LAG_MS`] ago. A follower with index 0 has not
     /// answered this leader yet.
     pub(super) fn keeps_up(&self, progress: &Progress) -> bool {
         progress.match_index() >= self.followers.committed_before() && progress.match_index() > Index::ZERO

@@ -1,5 +1,6 @@
-//! Refuses values that no healthy server sends. Connections between servers are authenticated, but bad memory or a bug in
-//! one server must not spoil the others: a term, a clock or an entry that they accept stays in their data for good.
+//! Refuses values that no healthy server sends. Connections between servers are authenticated, but faulty
+//! memory or a bug in one server must not damage the others: a term, a time or an entry that they accept
+//! stays in their data permanently.
 
 use std::collections::BTreeSet;
 

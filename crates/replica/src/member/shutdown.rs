@@ -75,7 +75,7 @@ impl Member {
                 }
                 None => HandedOver::Never,
             },
-            // The successor is being elected, or no server can be.
+            // The successor is being elected, or no election is possible.
             None if has_led => HandedOver::NotYet,
             None => HandedOver::Yes,
         }

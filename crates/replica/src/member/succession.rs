@@ -1,5 +1,8 @@
-//! Which server should lead. A leader that stops chooses the fittest server, and one that another server could replace with
-//! advantage hands over: because its disk is full or hangs, or because it cannot reach a server that the other one reaches.
+//! Chooses which server should lead.
+//!
+//! A leader that shuts down hands over to the fittest server. A running leader also hands over if another
+//! server would lead better. That is the case if the leader's disk is full or hangs, or if the other server
+//! reaches a voter that the leader cannot reach.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,30 +17,31 @@ use crate::wire::DiskRoom;
 const BELIEVED_MS: u64 = 3_000;
 /// Milliseconds for which a leader's disk may be full or hang before the leader hands over.
 const HAND_OVER_AFTER_MS: u64 = 1_000;
-/// The same if it does not reach a server that another one reaches. Longer, because it takes the other one some seconds to
-/// notice that a server has lost power.
+/// Milliseconds until a leader hands over because another server reaches a voter that the leader does not.
+/// Longer than for a disk, because the other server needs some seconds to notice that a voter has lost power.
 const UNREACHED_MS: u64 = 10_000;
-/// A leader without a better one for this many milliseconds has no such problem any more.
+/// A leader that has led for this many milliseconds and sees no better leader resets [`Succession::returns`].
 const SETTLED_MS: u64 = 60_000;
-/// After this many returns, the time does not grow any more: it is an hour.
+/// The wait before a handover doubles at most this many times, to about 43 minutes.
 const RETURNS_MAX: u32 = 8;
-/// Milliseconds until it tries again, if no other server took over.
+/// Milliseconds until the leader tries another handover, if no server took over.
 const HAND_OVER_AGAIN_MS: u64 = 5_000;
 
 /// Milliseconds between two looks for a better leader.
 const LOOK_EVERY_MS: u64 = 100;
 
-/// See the module.
+/// What a leader knows about possible successors, and the state of its handover.
 #[derive(Debug, Default)]
 pub(super) struct Succession {
-    /// What the others have said about themselves, and when.
+    /// The latest report of each other voter, and when it arrived.
     reports: BTreeMap<NodeId, (PeerReport, u64)>,
-    /// The reason why this leader is about to hand over, and when it does.
+    /// Why this leader is about to hand over, and when it will.
     hand_over: Option<(Advantage, u64)>,
     /// Servers that were asked to lead instead, and did not take over. The others are asked first.
     asked: BTreeSet<NodeId>,
-    /// How often this server has handed over because of [`Advantage::Reach`], and saw the same reason again when it led later.
-    /// Each time, it waits twice as long: the others may not hear that server either.
+    /// How often this server has handed over because of [`Advantage::Reach`], and saw the same reason again
+    /// when it led later. The wait doubles each time, because the other servers may not hear the unreachable
+    /// voter either.
     returns: u32,
 }
 
@@ -48,7 +52,7 @@ pub(crate) enum Advantage {
     Reach,
 }
 
-/// How well a server could lead. The first difference decides.
+/// How well a server could lead. The fields are compared in order, and the first difference decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     has_caught_up: bool,
@@ -56,14 +60,14 @@ struct Fitness {
     has_room: bool,
     /// The other voters that it reaches. Those with a full disk do not count: they cannot follow a new leader.
     reached: usize,
-    /// A leader with a slow disk commits nothing without all servers of a majority.
+    /// A leader with a slow disk can commit quickly only if its followers alone form a majority.
     has_quick_disk: bool,
     match_index: Index,
     id: Reverse<NodeId>,
 }
 
 impl Member {
-    /// Another server has said something about itself.
+    /// Stores the status report of another server.
     pub(crate) fn reported(&mut self, report: PeerReport) {
         self.group.note_memory_left(report.node, report.memory_left_bytes);
         if self.group.node().voters().contains(&report.node) {
@@ -72,7 +76,7 @@ impl Member {
         }
     }
 
-    /// What this voter has said last, however long ago.
+    /// The latest report of this voter, however old it is.
     pub(super) fn latest_report(&self, id: NodeId) -> Option<&PeerReport> {
         self.succession.reports.get(&id).map(|(report, _)| report)
     }
@@ -91,7 +95,7 @@ impl Member {
         let current = current.filter(|(_, at_ms)| self.group.uptime_ms - at_ms < BELIEVED_MS);
         match current.and_then(|(report, _)| report.reaches.as_ref()) {
             Some(reaches) => reaches.contains(&to),
-            // An older program does not say it.
+            // Older versions do not report which servers they reach.
             None => self.is_connected(to),
         }
     }
@@ -111,7 +115,7 @@ impl Member {
         }
     }
 
-    /// Of the voters that are alive and for which `is_fit` is true, the fittest.
+    /// The fittest of the voters that are alive and for which `is_fit` is true.
     pub(super) fn successor(&self, is_fit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let node = self.group.node();
         let is_fit = |id: &NodeId| *id != node.id() && self.can_take_over(*id) && is_fit(*id);

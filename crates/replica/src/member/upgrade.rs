@@ -1,4 +1,4 @@
-//! Raises the level of the cluster ([`crate::cluster::versions`]) when the operator asks.
+//! Raises the format level of the cluster ([`crate::cluster::versions`]) when the operator asks.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use crate::event::Outbox;
 use crate::machine::entry;
 
 impl Member {
-    /// Raises the level to `level`, the newest one that all members support. Nothing may be unknown about a member: it
-    /// could not come back if its program is too old.
+    /// Raises the format level to `level`, the newest one that all members support. The version of every
+    /// member must be known, because a member with a binary that is too old could not rejoin.
     pub(super) fn finish_upgrade(
         &mut self,
         level: Option<u16>,
@@ -37,7 +37,7 @@ impl Member {
                      upgrade next{servers}`"
                 )));
             }
-            // Two programs have called themselves 0.2.0.
+            // Two binaries with different format levels both have the version number 0.2.0.
             if their_level != 0 && their_level != self.group.level_max {
                 return Err(ReplyError::MembersRefused(format!(
                     "server {id} and the leader both run quorate {own}, but their programs support the levels {their_level} and {}: \

@@ -27,27 +27,27 @@ pub enum Cause {
     NoAnswer,
     /// The cluster has no member with this id.
     NotAdded,
-    /// The cluster knows this id with another data folder.
+    /// The cluster knows this id with another data directory.
     OtherFolder {
-        /// The incarnation of that folder.
+        /// The incarnation of that directory.
         known: Incarnation,
-        /// That of this server's folder.
+        /// The incarnation of this server's data directory.
         own: Incarnation,
     },
-    /// A cluster has accepted this server, which joins as soon as it has stored that.
+    /// A cluster has accepted this server. It joins as soon as it has stored its new identity.
     Accepted,
-    /// The data folder is an old copy.
+    /// The data directory is an old copy.
     OldCopy {
-        /// The server that knows a later boot of this folder.
+        /// The server that knows a later boot of this directory.
         known_by: NodeId,
         /// The number of that boot.
         known: u64,
-        /// The number of this one.
+        /// The number of the current boot.
         own: u64,
     },
-    /// The data folder was restored from a backup, so it can only start a new cluster.
+    /// The data directory was restored from a backup, so it can only start a new cluster.
     Restored {
-        /// The settings with which it does that.
+        /// The settings with which the server starts a new cluster.
         advice: Box<str>,
     },
     /// The cluster has removed this server.
@@ -109,7 +109,8 @@ impl Replica {
         Exclusion { node, cause, command }
     }
 
-    /// The address for clients of another server. This one does not know the users of the cluster, so no one could log in.
+    /// The client address of another server, for suggested commands. This server does not know the users of
+    /// the cluster, so the operator could not log in here.
     fn member_to_ask(&self) -> Box<str> {
         let is_usable = |greeted: &Greeted| {
             greeted.node != self.config.id

@@ -1,4 +1,62 @@
 //! How a server becomes a member: it founds a cluster together with others, or a running cluster accepts it.
+//!
+//! # Stages
+//!
+//! The boxes are the variants of `Stage`. The labels on the arrows are the messages that cause a transition.
+//! A server becomes a member only once its new identity is durable.
+//!
+//! ```text
+//!     empty or restored                         empty directory with --join,
+//!     directory                                 or a directory that was reset
+//!         │                                                 │
+//!         ▼                                                 ▼
+//!   ┌──────────┐      Unknown, Refused, Welcome        ┌─────────┐
+//!   │ Founding │ ────────────────────────────────────▶ │ Joining │ ◀────────────────┐
+//!   └──────────┘                                       └─────────┘                  │
+//!         │ Founding from all founders with                 │ Welcome               │
+//!         │ the same list, or Founded                       │                       │
+//!         ▼                                                 │                       │
+//!   ┌──────────┐                                            │       Welcome for a new
+//!   │  Member  │ ◀──────────────────────────────────────────┘       incarnation: the
+//!   └──────────┘ ◀── directory that belongs to a cluster            directory is reset,
+//!         │                                                         and the process
+//!         │ Outdated; or Removed, and later                         starts again
+//!         ▼ Welcome for a new incarnation                                           │
+//!   ┌──────────┐                                                                    │
+//!   │ Refused  │ ───────────────────────────────────────────────────────────────────┘
+//!   └──────────┘
+//! ```
+//!
+//! A directory that was restored from a backup can only found a cluster. Instead of entering `Joining`, such
+//! a server enters `Refused` and stays there.
+//!
+//! # Messages
+//!
+//! | message | sender → recipient | meaning |
+//! |---|---|---|
+//! | `Founding` | founding server → other founders | The founders that the sender has seen, with their incarnations. |
+//! | `Founded` | member → founder that missed the founding | The cluster is founded with this list. |
+//! | `Announce` | waiting server → all that it reaches; follower → leader | This server wants to become a member. |
+//! | `Unknown` | member → waiting server | No member has the recipient's id. The operator must run `members add`. |
+//! | `Refused` | member → waiting server | The id belongs to another data directory. The operator must run `members rebuild`. |
+//! | `Welcome` | member → waiting server | The latest membership names the recipient with this data directory. |
+//!
+//! `Founding` and `Announce` are repeated every `ANNOUNCE_TICKS`, so any message may be lost. A member
+//! answers a `Founding` from a server that is not a founder with `Unknown`, `Refused` or `Welcome`.
+//! `peer_identity.rs` handles `Outdated` and `Removed`.
+//!
+//! A new server joins like this:
+//!
+//! ```text
+//! new server                    follower                     leader
+//!     │ ── Announce ─────────────▶ │ ── Announce ─────────────▶ │ lists the server as waiting
+//!     │ ◀──────────────── Unknown ─│                            │
+//!     │                            │                            │ ◀── quorate members add
+//!     │                            │ ◀──────── new membership ──│
+//!     │ ── Announce ─────────────▶ │                            │
+//!     │ ◀──────────────── Welcome ─│                            │
+//!     │ stores its identity, and receives the log as a learner  │
+//! ```
 
 use quorate_raft::{Membership, NodeId, Payload, Restored};
 use quorate_storage::{ClusterId, Founder, Identity, Incarnation, Origin};
@@ -21,12 +79,12 @@ pub(super) struct Joining {
 }
 
 impl Replica {
-    /// When the process starts.
+    /// Chooses the first stage when the process starts.
     pub(super) fn enter(&mut self) {
         if self.identity.cluster().is_some() {
             self.become_member();
         } else if self.config.joins || self.peer_boots.has_any() {
-            // Only members store boots, so this folder was reset. If all founders were reset and founded a
+            // Only members store boots, so this directory was reset. If all founders were reset and founded a
             // cluster, it would be another one with the same ids.
             self.join(Cause::NoAnswer);
         } else {
@@ -85,13 +143,13 @@ impl Replica {
         }
     }
 
-    /// Whether another server is a founder, and still a member with the same folder.
+    /// Whether another server is a founder, and still a member with the same directory.
     fn is_founder(&self, id: NodeId, incarnation: Incarnation) -> bool {
         sabotage!(is_founder());
         self.founders().contains(&(id, incarnation)) && self.known_incarnation(id) == Some(incarnation)
     }
 
-    /// Tells a server that wants to become a member whether the cluster knows its id, and with which folder.
+    /// Tells a server that wants to become a member whether the cluster knows its id, and with which directory.
     fn answer_candidate(&mut self, from: NodeId, incarnation: Incarnation) {
         if !matches!(self.stage, Stage::Member(_)) {
             self.dropped_messages += 1;
@@ -111,7 +169,8 @@ impl Replica {
         self.identity.founding.iter().map(|founder| (founder.id, founder.incarnation)).collect()
     }
 
-    /// A server waits to become a member. It announces itself, or another member passes that on to the leader.
+    /// Handles the announcement of a server that waits to become a member. The message comes from that
+    /// server, or from a follower that passes it on to the leader.
     pub(super) fn on_announce(
         &mut self,
         from: NodeId,
@@ -158,7 +217,7 @@ impl Replica {
         self.outbox.actions.store_identity = Some(identity);
     }
 
-    /// A cluster knows this id with another data folder. A server that belongs to a cluster ignores that.
+    /// A cluster knows this id with another data directory. A server that belongs to a cluster ignores that.
     pub(super) fn on_refused(&mut self, refused: Incarnation, known: Incarnation) {
         if refused == self.identity.incarnation && self.identity.cluster().is_none() {
             self.join(Cause::OtherFolder { known, own: refused });
@@ -196,7 +255,7 @@ impl Replica {
         }
     }
 
-    /// The latest membership of a cluster names this folder, or the one that this server would create.
+    /// The latest membership of a cluster names this directory, or the one that this server would create.
     pub(super) fn on_welcome(
         &mut self,
         cluster: Option<ClusterId>,
@@ -285,13 +344,13 @@ impl Replica {
         self.outbox.inform(format!("server {} is a member of cluster {cluster}", self.config.id.get()));
     }
 
-    /// Whether a membership names this server with this data folder.
+    /// Whether a membership names this server with this data directory.
     pub(super) fn is_named_in(&self, membership: &Membership) -> bool {
         incarnation_of(membership, self.config.id) == Some(self.identity.incarnation)
     }
 
     /// The membership before the first one in the log or snapshot. A server that has joined later has no vote
-    /// in it, even if its id was a founder's: that was another folder.
+    /// in it, even if its id was a founder's: that was another directory.
     fn first_membership(&self) -> Membership {
         sabotage!(first_membership(&self.identity));
         let founding = founding_membership(&self.identity.founding);

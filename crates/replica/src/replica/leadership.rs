@@ -1,4 +1,4 @@
-//! Tells the operator which server leads, and when none does. Decides nothing.
+//! Logs for the operator which server leads, and when there is no leader. Decides nothing.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ enum Reported {
     },
 }
 
-/// See the module.
+/// The leader and the connections that the operator's log messages are based on.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     reported: Reported,
@@ -72,7 +72,8 @@ impl Replica {
         let has_majority = node.membership().reached(|id| !is_missing(id));
         let is_news = match reported {
             Reported::Nothing | Reported::Leader(_) => true,
-            // Links may come and go: the loss of the majority is worth a second line, its return is not.
+            // Connections may come and go. The loss of the majority is worth a second line, but its return is
+            // not.
             Reported::NoLeader { has_majority: had_majority } => *had_majority && !has_majority,
         };
         if !is_news {

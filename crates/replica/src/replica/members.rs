@@ -6,7 +6,7 @@ use crate::cluster::members::{MembersAsk, Neighbour};
 use crate::command::Operation;
 
 impl Replica {
-    /// Completes the information that the shell has about the other servers.
+    /// Completes the information that the caller (`quorate-server`) has about the other servers.
     pub(super) fn inform_members(&self, request: &mut Request) {
         let Operation::Members(call) = &mut request.operation else { return };
         if let MembersAsk::FinishUpgrade { level } = &mut call.ask {
@@ -28,7 +28,7 @@ impl Replica {
 
 #[cfg(feature = "sabotage")]
 impl Replica {
-    /// Raises the level if this server leads and all others support a higher one.
+    /// Raises the format level if this server leads and all others support a higher one.
     pub(crate) fn raise_level(&mut self) {
         let level = self.routes.as_ref().and_then(|members| self.level_of_all(members));
         let Some(level) = level.filter(|level| Some(*level) > self.level()) else { return };

@@ -1,4 +1,4 @@
-//! Decides for each message whether its sender is a member with the right data folder, and reacts when other
+//! Decides for each message whether its sender is a member with the right data directory, and reacts when other
 //! servers reject this one. Does not look at the content of the messages.
 
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ impl Replica {
             IdentityMessage::Founding { origin, seen } if !matches!(self.stage, Stage::Member(_)) => {
                 self.on_founding((from, incarnation), origin, seen);
             }
-            // The sender does not know yet that the cluster is founded. Its folder may be a copy from before
+            // The sender does not know yet that the cluster is founded. Its directory may be a copy from before
             // that.
             IdentityMessage::Founding { .. } if self.known_incarnation(from) == Some(incarnation) => {
                 self.screen(envelope);
@@ -100,7 +100,7 @@ impl Replica {
         }
     }
 
-    /// Takes a message only if its sender does not run on an old copy of its data folder.
+    /// Takes a message only if its sender does not run on an old copy of its data directory.
     fn screen(&mut self, envelope: PeerEnvelope) {
         let (from, boot) = (envelope.from, envelope.boot);
         let (stage, founding) = (&self.stage, &self.identity.founding);
@@ -141,7 +141,7 @@ impl Replica {
     /// Handles a message from a server that remembers everything it has promised.
     ///
     /// Some messages count from any such server, because a member that lags must follow a leader that it does
-    /// not know yet ([`is_allowed_from_non_members`]). All others count only from a folder that this server's
+    /// not know yet ([`is_allowed_from_non_members`]). All others count only from a directory that this server's
     /// latest membership names.
     pub(crate) fn take(&mut self, envelope: PeerEnvelope) {
         let PeerEnvelope { from, incarnation, message, .. } = envelope;
@@ -182,7 +182,8 @@ impl Replica {
         self.with_member(|member, out| member.receive(from, message, out));
     }
 
-    /// Whether consensus ignores this answer, because this process has not asked. Perhaps the one before has.
+    /// Whether consensus ignores this answer, because this process has not asked for it. An earlier process
+    /// may have asked.
     #[cfg(feature = "sabotage")]
     fn is_unasked_answer(&self, message: &PeerMessage) -> bool {
         let (PeerMessage::Raft(Message { term, body }), Some(node)) = (message, self.raft()) else {
@@ -212,8 +213,9 @@ impl Replica {
         self.look_for_neighbours();
     }
 
-    /// If the end of the last connection was not noticed, this one may belong to another process. That has forgotten everything, and perhaps
-    /// cannot say it, because it is no member.
+    /// Reports a reconnection to the frontend. If the end of the last connection went unnoticed, the new
+    /// connection may belong to another process. That process has forgotten everything, and may be unable to
+    /// report that, because it is not a member.
     fn meet_again(&mut self, node: NodeId) {
         sabotage!(meet_again());
         if self.neighbours.contains_key(&node) {
@@ -227,7 +229,8 @@ impl Replica {
         self.with_member(|member, out| member.link_down(node, out));
     }
 
-    /// Tells the client side to which members it can talk. Called after everything that can change them, and at every tick.
+    /// Tells the frontend which members it can talk to. Called after everything that can change them, and at
+    /// every tick.
     pub(super) fn look_for_neighbours(&mut self) {
         let can_talk = |id: &NodeId| {
             let version = self.outbox.protocols.get(id);
@@ -253,7 +256,7 @@ impl Replica {
         self.outbox.actions.heard.extend(heard.chain(new.map(|(id, _)| Heard::Connected(*id, boot))));
     }
 
-    /// Tells all members that this boot runs, so that each of them can recognize older copies of the folder.
+    /// Tells all members that this boot runs, so that each of them can recognize older copies of the directory.
     /// A follower talks only to the leader otherwise, and the leader may be down when such a copy starts.
     pub(super) fn tell_started(&mut self) {
         let Some(node) = self.raft() else { return };
@@ -262,20 +265,20 @@ impl Replica {
         }
     }
 
-    /// The incarnation of a member's data folder, according to this server's latest membership.
+    /// The incarnation of a member's data directory, according to this server's latest membership.
     pub(super) fn known_incarnation(&self, id: NodeId) -> Option<Incarnation> {
         incarnation_of(self.raft()?.membership(), id)
     }
 
-    /// Another server knows a later boot of this folder, so the folder lacks votes and acknowledgements.
+    /// Another server knows a later boot of this directory, so the directory lacks votes and acknowledgements.
     fn on_outdated(&mut self, from: NodeId, refused: Boot, known: Boot) {
-        // The message may be meant for an earlier process, or for one on another copy of the folder.
+        // The message may be meant for an earlier process, or for one on another copy of the directory.
         if refused == self.outbox.boot {
             self.leave(Cause::OldCopy { known_by: from, known: known.number, own: refused.number });
         }
     }
 
-    /// A server that is not a member sends messages as if it were one.
+    /// Tells a server that it is not a member, because it sends messages as if it were one.
     fn tell_removed(&mut self, to: NodeId, incarnation: Incarnation) {
         let Some(node) = self.raft() else { return };
         if !node.is_change_pending() {
@@ -354,8 +357,8 @@ impl Replica {
         self.removal = None;
     }
 
-    /// Stops to take part, refuses all waiting requests, and waits until the cluster accepts this server with
-    /// a new folder.
+    /// Stops taking part, refuses all waiting requests, and waits until the cluster accepts this server with
+    /// a new directory.
     fn leave(&mut self, cause: Cause) {
         let why = self.exclusion(cause);
         let Stage::Member(member) = &mut self.stage else { return };
@@ -366,7 +369,7 @@ impl Replica {
     }
 }
 
-/// Whether a message counts. `is_named`: the latest membership names its sender with the same folder.
+/// Whether a message counts. `is_named`: the latest membership names its sender with the same directory.
 fn counts(message: &PeerMessage, is_named: bool) -> bool {
     sabotage!(counts());
     is_named || is_allowed_from_non_members(message)

@@ -1,4 +1,4 @@
-//! Tells the shell which servers to connect to. Does not know the connections.
+//! Tells the caller (`quorate-server`) which servers to connect to. Does not know the connections.
 
 use quorate_raft::{Membership, NodeId};
 use quorate_storage::Incarnation;
@@ -9,8 +9,8 @@ use crate::cluster::versions::Greeted;
 use crate::machine::Machine;
 
 impl Replica {
-    /// Tells the shell the other members when they change. Before this server is a member, the shell connects
-    /// to the servers in its settings.
+    /// Reports the other members to the caller when they change. Before this server is a member, the caller
+    /// connects to the servers in its settings.
     pub(super) fn tell_routes(&mut self) {
         let Some(node) = self.raft() else { return };
         // The index is not enough: another entry may have replaced this one at the same index.
@@ -38,17 +38,17 @@ impl Replica {
         }
     }
 
-    /// The program of another server, if it is known.
+    /// The greeting of another server, with the version of its binary, if it has connected.
     pub fn program(&self, node: NodeId) -> Option<&Greeted> {
         self.programs.of(node)
     }
 
-    /// The level at which the cluster works. `None` until this server is a member.
+    /// The format level at which the cluster works. `None` until this server is a member.
     pub fn level(&self) -> Option<u16> {
         self.machine().map(Machine::level)
     }
 
-    /// The newest level that all these members support. `None` if a program is not known.
+    /// The newest format level that all these members support. `None` if the version of a member is unknown.
     pub(super) fn level_of_all(&self, membership: &Membership) -> Option<u16> {
         let others = membership.others(self.config.id).into_iter();
         self.programs.level(others.map(|id| (id, incarnation_of(membership, id))))

@@ -1,7 +1,7 @@
-//! Detects servers that run on an old copy of their data folder. Such a server has forgotten votes and
+//! Detects servers that run on an old copy of their data directory. Such a server has forgotten votes and
 //! acknowledgements, so no message from it may count. Does not look at what the messages say.
 //!
-//! Every start of a process on a data folder is a *boot* with a number and a random nonce. For each folder,
+//! Every start of a process on a data directory is a *boot* with a number and a random nonce. For each directory,
 //! this server stores the latest boot that it knows ([`KnownBoots`]), and it accepts messages only from that
 //! boot. It accepts a new boot only if the process answers at the member's address and can name the nonce of
 //! the boot known so far. That rejects both kinds of copies:
@@ -9,6 +9,17 @@
 //! - A copy that was made before the known boot cannot name its nonce.
 //! - A copy that was made while the original runs, and was started elsewhere, never gets the question: the
 //!   original does.
+//!
+//! After a restart, the exchange is:
+//!
+//! ```text
+//! restarted server                                  this server
+//!     │ ── any message, from an unknown boot ─────────▶ │ drops the message
+//!     │ ◀────────── Introduce, to the member's address ─│
+//!     │ ── Introduction, with the earlier nonces ─────▶ │ known nonce included: stores the boot,
+//!     │                                                 │ and then accepts its messages
+//!     │ ◀─────────────────────────────────── Outdated ──│ known nonce missing
+//! ```
 
 use std::collections::BTreeMap;
 
@@ -22,7 +33,7 @@ use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, fields_bytes};
 const WAITING_MESSAGES_MAX: usize = 1_024;
 /// Their total size; a single message may be larger.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// Boots that do not answer at their member's address, and for which this server remembers since when.
+/// The most boots that are tracked because they do not answer at their member's address.
 const UNPROVEN_MAX: usize = 64;
 /// Ticks after which the operator is told about such a boot. A restarted server proves its boot within
 /// milliseconds.
@@ -32,7 +43,7 @@ const UNPROVEN_TICKS_MAX: u64 = 500;
 #[derive(Debug, Default)]
 pub(crate) struct PeerBoots {
     stored: KnownBoots,
-    /// On its way to the disk.
+    /// The boots that are being written to disk.
     storing: Option<KnownBoots>,
     waiting: Vec<PeerEnvelope>,
     waiting_bytes: usize,
@@ -53,9 +64,9 @@ pub(crate) enum Screening {
         /// The sender has not answered for a long time: tell the operator, once.
         is_suspicious: bool,
     },
-    /// It is dropped: its sender runs on an old copy of its folder.
+    /// It is dropped: its sender runs on an old copy of its directory.
     Outdated {
-        /// The latest boot of that folder.
+        /// The latest boot of that directory.
         known: Boot,
     },
 }
@@ -75,7 +86,7 @@ impl PeerBoots {
         self.storing.as_ref().unwrap_or(&self.stored)
     }
 
-    /// Decides about a message from a server of this cluster. If there are too many folders to remember, one
+    /// Decides about a message from a server of this cluster. If there are too many directories to remember, one
     /// for which `is_needed` is false makes room.
     pub(super) fn screen(
         &mut self,
@@ -142,7 +153,8 @@ impl PeerBoots {
         is_suspicious
     }
 
-    /// The boots on their way to the disk are stored. Returns the messages that waited for this, in order.
+    /// Called when the boots that were being written are durable. Returns the messages that waited for this,
+    /// in order.
     pub(super) fn stored_now(&mut self) -> Vec<PeerEnvelope> {
         if let Some(stored) = self.storing.take() {
             self.stored = stored;

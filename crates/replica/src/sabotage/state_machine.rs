@@ -22,7 +22,7 @@ use crate::machine::{ApplyObserver, Batch, Machine};
 
 // --- sessions ---
 
-/// A repeated command does not get the reply of the first time.
+/// A retry does not get the reply of the first attempt.
 pub(crate) fn admit_client(
     sessions: &Sessions,
     key: SessionKey,
@@ -50,12 +50,12 @@ pub(crate) fn record_client(
         .then(|| correctly(|| sessions.record_client(key, number, &early, now_ms, limits)))
 }
 
-/// Keys expire although an import may still prolong their lives.
+/// Keys expire although an import may still extend their TTL.
 pub(crate) fn set_import(machine: &mut Machine, import: &Option<Import>) -> Option<()> {
     is_on("expiry-during-import").then(|| machine.import.clone_from(import))
 }
 
-/// The same for a move.
+/// Keys expire although a migration may still extend their TTL.
 pub(crate) fn set_moves(machine: &mut Machine, moves: &Migrations) -> Option<()> {
     is_on("expiry-during-import").then(|| machine.moves.clone_from(moves))
 }
@@ -82,17 +82,17 @@ pub(crate) fn may_copy_user() -> Option<bool> {
     is_on("user-of-old-run").then_some(true)
 }
 
-/// A first step that comes late begins a second move of the same old server.
+/// A late first step begins a second migration of the same source.
 pub(crate) fn has_move_of() -> Option<bool> {
     is_on("begun-twice").then_some(false)
 }
 
-/// A move is forgotten when other moves have taken its databases.
+/// A migration is forgotten when other migrations have taken its databases.
 pub(crate) fn moves_without_databases_max() -> Option<usize> {
     is_on("move-forgotten").then_some(0)
 }
 
-/// A command can still run after another copy of it was refused.
+/// A command can still run after a duplicate of it was refused.
 pub(crate) fn refuse_copies() -> Option<()> {
     is_on("refusal-not-final").then_some(())
 }
@@ -231,7 +231,7 @@ pub(crate) fn run(
         return read_again(machine, batch, caller, command, limits);
     }
     if is_on("script-budget-of-server") && command.runs_script() {
-        // Its seed stands for the server.
+        // The server's seed identifies the server.
         let work_max = if SERVER.get().is_multiple_of(2) { 10 } else { WORK_MAX };
         let limits = machine.read_limits();
         let context = Context::new(limits, machine.now_ms(), batch.next_seed()).within(work_max);
@@ -312,7 +312,7 @@ pub(crate) fn is_allowed() -> Option<bool> {
     is_on("write-without-permission").then_some(true)
 }
 
-/// The same for reads.
+/// Reads run although the permissions have changed since they were checked.
 pub(crate) fn may_read() -> Option<bool> {
     is_on("read-without-permission").then_some(true)
 }

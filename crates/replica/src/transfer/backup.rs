@@ -93,14 +93,15 @@ pub enum BackupCall {
 pub struct LogPiece {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The replicated time in milliseconds. If the piece is complete, everything that was acknowledged before this time is in it, or
-    /// in those before.
+    /// The replicated time in milliseconds. If the piece is complete, every write that was acknowledged
+    /// before this time is in this piece or in an earlier one.
     pub clock_ms: u64,
     /// The position of the last entry, or that before the piece if it has none.
     pub last: Position,
-    /// The digest of the state after the last entry, if the piece is complete: if nothing more was applied.
+    /// The digest of the state after the last entry, if the piece is complete, which means that no later
+    /// entry is applied.
     pub digest: Option<u64>,
-    /// As [`quorate_storage::entry_bytes`] lays them out.
+    /// The entries, encoded by [`quorate_storage::entry_bytes`].
     pub entries: Vec<u8>,
 }
 
@@ -168,7 +169,7 @@ pub(crate) struct Backup {
     touched_ms: u64,
 }
 
-/// See the module documentation.
+/// The backups in progress at this server, and the requests that wait to begin.
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     /// Requests that wait for a read index or for an earlier write.

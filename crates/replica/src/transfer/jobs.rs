@@ -16,7 +16,7 @@ use crate::transfer::backup::{BackupJob, BackupNews};
 pub enum SnapshotJob {
     /// Drop this state. It may take gigabytes, and freeing them takes too long for the main loop.
     Forget(Box<Machine>),
-    /// The same for emptied databases.
+    /// Drop these emptied databases, which may also take too long for the main loop.
     Free(Vec<Discarded>),
     /// Write this state as a snapshot. Results: [`SnapshotNews::Taken`], [`SnapshotNews::NotTaken`].
     Take(Box<MachineSnapshot>),
@@ -26,7 +26,7 @@ pub enum SnapshotJob {
     /// Append this piece to the snapshot being received. Results: [`SnapshotNews::Received`], or after the
     /// last piece [`SnapshotNews::Complete`], when the whole snapshot is verified, durable and loaded.
     Store { last: Position, offset: u64, bytes: Bytes },
-    /// Read a piece of at most `length` bytes of an own snapshot for the server `to`. Results:
+    /// Read a piece of at most `length` bytes of a local snapshot for the server `to`. Results:
     /// [`SnapshotNews::Read`], [`SnapshotNews::Damaged`].
     Read { to: NodeId, cluster: ClusterId, last: Position, offset: u64, length: usize },
     /// Close the snapshots that are open for other servers: none has requested a piece for a while.
@@ -49,9 +49,9 @@ pub enum SnapshotNews {
     Complete { last: Position, machine: Box<Machine> },
     /// The size of the whole snapshot and the requested piece; `None` if the snapshot no longer exists.
     Read { to: NodeId, last: Position, offset: u64, piece: Option<(u64, Bytes)> },
-    /// An own snapshot was damaged on the disk, so no piece of it was sent.
+    /// A local snapshot was damaged on the disk, so no piece of it was sent.
     Damaged { to: NodeId, last: Position, offset: u64, why: String },
-    /// The own snapshot of this position could not be written.
+    /// The local snapshot of this position could not be written.
     NotTaken { position: Position, why: String },
     /// The snapshot from another server could not be received, or is invalid.
     Failed { last: Position, why: String },

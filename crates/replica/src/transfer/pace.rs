@@ -1,6 +1,6 @@
-//! How fast a snapshot is requested. Transfers are slow at first, because the sender's clients pay for them.
-//! But if a transfer is so slow that the sender's log no longer reaches back to the snapshot when it is
-//! complete, the follower needs another one, and at the same speed that would end the same way. So each
+//! How fast a snapshot is requested. Transfers are slow at first, because they slow down the sender's
+//! clients. But if a transfer is so slow that the sender's log no longer reaches back to the snapshot when it
+//! is complete, the follower needs another one, and at the same speed that would end the same way. So each
 //! repeated transfer is twice as fast.
 
 use crate::event::TICK_MS;
@@ -12,7 +12,7 @@ const DOUBLINGS_MAX: u32 = 10;
 /// Faster than any network; prevents overflows.
 const BYTES_PER_SECOND_MAX: u64 = 1 << 40;
 
-/// See the module documentation.
+/// The speed limit of a transfer, as a credit of bytes that is refilled at every tick.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     bytes_per_second: u64,

@@ -1,5 +1,6 @@
-//! Which pieces of a snapshot a follower requests. Several are on their way at the same time: if it requested one after another, a
-//! server on another continent would receive a few of them per second, and the leader's log would never reach back to its snapshot.
+//! Which pieces of a snapshot a follower requests. Several pieces are in flight at the same time. With one
+//! request after another, a server on another continent would receive only a few pieces per second, and the
+//! leader's log would never reach back to the snapshot.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,8 @@ use bytes::Bytes;
 
 use super::ASK_AGAIN_MS;
 
-/// Pieces on their way to one server. With pieces of 256 KiB and 0.1 s for each question and its answer, this is as fast as a
-/// transfer is allowed to begin.
+/// The most pieces in flight to one server. With pieces of 256 KiB and a round trip of 0.1 s, this is enough
+/// for the initial speed limit of a transfer.
 pub(super) const PIECES_MAX: usize = 16;
 
 /// A part of a snapshot file.
@@ -37,10 +38,11 @@ pub(super) struct Pieces {
     piece_bytes: u64,
     /// The size of the file; 0 until the first piece has arrived.
     total: u64,
-    /// How many pieces may be requested and not stored. Grows with each piece, so that a slow network is not flooded...
+    /// How many pieces may be requested and not yet stored. Starts small and grows with each piece, so that a
+    /// slow network is not flooded.
     ahead: usize,
-    /// ...up to this. It shrinks when a piece is missing: the network may be too slow, or the sender ignores a request while it
-    /// reads for the previous one, as older versions do.
+    /// The limit for `ahead`. It shrinks when a piece is missing: the network may be too slow, or the sender
+    /// may ignore a request while it reads for the previous one, as older versions do.
     ahead_max: usize,
     /// When a piece was last requested, or has arrived.
     moved_ms: u64,
@@ -114,7 +116,8 @@ impl Pieces {
             self.arrived += length;
             self.asked = self.asked.max(self.arrived);
             if length != self.piece_bytes && self.arrived < total {
-                // The pieces of this sender have another size, so those on their way do not fit.
+                // The pieces of this sender have another size, so the requests in flight have the wrong
+                // offsets.
                 self.piece_bytes = length;
                 self.begin_again(self.arrived);
             }

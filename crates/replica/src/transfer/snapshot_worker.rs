@@ -1,4 +1,4 @@
-//! Executes [`SnapshotJob`]s on the files of a data folder. Each call of [`SnapshotWorker::work`] does a
+//! Executes [`SnapshotJob`]s on the files of a data directory. Each call of [`SnapshotWorker::work`] does a
 //! small part, so other servers do not wait while a large snapshot is written. The caller provides the
 //! thread.
 
@@ -122,15 +122,16 @@ pub enum Worked {
     More,
     /// A job is finished. There may be more.
     Done(SnapshotNews),
-    /// A snapshot from another server is verified and stored, but its state would not fit into memory beside the old one. The process must
-    /// start again, and loads it then. For the cluster, this is a crash before the snapshot was installed.
+    /// A snapshot from another server is verified and stored, but its state would not fit into memory beside
+    /// the current state. The process must restart, and then loads the snapshot. To the cluster, this looks
+    /// like a crash before the snapshot was installed.
     MustRestart,
 }
 
 /// Says whether there is memory for the state of a snapshot of this many bytes.
 type HasRoom = Box<dyn Fn(u64) -> bool + Send>;
 
-/// See the module documentation.
+/// Writes, receives and reads the snapshot files of one data directory, a small part per call.
 pub struct SnapshotWorker {
     disk: Arc<dyn Disk>,
     jobs: VecDeque<SnapshotJob>,
@@ -142,7 +143,7 @@ pub struct SnapshotWorker {
 }
 
 impl SnapshotWorker {
-    /// Works in the data folder on this disk.
+    /// Works in the data directory on this disk.
     pub fn new(disk: Arc<dyn Disk>) -> Self {
         Self {
             disk,
@@ -155,7 +156,8 @@ impl SnapshotWorker {
         }
     }
 
-    /// Asks before it loads a snapshot of this many bytes from another server, see [`Worked::MustRestart`].
+    /// Sets the function that decides whether a snapshot of a given size from another server fits into
+    /// memory. If it does not fit, the result is [`Worked::MustRestart`].
     #[must_use]
     pub fn with_room(self, has_room: impl Fn(u64) -> bool + Send + 'static) -> Self {
         Self { has_room: Box::new(has_room), ..self }
@@ -273,7 +275,7 @@ impl SnapshotWorker {
         };
         match receiver.chunk(offset, piece) {
             Ok(_) if receiver.is_complete() => self.complete(receiver),
-            // Refused twice at the first byte. It may work later, or from another server.
+            // The first block was rejected twice. The transfer may work later, or from another server.
             Err(error @ SnapshotError::Damaged { .. }) if receiver.received() == 0 => {
                 receiver.abandon()?;
                 failed(last, error)
@@ -332,7 +334,8 @@ fn not_taken(position: Position, error: SnapshotError) -> Result<Worked, DiskErr
     Ok(Worked::Done(SnapshotNews::NotTaken { position, why }))
 }
 
-/// The same for a snapshot from another server, which may also be invalid.
+/// Reports that a snapshot from another server is invalid or found the disk full. Any other disk error ends
+/// the process.
 fn failed(last: Position, error: SnapshotError) -> Result<Worked, DiskError> {
     let why = reason(error)?;
     Ok(Worked::Done(SnapshotNews::Failed { last, why }))

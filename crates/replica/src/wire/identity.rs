@@ -3,7 +3,7 @@
 //! | kind | message | fields |
 //! |---|---|---|
 //! | 48 | founding | number of members (4), each: id (8), incarnation (8) |
-//! | 49 | founded | likewise |
+//! | 49 | founded | as 48 |
 //! | 50 | refused | incarnation of the recipient (8), known incarnation (8) |
 //! | 51 | founding, restored | origin (40: cluster id, term, index, digest), then as 48 |
 //! | 52 | outdated | boot of the recipient (16), known boot (16) |
@@ -39,12 +39,12 @@ const REMOVED: u8 = 57;
 const INTRODUCE: u8 = 58;
 const INTRODUCTION: u8 = 59;
 
-/// See [`PeerMessage::Identity`](super::PeerMessage::Identity).
+/// The messages with which servers found a cluster, join it, and prove their identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityMessage {
     /// The sender wants to found a cluster, and has seen these founding members.
     Founding {
-        /// The backup that the sender's folder was restored from.
+        /// The backup that the sender's directory was restored from.
         origin: Option<Origin>,
         /// Ids and incarnations in ascending order, including the sender.
         seen: Vec<(NodeId, Incarnation)>,
@@ -60,49 +60,49 @@ pub enum IdentityMessage {
     Introduce,
     /// The answer to [`Self::Introduce`], never sent without it.
     Introduction {
-        /// The nonces of the earlier boots of the sender's folder, the latest first.
+        /// The nonces of the earlier boots of the sender's directory, the latest first.
         earlier: Vec<u64>,
     },
     /// A server waits to become a member. It sends this itself, and other members pass it on to the leader.
     Announce {
         /// The server that waits.
         id: NodeId,
-        /// Its data folder.
+        /// Its data directory.
         incarnation: Incarnation,
         /// The address at which it can be reached.
         address: Box<str>,
     },
-    /// The recipient is a member with this data folder.
+    /// The recipient is a member with this data directory.
     Welcome {
-        /// The recipient's data folder.
+        /// The recipient's data directory.
         incarnation: Incarnation,
         /// The founding members of the cluster in ascending order: its id is derived from them.
         founders: Vec<(NodeId, Incarnation)>,
     },
     /// The cluster has no member with the recipient's id.
     Unknown {
-        /// The recipient's data folder.
+        /// The recipient's data directory.
         incarnation: Incarnation,
     },
     /// The recipient is no longer a member.
     Removed {
-        /// The recipient's data folder.
+        /// The recipient's data directory.
         incarnation: Incarnation,
         /// The index of the committed membership that lacks it.
         index: Index,
     },
-    /// The recipient runs on an old copy of its data folder.
+    /// The recipient runs on an old copy of its data directory.
     Outdated {
         /// The recipient's boot.
         boot: Boot,
-        /// A later boot of the same folder.
+        /// A later boot of the same directory.
         known: Boot,
     },
-    /// The cluster knows the recipient's id with another data folder.
+    /// The cluster knows the recipient's id with another data directory.
     Refused {
-        /// The recipient's data folder.
+        /// The recipient's data directory.
         incarnation: Incarnation,
-        /// The folder that the cluster knows.
+        /// The directory that the cluster knows.
         known: Incarnation,
     },
 }

@@ -8,9 +8,9 @@
 //! | 35 | fetch snapshot | last position (16), offset (8) |
 //! | 36 | snapshot chunk | last position (16), offset (8), length of the snapshot (8), bytes up to the end |
 //! | 40 | check report | position (16), digest (8), 1 = please answer (1) |
-//! | 41 | held write? | index (8), ordinal (4) |
-//! | 42 | held write | index (8), ordinal (4), then 0 = promised and the index of the members (8), 1 = has run and the position of a snapshot (16), 2 = skipped, 3 = unknown |
-//! | 44 | disk room | 1 = full (1), free bytes (8), reserve in bytes (8), length of the folder's name (4), the name |
+//! | 41 | question about a quarantined write | index (8), ordinal (4) |
+//! | 42 | answer about a quarantined write | index (8), ordinal (4), then 0 = promised and the index of the members (8), 1 = has run and the position of a snapshot (16), 2 = skipped, 3 = unknown |
+//! | 44 | disk room | 1 = full (1), free bytes (8), reserve in bytes (8), length of the directory's name (4), the name |
 //! | 45 | keys read | hashes (8 each), up to the end |
 //! | 46 | server report | JSON, up to the end |
 //! | 47 | clients | a message of `quorate-frontend`, up to the end |
@@ -45,7 +45,8 @@ const UNKNOWN: u8 = 3;
 /// The size limit of [`ServiceMessage::Clients`].
 pub const CLIENTS_BYTES_MAX: usize = 64 << 10;
 
-/// See [`PeerMessage::Service`](super::PeerMessage::Service).
+/// The messages with which members serve their clients: forwarded writes, reads, snapshots and status
+/// reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceMessage {
     /// Writes from the sender's clients, for the leader's log.
@@ -99,7 +100,8 @@ pub enum ServiceMessage {
         /// The sender lacks the recipient's digest.
         asks: bool,
     },
-    /// The sender does not run this write, because it has ended its process. Asks the recipient to promise the same.
+    /// The sender has quarantined this write, because the write has crashed it. Asks the recipient to promise
+    /// not to run the write either.
     AskHeld {
         /// The write.
         place: WritePlace,
@@ -118,23 +120,23 @@ pub enum ServiceMessage {
         /// At most `READS_REPORTED_MAX`.
         hashes: Vec<u64>,
     },
-    /// What operators should know about the sender. The server shows it; the replica ignores it.
+    /// The sender's status, for operators. The server shows it; the replica ignores it.
     ServerReport {
         /// At most `SERVER_REPORT_BYTES_MAX`.
         json: Bytes,
     },
-    /// What the clients' side of the sender tells that of the recipient, see `quorate-frontend`.
+    /// A message from the sender's frontend to the recipient's frontend (`quorate-frontend`).
     Clients {
         /// At most `CLIENTS_BYTES_MAX`.
         message: Bytes,
     },
 }
 
-/// What a server says about a write that has ended another one.
+/// A server's answer about a write that another server has quarantined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldAnswer {
-    /// No one has seen an effect of that entry from this server, and it does not apply it before there is a verdict. Both are on
-    /// its disk.
+    /// The server has shown no effect of the entry to anyone, and will not apply the entry before there is a
+    /// verdict. This promise is durable.
     Promised {
         /// The index of the newest membership in its log.
         members: Index,
@@ -144,7 +146,7 @@ pub enum HeldAnswer {
         /// Its newest snapshot, which may be older than the entry.
         snapshot: Position,
     },
-    /// No server runs the write.
+    /// The verdict is that all servers skip the write.
     Skipped,
     /// It has not applied the entry since its start, but an earlier process may have.
     Unknown,
@@ -159,7 +161,7 @@ pub struct DiskRoom {
     pub free_bytes: u64,
     /// Bytes that should be free.
     pub reserve_bytes: u64,
-    /// The data folder, shortened by [`crate::machine::disk_shortage::folder_name`].
+    /// The data directory, shortened by [`crate::machine::disk_shortage::folder_name`].
     pub folder: Box<str>,
 }
 

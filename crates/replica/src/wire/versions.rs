@@ -11,10 +11,10 @@ pub const PROTOCOL_VERSION_MIN: u16 = 5;
 
 const _: () = assert!(PROTOCOL_VERSION_MIN <= PROTOCOL_VERSION);
 
-/// The first version with the replicated time in heartbeat replies, and with messages between the clients' sides of servers. There was no
-/// version 6.
+/// The first version with the replicated time in heartbeat replies, and with messages between the frontends
+/// of servers. There was no version 6.
 pub(crate) const VERSION_WITH_CLIENTS: u16 = 7;
-/// The first version with questions about writes that end servers.
+/// The first version with questions about quarantined writes.
 pub(crate) const VERSION_WITH_HELD_WRITES: u16 = 8;
 
 /// Leaves out what a server with this protocol version does not understand.

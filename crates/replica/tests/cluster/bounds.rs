@@ -14,7 +14,7 @@ fn offer(cluster: &mut Cluster, node: NodeId, requests: impl IntoIterator<Item =
     cluster.perform(node, actions);
 }
 
-/// The same operation `count` times, on several connections, with tags from 0.
+/// Repeats an operation `count` times, on several connections, with tags from 0.
 fn many(count: usize, operation: &Operation) -> impl Iterator<Item = Request> {
     (0..count as u64).map(move |tag| Request {
         connection: ConnectionId(100 + tag % 64),

@@ -1,4 +1,4 @@
-//! Wrong wall clocks. A lifetime ends when its time has passed, whatever the clocks show.
+//! Wrong wall clocks. A key expires when its TTL has passed, whatever the clocks show.
 
 use quorate_replica::cluster::versions::Greeted;
 use quorate_replica::wire::PROTOCOL_VERSION;

@@ -69,7 +69,7 @@ fn reads_are_answered_although_nothing_can_be_written() {
     assert_eq!(cluster.call(leader, get("k")), value("v"), "only the first read waits");
 }
 
-/// One write can give thousands of keys a lifetime, so it must also remove thousands.
+/// One write can give thousands of keys a TTL, so it must also remove thousands.
 #[test]
 fn transactions_do_not_add_keys_faster_than_expired_keys_are_removed() {
     let mut cluster = founded(1);

@@ -1,4 +1,4 @@
-//! How the gateway sends writes, repeats them after a loss, and keeps reads in order with them.
+//! How the gateway sends writes, retries them after a loss, and keeps reads in order with them.
 
 use super::*;
 

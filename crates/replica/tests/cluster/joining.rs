@@ -1,5 +1,5 @@
 //! Servers that are not members wait until the cluster accepts them: new ones, removed ones, and those with an empty or outdated
-//! folder.
+//! directory.
 
 use quorate_replica::cluster::members::{Change, MembersAsk, MembersCall, MembersReply};
 use quorate_replica::replica::Cause;
@@ -246,7 +246,7 @@ fn a_removed_leader_hands_over_before_it_leaves() {
     assert_eq!(cluster.call(other, put("k", "v")), Reply::OK);
 }
 
-/// All founders have lost their folders and wait to be accepted. Together they must not found a second cluster with the same ids.
+/// All founders have lost their directories and wait to be accepted. Together they must not found a second cluster with the same ids.
 /// (Found by the simulator with seed 270 and changing members.)
 #[test]
 fn members_with_new_folders_do_not_found_another_cluster() {

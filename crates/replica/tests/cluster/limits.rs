@@ -191,7 +191,7 @@ fn a_refused_command_of_a_session_can_be_sent_again() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
-/// The command has run, so its reply is returned although there is no memory for it a second time.
+/// The command has run, so a retry gets its reply although there is no memory to run it again.
 #[test]
 fn a_repeated_command_gets_its_recorded_reply_even_above_the_memory_limit() {
     let mut cluster = limited();
@@ -426,7 +426,7 @@ fn a_script_that_a_full_disk_refused_can_be_sent_again() {
     }
 }
 
-/// It is due after an eighth of the usual log size.
+/// The snapshot is due after an eighth of the usual log size.
 #[test]
 fn a_snapshot_is_taken_early_if_the_disk_is_full() {
     let mut cluster = Cluster::configured(1, |config| {
@@ -487,7 +487,8 @@ fn a_follower_with_a_full_disk_answers_reads_until_it_falls_behind() {
     assert_eq!(cluster.call(held, exists()), Reply::integer(1));
 }
 
-/// The first copy is in the log, but not applied where the second copy arrives. "Not executed" would be wrong.
+/// The first attempt is in the log, but not yet applied on the server that gets the retry. "Not executed"
+/// would be wrong.
 #[test]
 fn a_session_write_is_not_refused_while_another_copy_of_it_is_in_progress() {
     let mut cluster = with_reserve();

@@ -1,8 +1,9 @@
-//! What a server tells without being asked: the commit index to other servers, and changes of the leader to the operator.
+//! What a server reports without being asked: the commit index to other servers, and changes of the leader to
+//! the operator.
 
 use super::*;
 
-/// What the operator of a server was told about the leader since the last call.
+/// The log lines about the leader that a server has written since the last call.
 fn leader_lines(cluster: &mut Cluster, node: NodeId) -> Vec<String> {
     let notices = std::mem::take(&mut cluster.servers.get_mut(&node).unwrap().notices);
     let text = |notice| match notice {

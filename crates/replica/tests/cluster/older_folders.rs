@@ -1,11 +1,11 @@
-//! A server on an old copy of its data folder has forgotten votes and acknowledgements. The others reject it.
+//! A server on an old copy of its data directory has forgotten votes and acknowledgements. The others reject it.
 
 use quorate_raft::{Body, Message, Term};
 use quorate_replica::wire::IdentityMessage;
 
 use super::*;
 
-/// Restarts a server on this copy of its folder.
+/// Restarts a server on this copy of its directory.
 fn put_back(cluster: &mut Cluster, node: NodeId, (identity, log, heard): (Identity, Restored, KnownBoots)) {
     cluster.servers.remove(&node);
     cluster.network.clear();
@@ -13,7 +13,7 @@ fn put_back(cluster: &mut Cluster, node: NodeId, (identity, log, heard): (Identi
     cluster.start(3, identity, log);
 }
 
-/// A copy of the current folder of a server.
+/// A copy of the current directory of a server.
 fn copy(cluster: &Cluster, node: NodeId) -> (Identity, Restored, KnownBoots) {
     let server = &cluster.servers[&node];
     (server.identity.clone(), server.log.clone(), cluster.known_boots[&node].clone())
@@ -137,7 +137,7 @@ fn a_new_boot_is_stored_before_its_first_message_counts() {
     assert_eq!(replica.raft().unwrap().term().0, term.0 + 3, "now");
 }
 
-/// A process on a copy of a server's folder that was started elsewhere with the same settings. Its messages reach the other
+/// A process on a copy of a server's directory that was started elsewhere with the same settings. Its messages reach the other
 /// servers, but what they send to that server reaches the original.
 struct ElsewhereCopy {
     replica: Replica,
@@ -156,7 +156,7 @@ impl ElsewhereCopy {
     }
 }
 
-/// Lets time pass for a cluster and for copies of its folders.
+/// Lets time pass for a cluster and for copies of its directories.
 fn run_with(cluster: &mut Cluster, copies: &mut [ElsewhereCopy], ticks: u64) {
     for _ in 0..ticks {
         for copy in &mut *copies {

@@ -7,7 +7,7 @@ fn percent(cluster: &Cluster, node: NodeId) -> Option<u64> {
     cluster.servers[&node].replica.status().replay_percent
 }
 
-/// What a client hears after some time.
+/// The reply that a client eventually gets.
 fn answer(cluster: &mut Cluster, node: NodeId) -> String {
     cluster.take_answers(node);
     cluster.request(node, 1, 7, get("k"));
@@ -93,7 +93,8 @@ fn a_server_names_its_progress_until_the_log_is_applied_and_then_what_it_lacks()
     assert_eq!(answer(&mut cluster, follower), format!("{:?}", value("v")));
 }
 
-/// Its log has become longer while it applied it. Its clients would wait until it has applied that, too.
+/// The log has grown during the replay. The server's clients would wait until it has applied those entries
+/// too.
 #[test]
 fn a_server_is_ready_when_it_has_applied_what_came_during_its_replay() {
     let mut cluster = Cluster::configured(3, |config| config.apply_bytes_max = 400);

@@ -1,4 +1,5 @@
-//! The level of the formats rises only when the operator asks for it. Until then, the older program can come back.
+//! The format level rises only when the operator asks for it. Until then, a server can be downgraded to the
+//! older binary.
 
 use quorate_keyspace::LEVEL_OF_REAL_MEMORY;
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
@@ -6,7 +7,7 @@ use quorate_replica::cluster::versions::Greeted;
 
 use super::*;
 
-/// Three servers. Their programs support different levels.
+/// Three servers. Their binaries support different levels.
 struct Fleet {
     cluster: Cluster,
     programs: BTreeMap<NodeId, u16>,
@@ -41,7 +42,7 @@ impl Fleet {
         }
     }
 
-    /// Restarts a server with another program.
+    /// Restarts a server with another binary.
     fn install(&mut self, node: u64, level_max: u16) {
         self.cluster.configure = configure(level_max);
         let server = self.cluster.servers.remove(&id(node)).unwrap();
@@ -77,7 +78,7 @@ impl Fleet {
     }
 }
 
-/// The programs with the levels 10 and 11 have the same version, as the released ones do.
+/// The binaries with the levels 10 and 11 have the same version, as the released ones do.
 fn version(level_max: u16) -> Box<str> {
     format!("0.{}.0", level_max.min(10)).into()
 }

@@ -164,7 +164,7 @@ fn reports_of_different_checks_are_not_compared() {
     server.applies(7, 0xa);
     server.hears(2, 8, 0xb);
     server.hears(3, 8, 0xb);
-    // The same index in another term is another entry.
+    // An entry with this index in another term is a different entry.
     let other = Report { position: Position::new(Term(2), Index(7)), digest: 0xb };
     let voters = server.voters();
     assert_eq!(server.checks.heard(id(2), other, true, voters), None);

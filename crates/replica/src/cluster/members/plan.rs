@@ -15,7 +15,7 @@ use crate::cluster::member_info::MemberInfo;
 pub(crate) struct View<'a> {
     /// The leader.
     pub(crate) own: NodeId,
-    /// It has just become leader, and may not have heard from all servers that are alive.
+    /// This server has just become leader, and may not have heard from all servers that are alive.
     pub(crate) is_new: bool,
     /// The latest membership, committed or not.
     pub(crate) roster: &'a Roster,
@@ -34,7 +34,7 @@ pub(crate) struct View<'a> {
 /// A server that waits to become a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
-    /// The incarnation of its data folder.
+    /// The incarnation of its data directory.
     pub(crate) incarnation: Incarnation,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum Planned {
 pub(crate) enum Refused {
     /// The operator has to do something first.
     Never(String),
-    /// The same command may succeed in a moment.
+    /// A retry of the command may succeed shortly.
     NotNow(String),
 }
 
@@ -295,8 +295,8 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Stores the address and data folder of a new voter. The folder is that of the waiting server with this
-    /// id. If none waits, a learner keeps its folder.
+    /// Stores the address and data directory of a new voter. The directory is that of the waiting server with this
+    /// id. If none waits, a learner keeps its directory.
     fn info(&self, target: &mut Roster, id: NodeId, address: &str) -> Result<(), Refused> {
         let waiting = self.waiting.get(&id).map(|waiting| waiting.incarnation);
         let own = target.infos.get(&id).map(|info| info.incarnation);
@@ -327,7 +327,7 @@ impl View<'_> {
         )))
     }
 
-    /// An `add` of an existing member succeeds only if the member still has the same folder.
+    /// An `add` of an existing member succeeds only if the member still has the same directory.
     fn check_folder(&self, id: NodeId) -> Result<(), Refused> {
         match self.other_folder(id) {
             None => Ok(()),
@@ -367,7 +367,7 @@ impl View<'_> {
         }
     }
 
-    /// A member that is alive on its known folder needs no rebuild. One that is silent must be started first.
+    /// A member that is alive on its known directory needs no rebuild. One that is silent must be started first.
     fn check_heard(&self, id: NodeId) -> Result<(), Refused> {
         match self.known.get(&id) {
             Some(Health::Up | Health::Behind) if !self.is_new => Ok(()),
@@ -437,7 +437,8 @@ impl View<'_> {
         )))
     }
 
-    /// A server seems to be down. After an election, the leader may only not have heard from it yet.
+    /// Refuses a change because a server seems to be down. Just after an election the refusal is temporary,
+    /// because the leader may not have heard from that server yet.
     fn unheard(&self, text: String) -> Refused {
         if !self.is_new {
             return Refused::Never(text);
@@ -462,7 +463,7 @@ impl View<'_> {
         self.is_up(id) || is_there && (!is_voter || self.other_folder(id).is_some())
     }
 
-    /// The new folder of a member that waits to be rebuilt.
+    /// The new directory of a member that waits to be rebuilt.
     fn other_folder(&self, id: NodeId) -> Option<Incarnation> {
         let waiting = self.waiting.get(&id)?.incarnation;
         let known = self.roster.infos.get(&id).map(|info| info.incarnation);

@@ -8,7 +8,7 @@ use quorate_raft::{Membership, NodeId};
 use super::Neighbour;
 use crate::cluster::member_info::{ADDRESS_BYTES_MAX, MemberInfo};
 
-/// See the module. Servers in `joining` are also in `learners`.
+/// A decoded membership. Servers in `joining` are also in `learners`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
     /// The voters; in a joint membership the incoming ones.
@@ -19,7 +19,7 @@ pub struct Roster {
     pub learners: BTreeSet<NodeId>,
     /// Learners that will vote once they have caught up, each with the voter that it replaces.
     pub joining: BTreeMap<NodeId, Option<NodeId>>,
-    /// The data folder and address of each member.
+    /// The data directory and address of each member.
     pub infos: BTreeMap<NodeId, MemberInfo>,
 }
 
@@ -27,7 +27,7 @@ impl Roster {
     /// Decodes a membership. If it lacks the address of a member, the address that this server uses is taken,
     /// and the next change stores it.
     pub(crate) fn new(membership: &Membership, neighbours: &BTreeMap<NodeId, Neighbour>) -> Self {
-        // If a voter is being rebuilt, this is its new folder.
+        // If a voter is being rebuilt, this is its new directory.
         let settled = membership.settled();
         let info = |id: NodeId| {
             let mut info = MemberInfo::of(&settled, id).or_else(|| MemberInfo::of(membership, id))?;
@@ -103,7 +103,7 @@ impl Roster {
     }
 }
 
-/// `1, 2, 3`.
+/// Formats node ids as `1, 2, 3`.
 pub(crate) fn list(ids: impl IntoIterator<Item = NodeId>) -> String {
     ids.into_iter().map(|id| id.get().to_string()).collect::<Vec<_>>().join(", ")
 }

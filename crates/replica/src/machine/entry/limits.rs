@@ -1,26 +1,26 @@
-//! The limits of the state, as the founding entry lays them down. Knows nothing of what they limit.
+//! The limits of the state, as the founding entry sets them. Other modules enforce them.
 
 use crate::bytes_read::{Malformed, Reader};
 
-/// The limits that `apply` decides by. They are part of the replicated state, written by the founding entry, so that
-/// two servers with different flags cannot diverge.
+/// The limits that the state machine enforces. The founding entry makes them part of the replicated state, so
+/// that two servers with different flags cannot diverge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateLimits {
     /// Bytes of a key.
     pub key_bytes_max: u64,
     /// Bytes of a value.
     pub value_bytes_max: u64,
-    /// Sequences a client's session admits above the acknowledged one.
+    /// How far a sequence number of a client's session may be above the acknowledged one.
     pub session_window: u64,
     /// Bytes of replies kept in a client's session.
     pub session_reply_bytes_max: u64,
     /// Client sessions in the cluster.
     pub sessions_max: u64,
-    /// Milliseconds after its last write at which a client's session expires, unless it names another time.
+    /// The default TTL of a client's session, in milliseconds after its last write.
     pub session_ttl_ms: u64,
     /// Milliseconds after its last write at which a gateway's session expires.
     pub gateway_ttl_ms: u64,
-    /// Milliseconds that a client's session may name as its lifetime after its last write.
+    /// The longest TTL that a client may request for its session, in milliseconds after its last write.
     pub session_ttl_ms_max: u64,
 }
 
@@ -40,7 +40,7 @@ impl Default for StateLimits {
 }
 
 impl StateLimits {
-    /// All of them, in order.
+    /// All limits, in the order of their encoding.
     pub(crate) fn fields(&self) -> [u64; 8] {
         [
             self.key_bytes_max,

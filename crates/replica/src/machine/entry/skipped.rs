@@ -1,4 +1,4 @@
-//! Entries with a write that no server runs.
+//! Finds, describes and replaces the quarantined writes in an entry.
 
 use bytes::Bytes;
 use quorate_keyspace::Call;
@@ -49,7 +49,7 @@ pub(crate) fn describe_write(entry: Option<&Entry>, place: WritePlace) -> String
     format!("{name}{key} (write {ordinal} of log entry {index})")
 }
 
-/// The entry without those of these writes that it has, if it has any.
+/// The entry with its `skipped` writes replaced. `None` if it contains none of them.
 pub(crate) fn amended<'a>(entry: &Entry, skipped: impl IntoIterator<Item = &'a WritePlace>) -> Option<Entry> {
     let index = entry.position.index;
     let mut skipped = skipped.into_iter().copied().filter(|place| place.index == index).peekable();

@@ -10,7 +10,8 @@ use crate::command::{Seq, SessionKey};
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::users::{Caller, Login, USER_NAME_BYTES_MAX, UserChange};
 
-/// Bytes of memory that encoded writes share: they come and go in order, and one allocation for each costs more than to lay it out.
+/// Bytes of a buffer that many encoded writes share. Writes are allocated and freed in order, and one
+/// allocation for each write would cost more than its encoding.
 const ROOM_BYTES: usize = 64 << 10;
 const WRITE_PLAIN: u8 = 1;
 const WRITE_ONCE: u8 = 16;
@@ -31,11 +32,11 @@ const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MOVE: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
-/// Whether a refused write was one of a client's session, and whether a server had counted it.
+/// Tags of a refused write: outside a client's session, numbered by the client, or numbered by a server.
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
 const COUNTED: u8 = 2;
-/// Bytes that say who a write is from.
+/// The most bytes that identify the user of a write.
 const CALLER_BYTES_MAX: usize = 1 + 1 + USER_NAME_BYTES_MAX + 8 + 8;
 /// Bytes of a refused write, at most.
 const REFUSED_BYTES_MAX: usize = REFUSED_PLAIN_BYTES_MAX + 12 + 8 + 8 + 4;
@@ -44,12 +45,12 @@ pub(super) fn parse_session(reader: &mut Reader) -> Result<SessionKey, Malformed
     Ok(SessionKey { index: reader.u64()?, ordinal: reader.u32()? })
 }
 
-/// Lays out one write of [`Caller::default`].
+/// Encodes one write of [`Caller::default`].
 pub fn encode_write(write: &LoggedWrite) -> Bytes {
     encode_write_of(&Caller::default(), write)
 }
 
-/// Lays out one write.
+/// Encodes one write.
 pub fn encode_write_of(caller: &Caller, write: &LoggedWrite) -> Bytes {
     let mut out = BytesMut::with_capacity(write_length_hint(caller, write));
     put_caller(&mut out, caller);
@@ -57,11 +58,11 @@ pub fn encode_write_of(caller: &Caller, write: &LoggedWrite) -> Bytes {
     out.freeze()
 }
 
-/// The same, in memory that many writes share.
+/// Encodes one write into `room`, a buffer that many writes share.
 pub(crate) fn encode_write_in(room: &mut BytesMut, caller: &Caller, write: &LoggedWrite) -> Bytes {
     let bytes = write_length_hint(caller, write);
     if bytes > ROOM_BYTES / 4 {
-        // In memory of its own, which is free again as soon as it is.
+        // A large write gets its own allocation, which is freed together with the write.
         return encode_write_of(caller, write);
     }
     if room.capacity() < bytes {
@@ -203,7 +204,8 @@ fn put_session(out: &mut BytesMut, session: SessionKey) {
     out.put_u32_le(session.ordinal);
 }
 
-/// Takes a write apart. `caller` is that of the write before it: writes of the same user usually follow each other, and share it.
+/// Decodes a write. `caller` is the caller of the previous write: consecutive writes usually have the same
+/// user, and then share one allocation.
 pub(super) fn parse(reader: &mut Reader, caller: &mut Caller) -> Result<UserWrite, Malformed> {
     let kind = reader.u8()?;
     let is_of_user = kind == WRITE_OF_USER;

@@ -1,11 +1,12 @@
-//! The moves in a snapshot, byte for byte. All numbers are little-endian, and a text has 4 bytes for its length.
+//! The migrations in a snapshot, byte for byte. All numbers are little-endian, and a text has 4 bytes for its
+//! length.
 //!
 //! | part | fields |
 //! |---|---|
-//! | head | used databases (2), number of moves (1) |
-//! | each move | number, since, run, heard (8 each), databases (2), phase, home, whether it was complete (1 each), the texts by, source and note, number of sessions (4), their keys (8 and 4 each) |
+//! | head | used databases (2), number of migrations (1) |
+//! | each migration | number, since, run, heard (8 each), databases (2), phase, home, whether it was complete (1 each), the texts by, source and note, number of sessions (4), their keys (8 and 4 each) |
 //! | exit, if another cluster has begun to take the place of this one or if users follow | the run of that cluster (8), whether this one is closed (1) |
-//! | users, if any move has copied one; since level 12 | for each move: number of users (4), then the name and the version (4) of each |
+//! | users, if any migration has copied one; since level 12 | for each migration: number of users (4), then the name and the version (4) of each |
 
 use std::collections::BTreeSet;
 
@@ -20,9 +21,9 @@ use crate::bytes_read::{Malformed, Reader};
 use crate::command::SessionKey;
 use crate::machine::users::USER_NAME_BYTES_MAX;
 
-/// The largest encoding of one move, without its users.
+/// The largest encoding of one migration, without its users.
 const MOVE_BYTES_MAX: usize = 64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12;
-/// The largest encoding of all moves. Each database belongs to at most one of them.
+/// The largest encoding of all migrations. Each database belongs to at most one migration.
 pub(crate) const MOVES_BYTES_MAX: u64 = ((DATABASES + MOVES_WITHOUT_DATABASES_MAX) * MOVE_BYTES_MAX
     + COPIED_USERS_MAX * (8 + USER_NAME_BYTES_MAX)
     + 32) as u64;

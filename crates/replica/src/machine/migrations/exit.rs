@@ -1,4 +1,5 @@
-//! Another cluster imports this one, and takes its place. An entry of the log ends the writes here: a pause would stop the clients of only one server.
+//! This cluster as the source of a migration to another cluster. At the cutover, a log entry stops all writes
+//! here, because pausing clients would affect only one server.
 
 use bytes::{BufMut, BytesMut};
 use quorate_keyspace::Reply as Data;
@@ -7,16 +8,16 @@ use super::Machine;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError};
 
-/// See the module.
+/// Whether this cluster is closed for a cutover, and which run decides that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Exit {
-    /// Only this run may close and open the cluster, so a step of an earlier one does nothing if it is late.
+    /// Only this run may close and open the cluster, so a late step of an earlier run does nothing.
     run: u64,
     is_closed: bool,
 }
 
 impl Exit {
-    /// One bit for each.
+    /// The closed databases, one bit for each.
     pub(super) fn closed_databases(self) -> u16 {
         if self.is_closed { u16::MAX } else { 0 }
     }
@@ -40,11 +41,11 @@ impl Machine {
         self.moves.exit.is_closed
     }
 
-    /// Returns the run that has the word now, and whether the cluster is closed.
+    /// Takes an exit step. Returns the run that decides from here on, and whether the cluster is closed.
     pub(super) fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> Reply {
         let mut moves = self.moves.clone();
         if [after, run].contains(&moves.exit.run) {
-            // The run of an import could still write.
+            // An import into this cluster could still write.
             if closes == Some(true)
                 && !moves.exit.is_closed
                 && let Err(why) = self.check_others(u16::MAX)

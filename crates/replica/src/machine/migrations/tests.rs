@@ -148,7 +148,7 @@ fn keys_in_use_are_never_replaced() {
     assert!(cluster.begin(1, 0b1, false).unwrap_err().contains("With --replace, they are deleted first"));
     cluster.begin(2, 0b1, true).unwrap();
     assert_eq!(cluster.keys(0), 0);
-    // A repeated step is the same step.
+    // A duplicate of a step has no further effect.
     cluster.begin(2, 0b1, true).unwrap();
     assert!(cluster.begin(3, 0b11, true).unwrap_err().contains("belongs to the import of old:6379"));
     cluster.take_over(2);
@@ -179,7 +179,7 @@ fn an_open_import_gets_databases_that_the_old_server_begins_to_use() {
     assert!(!cluster.set(1, "intruder") && cluster.set(2, "live"));
 }
 
-/// Applications must not wait for it.
+/// Applications must not wait for a run that has stopped while migrating back.
 #[test]
 fn a_return_that_was_interrupted_ends() {
     let mut cluster = Cluster::new(LEVEL_OF_MIGRATIONS);
@@ -195,7 +195,7 @@ fn a_return_that_was_interrupted_ends() {
     assert_eq!(cluster.change(1, 2, Phase::Returning, Some(Phase::GivenBack)), Some(Phase::TakenOver));
 }
 
-/// It belongs to a server that still has everything.
+/// The import's source still has all data.
 #[test]
 fn an_import_of_an_older_program_is_given_back() {
     let mut cluster = Cluster::new(LEVEL_OF_EXTENDED_SESSIONS);
@@ -296,7 +296,7 @@ fn an_old_server_keeps_its_one_move_from_level_12_on() {
         let mut cluster = Cluster::new(level);
         cluster.begin(1, 1, false).unwrap();
         cluster.take_over(1);
-        // The first step of another run for the same old server comes late.
+        // The first step of another run for the same source comes late.
         let (session, run) = (cluster.open(), RunName { number: 2, ..run(1) });
         cluster.step(MigrationStep::Begin { session, run, databases: 1, replaces: false });
         assert_eq!(cluster.set(0, "live"), is_kept);
@@ -315,7 +315,7 @@ fn the_number_of_moves_without_databases_is_limited() {
         cluster.take_over(number);
     }
     assert_eq!((cluster.phase(1), cluster.phase(2)), (None, Some(Phase::TakenOver)));
-    // Such a move can be undone, and leaves the database of the other move alone.
+    // Such a migration can be undone, and leaves the database of the other migration alone.
     assert!(cluster.set(0, RECORD));
     let phases = [Phase::TakenOver, Phase::Returning, Phase::TakenOver, Phase::Returning, Phase::GivenBack];
     for pair in phases.windows(2) {

@@ -1,5 +1,6 @@
-//! The users that an import copies. Like its keys, they can be written only by the current run of the move, and only before the switch. Otherwise, a
-//! run that has slept could bring back old passwords and deleted users.
+//! The users that an import copies. Like the keys, they can be written only by the current run of the
+//! migration, and only before the cutover. Otherwise, a run that was suspended could bring back old passwords
+//! and deleted users.
 
 use bytes::Bytes;
 use quorate_cutover::{Migration, Phase, UserVersions};
@@ -8,7 +9,8 @@ use super::Machine;
 use crate::command::{Reply, ReplyError};
 use crate::machine::users::UserChange;
 
-/// Users that all moves together can have copied. All servers must have the same limit, so it never changes.
+/// The most users that all migrations together can copy. All servers must have the same limit, so it never
+/// changes.
 pub(super) const COPIED_USERS_MAX: usize = 65_536;
 
 /// A step that writes or deletes one user.
@@ -18,11 +20,13 @@ pub struct UserCopy {
     pub number: u64,
     /// The run that asks for it.
     pub run: u64,
-    /// The phase that the run expects. A run copies users once more during the switch, and a late step must not undo that.
+    /// The phase that the run expects. A run copies users once more during the cutover, and a late step must
+    /// not undo that.
     pub phase: Phase,
     /// The name of the user.
     pub name: String,
-    /// The version of the user on the old server, and its rules. `None` deletes the user, if this move has copied it.
+    /// The version of the user on the source, and its rules. `None` deletes the user, if this migration has
+    /// copied it.
     pub content: Option<(u32, Vec<Bytes>)>,
 }
 
@@ -34,12 +38,13 @@ impl UserCopy {
 }
 
 impl Machine {
-    /// The users that the move with this number has copied.
+    /// The users that the migration with this number has copied.
     pub fn copied_users(&self, number: u64) -> Option<&UserVersions> {
         self.moves.position(number).map(|place| &self.moves.all[place].users)
     }
 
-    /// Returns nil, and changes nothing, if another run or another phase has come between.
+    /// Writes or deletes a copied user. Returns nil and changes nothing if the run or the phase has changed
+    /// in the meantime.
     pub(super) fn copy_user(&mut self, copy: &UserCopy) -> Reply {
         let place =
             self.moves.position(copy.number).filter(|place| copy.is_legal(&self.moves.all[*place].it));
@@ -59,7 +64,8 @@ impl Machine {
         }
         let reply = self.change_users(&UserChange::Set { name, rules: rules.clone(), is_first: false });
         if reply == Reply::OK {
-            // If two old servers have a user with this name, the one that was not copied last must not delete it later.
+            // If two sources have a user with this name, only the migration that copied the user last may
+            // delete it.
             for known in &mut self.moves.all {
                 known.users.remove(&copy.name);
             }

@@ -1,4 +1,32 @@
-//! Encodes an image, block by block.
+//! Encodes a snapshot of the state machine, block by block. The layout is in `snapshot.rs`, and `splitter.rs`
+//! decodes it.
+//!
+//! # One flag, two encodings
+//!
+//! The flag `HAS_IMPORT` in the head announces a byte string. No tag says what that string contains. The
+//! decoder decides by the snapshot's format level, which comes earlier in the head:
+//!
+//! | format level | content if `HAS_IMPORT` is set | encoder | decoder |
+//! |---|---|---|---|
+//! | below `LEVEL_OF_MIGRATIONS` (11) | the one open import | `Import::to_bytes` | `Cursor::import` |
+//! | from `LEVEL_OF_MIGRATIONS` on | all migrations | `Migrations::to_bytes` | `Cursor::moves` |
+//!
+//! The encoder does not look at the level: it writes the import if there is one, and otherwise the
+//! migrations. That is correct only because the state never holds the kind that does not belong to its level.
+//! `Machine::begin_moves` converts an open import when the level rises, and `Machine::join_import` refuses
+//! from then on. If that invariant breaks, the snapshot is written without an error, but cannot be loaded.
+//!
+//! # Other fields that depend on the state
+//!
+//! | field | present if | announced by |
+//! |---|---|---|
+//! | user of each client session | the users have ever changed | `HAS_USERS` |
+//! | last final refusal of each client session | level ≥ `LEVEL_OF_EXTENDED_SESSIONS` | only the level |
+//! | mark of the archive | level ≥ `LEVEL_OF_ARCHIVES` | only the level |
+//! | last changes | level ≥ `LEVEL_OF_RELEASE` | `HAS_CHANGES` |
+//!
+//! The level is also passed to the encoding of the scripts. All eight bits of the flag byte are taken, so a
+//! further field must depend on a new format level.
 
 use std::sync::Arc;
 use std::vec;
@@ -22,7 +50,7 @@ use crate::machine::import::Import;
 use crate::machine::replies::Recorded;
 use crate::machine::session::GatewaySession;
 
-/// The blocks of an image. No block is empty.
+/// The blocks of a snapshot. No block is empty.
 pub struct Blocks {
     buffer: BytesMut,
     block_bytes: usize,
@@ -67,13 +95,14 @@ impl Iterator for Blocks {
     }
 }
 
-/// Encodes the records of all shards. Can stop after any record and continue there.
+/// Encodes the records of a list of tables, such as the key tables. Can stop after any record and continue
+/// there.
 struct Walk<S> {
     key_tables: vec::IntoIter<S>,
     current: Option<S>,
-    /// How many records of the current shard are encoded.
+    /// How many records of the current table are encoded.
     done: usize,
-    /// Skips this many records of a shard and encodes the following ones until the buffer has this many
+    /// Skips this many records of a table and encodes the following ones until the buffer has this many
     /// bytes. Returns the number of encoded records.
     put: fn(&S, usize, &mut BytesMut, usize) -> usize,
 }
@@ -120,7 +149,7 @@ fn put_clients<const HAVE_OWNERS: bool, const HAVE_REFUSALS: bool>(
     count
 }
 
-/// A head is a single record.
+/// Encodes the head of a database, which is a single record.
 fn put_database(head: &DatabaseHead, skip: usize, out: &mut BytesMut, _: usize) -> usize {
     if skip > 0 {
         return 0;
@@ -137,7 +166,8 @@ fn put_database(head: &DatabaseHead, skip: usize, out: &mut BytesMut, _: usize) 
     1
 }
 
-/// Whether older programs need not understand the snapshot.
+/// Whether a snapshot of this format level contains the last changes. Below it, older versions must be able
+/// to read the snapshot.
 fn has_changes(level: u16) -> bool {
     level >= LEVEL_OF_RELEASE
 }

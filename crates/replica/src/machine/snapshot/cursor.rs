@@ -1,4 +1,4 @@
-//! Decodes single records of an image and checks each of them.
+//! Decodes single records of a snapshot and checks each of them.
 
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ pub struct LoadWorker {
 }
 
 impl LoadWorker {
-    /// See [`KeyLoader::without_keys`].
+    /// A worker that only counts the keys. Its keyspace has the right digest, but is useless otherwise.
     pub(crate) fn without_keys() -> Self {
         Self { keys: KeyLoader::without_keys(), is_malformed: false }
     }

@@ -20,7 +20,7 @@ pub enum LoadError {
         /// The problem.
         what: &'static str,
     },
-    /// A newer version of the program wrote the state.
+    /// A newer version wrote the snapshot.
     #[error(
         "the state in the snapshot has format {found}, but this program reads only format {MACHINE_SNAPSHOT_FORMAT}: \
          use a newer version"
@@ -29,7 +29,7 @@ pub enum LoadError {
         /// The format version in the snapshot.
         found: u64,
     },
-    /// It is another snapshot than the expected one.
+    /// The snapshot belongs to another cluster or position than expected.
     #[error("the snapshot contains the state of {found}, not that of {expected}")]
     Other {
         /// Cluster and position in the snapshot.
@@ -47,7 +47,7 @@ pub enum LoadError {
     },
 }
 
-/// Decodes the blocks of an image in order, on one thread.
+/// Decodes the blocks of a snapshot in order, on one thread.
 pub struct Loader {
     splitter: Splitter,
     worker: LoadWorker,

@@ -1,5 +1,5 @@
-//! Reads the blocks of an image in order. Decodes everything except the keys, and finds out where the keys of
-//! each block are, so that several [`super::LoadWorker`]s can load them in parallel.
+//! Reads the blocks of a snapshot in order. Decodes everything except the keys, and finds out where the keys
+//! of each block are, so that several [`super::LoadWorker`]s can load them in parallel.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
 use crate::machine::users::Users;
 
-/// A larger part of the last changes is malformed: each ends with the change that makes it large.
+/// The most bytes of one part of the last changes. A larger part is malformed, because a part ends with the
+/// change that fills it.
 const CHANGES_BYTES_MAX: u64 = 16 << 20;
 
 /// The positions of the keys in a block. They are complete and within the limits, so a worker need not check them
@@ -45,7 +46,8 @@ pub struct Keys {
     pub(super) rest: Range<usize>,
 }
 
-/// See the module documentation. Cannot be used any more after an error.
+/// Decodes the blocks of a snapshot except for their keys, which it only locates. Cannot be used after an
+/// error.
 pub struct Splitter {
     cluster: ClusterId,
     position: Position,
@@ -305,7 +307,8 @@ impl Splitter {
         Ok(())
     }
 
-    /// An entry that is not applied yet may still open a session with this key.
+    /// Checks that an applied entry has opened the session. Otherwise a later entry could open another
+    /// session with the same key.
     fn check_opened(&self, key: SessionKey) -> Result<(), Stop> {
         let is_opened = (1..=self.position.index.0).contains(&key.index);
         if is_opened {
@@ -359,7 +362,8 @@ impl Splitter {
         }
         let mut scripts = Arc::default();
         if contents & HAS_SCRIPTS != 0 {
-            // Memory for scripts is counted with more than their text and their lengths.
+            // The accounted memory of scripts exceeds their encoded size, so its limit also bounds the
+            // encoding.
             let bytes = cursor.bytes(SCRIPTS_BYTES_MAX, "the scripts are too large")?;
             scripts = Arc::new(Scripts::parse(bytes).ok_or(Stop::Wrong("the scripts are malformed"))?);
         }

@@ -20,7 +20,7 @@ use crate::machine::{ApplyObserver, Machine, NoObserver};
 const NOW_MS: u64 = 1_700_000_000_000;
 /// The databases that the random commands use.
 const DATABASES_USED: u8 = 3;
-/// So little that some commands are refused.
+/// So low that some commands are refused.
 const MEMORY_BYTES_MAX: u64 = 2_000;
 
 fn cluster() -> ClusterId {
@@ -346,7 +346,7 @@ proptest! {
         }
     }
 
-    /// An image does not contain writes that come while it is encoded.
+    /// A snapshot does not contain writes that come while it is encoded.
     #[test]
     fn writes_continue_while_an_image_is_encoded(
         before in any_steps(30), after in any_steps(20), block_bytes in 1usize..60

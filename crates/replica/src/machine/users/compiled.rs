@@ -1,4 +1,4 @@
-//! The rules of a selector in a form in which many of them are compared as quickly as a few.
+//! The rules of a selector, compiled so that checking many rules is as fast as checking a few.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -8,19 +8,20 @@ use quorate_keyspace::{Access, Categories, Patterns};
 use super::Action;
 use super::selector::{CommandRule, Commands, KeyPattern, Selector};
 
-/// See the module documentation.
+/// The key patterns, channel patterns and command rules of one selector, indexed for lookup.
 #[derive(Debug)]
 pub(super) struct Compiled {
     pub(super) keys: Patterns,
     pub(super) channels: Patterns,
-    /// The patterns for channels themselves.
+    /// The channel patterns as plain strings, for a client that subscribes to a pattern.
     pub(super) channel_patterns: BTreeSet<Box<[u8]>>,
     /// The places of the rules for commands, by name and by category.
     names: BTreeMap<Box<str>, usize>,
     categories: Vec<(Categories, usize)>,
 }
 
-/// Is made when it is first needed. A copy of a selector is about to change, so it begins without one.
+/// The compiled rules, built on first use. A selector is cloned only to be changed, so a clone starts without
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Lazy(OnceLock<Box<Compiled>>);
 
@@ -45,12 +46,12 @@ impl Lazy {
     }
 }
 
-/// The number of a question to [`Compiled::keys`].
+/// Encodes a kind of access as a number from 0 to 7: the *question* that [`Compiled::keys`] answers.
 pub(super) fn question(Access { reads, writes, begins }: Access) -> usize {
     usize::from(reads) | usize::from(writes) << 1 | usize::from(begins) << 2
 }
 
-/// The questions for which a pattern counts.
+/// The kinds of access that a pattern grants, with one bit for each [`question`].
 fn questions(KeyPattern { access, pattern }: &KeyPattern) -> u8 {
     let can_cover = super::selector::beginning(pattern).is_some();
     let all = [false, true].map(|reads| {

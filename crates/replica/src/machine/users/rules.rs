@@ -101,7 +101,7 @@ impl User {
             b"" => {}
             _ if is_word(rule, "on") => self.is_on = true,
             _ if is_word(rule, "off") => self.is_on = false,
-            // About `RESTORE`, which does not exist.
+            // These flags concern the payload of `RESTORE`. They are accepted and ignored.
             _ if is_word(rule, "sanitize-payload") || is_word(rule, "skip-sanitize-payload") => {}
             _ if is_word(rule, "nopass") => (self.needs_no_password, self.passwords) = (true, Vec::new()),
             _ if is_word(rule, "resetpass") => (self.needs_no_password, self.passwords) = (false, Vec::new()),

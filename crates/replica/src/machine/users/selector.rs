@@ -7,7 +7,7 @@ use super::compiled::{Compiled, Lazy, question};
 use super::rules::{RuleError, has_spaces};
 use super::{Action, Lacks};
 
-/// See the module documentation.
+/// The commands, keys and channels that a user may use, as in the ACL selectors of Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Selector {
     has_all_keys: bool,
@@ -16,7 +16,7 @@ pub(super) struct Selector {
     pub(super) channels: Vec<Box<[u8]>>,
     /// Whether commands are allowed that no rule mentions.
     has_all_commands: bool,
-    /// The last one that matches decides.
+    /// The last rule that matches decides.
     pub(super) commands: Vec<CommandRule>,
     compiled: Lazy,
 }
@@ -40,20 +40,23 @@ pub(super) enum Commands {
     Named(Box<str>),
 }
 
-/// Up to this many rules are simply tried one after the other, …
+/// Up to this many rules are tried one after the other. More rules are compiled.
 const FEW_RULES: usize = 8;
-/// … if no key or channel is longer than this.
+/// A key or channel that is longer than this is always checked with the compiled rules.
 const SHORT_BYTES: usize = 256;
-/// The price of finding the rule for a command, and of each key or channel besides its patterns, in nanoseconds. The log depends on it.
+/// The cost in nanoseconds of finding the rule for a command, and of each key or channel besides its
+/// patterns. Costs decide whether a command exceeds its budget, so they belong to the format of the log: a
+/// change needs a new format level.
 const COMMAND_NS: u64 = 150;
 const NAME_NS: u64 = 30;
 
-/// A pattern that consists of a beginning and a star.
+/// The prefix of a pattern that consists of a literal prefix and a star, such as `user:*`.
 pub(super) fn beginning(pattern: &[u8]) -> Option<&[u8]> {
     pattern.strip_suffix(b"*").filter(|it| !it.iter().any(|byte| b"*?[\\".contains(byte)))
 }
 
-/// Whether all keys that begin with `prefix` match a pattern. It must be a beginning of them and a star.
+/// Whether all keys that begin with `prefix` match the pattern. For example, `user:*` covers the prefix
+/// `user:42`.
 fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
     beginning(pattern).is_some_and(|beginning| prefix.starts_with(beginning))
 }
@@ -149,7 +152,7 @@ impl Selector {
         self.compiled.get(self)
     }
 
-    /// The price of [`Selector::check`].
+    /// The cost of [`Selector::check`], in nanoseconds.
     pub(super) fn cost_ns(&self, action: &Action<'_>, keys: &[(&[u8], Access)]) -> u64 {
         let characters =
             |patterns: &mut dyn Iterator<Item = &Box<[u8]>>| patterns.map(|it| it.len() + 1).sum();
@@ -189,7 +192,7 @@ impl Selector {
         (self.has_all_commands, self.commands) = (are_allowed, Vec::new());
     }
 
-    /// Applies one rule. See the documentation of `ACL SETUSER`.
+    /// Applies one rule of `ACL SETUSER`.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         self.compiled = Lazy::default();
         match rule {
@@ -270,7 +273,7 @@ impl Selector {
             let sign: &[u8] = match (access.reads, access.writes) {
                 (true, false) => b"%R~",
                 (false, true) => b"%W~",
-                // `~*` would also refuse later patterns.
+                // Written as `~*`, this pattern would mean all keys, and later patterns would be refused.
                 _ if **pattern == *b"*" => b"%RW~",
                 _ => b"~",
             };

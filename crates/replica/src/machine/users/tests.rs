@@ -26,7 +26,7 @@ fn the_last_rule_for_a_command_decides() {
     assert!(!may("+@read -get", "get k") && may("+@read -get +@string", "get k"));
     assert!(may("+object", "object encoding k") && !may("+object -object|encoding", "object encoding k"));
     assert!(!may("-object|encoding +@read -object", "object encoding k"));
-    // A name is no prefix.
+    // A rule for one command does not match other commands that begin with its name.
     assert!(!may("+get", "getdel k") && !may("+getdel", "get k"));
 }
 
@@ -72,7 +72,7 @@ fn many_names_are_compared_with_many_patterns_at_once() {
     }
 }
 
-/// While this was free, such a script ended one server after the other.
+/// If these comparisons were not charged, such a script would take down one server after the other.
 #[test]
 fn a_script_pays_for_the_comparison_with_each_pattern_of_its_user() {
     let many: Vec<String> = (0..3_800).map(|number| format!("~{number:x}")).collect();
@@ -192,7 +192,7 @@ proptest! {
     }
 }
 
-/// What a command reads or writes behind its options counts, too.
+/// Keys that a command reads or writes through its options count too.
 #[test]
 fn feeds_and_patterns_need_the_permission_for_all_their_keys() {
     let may = |rules: &str, command: &str| user(&format!("+@all {rules}")).allows(&call(command));

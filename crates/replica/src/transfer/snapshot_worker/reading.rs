@@ -11,7 +11,7 @@ use quorate_storage::{ClusterId, Disk, DiskError, SnapshotCheck, SnapshotError, 
 use super::Worked;
 use crate::transfer::jobs::SnapshotNews;
 
-/// Snapshots that are open for others: those that the folder keeps, and an older one whose transfer is not
+/// Snapshots that are open for others: those that the directory keeps, and an older one whose transfer is not
 /// finished.
 const OPEN_MAX: usize = quorate_storage::snapshot::SNAPSHOTS_KEPT + 1;
 
@@ -37,7 +37,7 @@ impl PieceRequest {
     }
 }
 
-/// See the module documentation.
+/// The snapshot files that are open for other servers, and those that are being verified.
 #[derive(Default)]
 pub(super) struct SnapshotReading {
     /// Verified files; the one that was used last is at the end.

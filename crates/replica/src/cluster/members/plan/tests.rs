@@ -259,7 +259,7 @@ fn a_change_that_leaves_no_living_majority_is_refused_unless_forced() {
     );
     assert!(two_of_three.refused("demote 2").starts_with("2 of the voters 1, 3 must"));
     assert_eq!(two_of_three.target("remove 2 force").0.voters, ids(&[1, 3]));
-    // A server that lags, or has another folder, does not count either.
+    // A server that lags, or has another directory, does not count either.
     assert!(Case::of(&[1, 2, 3]).but(3, Health::Behind).refused("remove 2").contains("server 3 is behind"));
     assert!(Case::of(&[1, 2, 3]).but(3, Health::Refused).refused("remove 2").contains("server 3 is refused"));
 }
