@@ -1,33 +1,38 @@
-//! A move into several groups. **The log of the first group decides**, as if it were the only one. After each of its answers, the run brings the
-//! move of every other group to the same phase, and only then goes on. So no group opens before the first one has taken over, and a command that is
-//! repeated finishes what an earlier one has begun.
+//! A migration into a sharded cluster. **The log of the first group decides**, as if there were no other
+//! group. After each reply of the first group, the run brings every other group to the same phase, and only
+//! then continues. So no group opens before the first group has taken over, and a repeated command finishes
+//! what an earlier command began.
 //!
-//! A run must look at the other group first, and then at the first one. Otherwise it could undo the steps of a run that has come between.
+//! A run must read the state of the other group before that of the first group. Otherwise it could undo the
+//! steps of a run that has superseded it.
 
 use crate::phase::{Migration, Phase};
 
-/// What brings the move of a group nearer to that of the first group.
+/// A step that brings the migration in one group closer to its state in the first group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupStep {
-    /// Create it, with the same number.
+    /// Create the migration, with the number that it has in the first group.
     Begin,
-    /// Take the place of the run that it has.
+    /// Supersede the run that the group has recorded.
     Join,
-    /// It lacks some of the databases.
+    /// Add the databases that the migration owns in the first group, but not in this group.
     AddDatabases,
-    /// Go on to this phase, or end it and delete the copy.
+    /// Change to this phase. `None` ends the migration and deletes the copy.
     Change(Option<Phase>),
 }
 
-/// No step leads there. Someone has restored a group, or has given it another import.
+/// No step brings a group to the phase of the first group, because a group was restored or was given another
+/// import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfStep;
 
 impl GroupStep {
-    /// The next step of this run for a group whose move of the same old server is `own`; `None` if there is nothing to do. `aborts`: the user wants the copy deleted.
+    /// The next step of this run for a group, or `None` if there is nothing to do. `first` and `own` are the
+    /// migrations of one source in the first group and in this group. `aborts` means that the user wants the
+    /// copy deleted.
     ///
     /// # Errors
-    /// See [`OutOfStep`].
+    /// If no step leads from `own` to the phase of `first`.
     pub fn next(
         first: Option<&Migration>,
         own: Option<&Migration>,
@@ -40,11 +45,11 @@ impl GroupStep {
             return Ok(own.filter(|own| aborts && own.may_become(None)).map(|_| Self::Change(None)));
         };
         let is_mine = first.run == run;
-        // That is decided for good, so each run may open the other groups.
+        // A takeover is final, so any run may then open the other groups.
         if !is_mine && first.phase != TakenOver {
             return Ok(None);
         }
-        // An abort has ended before it came to this group.
+        // An abort was interrupted before it reached this group.
         if is_mine && own.is_some_and(|own| own.number != first.number && own.may_become(None)) {
             return Ok(Some(Self::Change(None)));
         }
@@ -62,9 +67,9 @@ impl GroupStep {
             _ if lacks_databases => return Ok(Some(Self::AddDatabases)),
             (own, first) if own == first => return Ok(None),
             (_, first) if own.may_become(Some(first)) => first,
-            // It has given up waiting for the way back.
+            // The first group has migrated back, and this group has missed the phase in between.
             (TakenOver, GivenBack) => Returning,
-            // It had no keys when a `Begin` came late.
+            // The group had no keys when a delayed `Begin` arrived.
             (Copying, TakenOver) => Following,
             (Following, TakenOver) => Switching,
             _ => return Err(OutOfStep),
@@ -73,17 +78,19 @@ impl GroupStep {
     }
 }
 
-/// How far a group has come in the stream of the old server. Each stores that with its data, because no transaction spans two of them.
+/// A group's position in the replication stream of the source. Each group stores its position with its data,
+/// because no transaction spans two groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// Everything up to this position has run.
     pub to: u64,
-    /// Some keys may contain changes up to this one, so those that change before it must be read again.
+    /// Some keys may already contain changes up to this position. Keys that change before it must therefore
+    /// be read again.
     pub ahead: u64,
 }
 
 impl Progress {
-    /// The progress of two groups together.
+    /// The combined progress of two groups.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         sabotage!(progress_of_both(self));

@@ -1,14 +1,28 @@
-//! Moves data from an old server into the cluster, and back, so that no write is lost and none runs twice.
+//! Decides the steps of a migration from a source into the cluster, and of migrating back, so that no write
+//! is lost or duplicated.
 //!
-//! The cluster keeps a [`Migration`] for each old server, with its [`Phase`], as a part of the replicated state. **The side that gives up closes first, the
-//! log decides, and the other side opens last.** So for a moment no one may accept writes, but never both.
+//! For each source, the replicated state of the cluster has a [`Migration`] with its [`Phase`]. **The side
+//! that hands over stops accepting writes first, then the log decides, and the other side starts accepting
+//! writes last.** So for a short time neither side may accept writes, but never both. A side that refuses
+//! writes is called *closed*, and a side that accepts them *open*.
 //!
-//! A [`Run`] is one execution of a command, such as `quorate import --switch`. It may crash, sleep or be repeated at any time, and several may run
-//! at once. So it guesses nothing: it asks the cluster for the phase, and plans from there. Each step names the run and the phase that it expects,
-//! and the log refuses it if another run has come between.
+//! A [`Run`] is one execution of a command, such as `quorate import --switch`. A run may crash, be suspended
+//! or be repeated at any time, and several runs may exist at once. A run therefore assumes nothing: it asks
+//! the cluster for the phase, and plans from there. Each step names the run and the phase that it expects.
+//! The log refuses the step if another run has superseded this one (fencing).
 //!
-//! Nothing here asks a server, reads a clock or waits: [`Run::next_act`] says what to do, and [`Run::answered`] and [`Run::failed`] tell what has
-//! happened. `quorate import` does it with real servers, and the simulator with simulated ones.
+//! This crate does no I/O, reads no clock and never waits. [`Run::next_act`] says what to do, and the caller
+//! reports the outcome with [`Run::answered`] or [`Run::failed`]. `quorate import` performs the steps on real
+//! servers, and the simulator on simulated servers.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `phase` | the phases, and the state that the cluster stores for a migration |
+//! | `plan` | the steps of each command, in the order that protects the data |
+//! | `run` | one execution of a command: chooses the plan, and handles failures |
+//! | `groups` | keeps the groups of a sharded cluster in the same phase |
+//! | `users` | which users an import writes or deletes |
+//! | `sabotage` | deliberate bugs for the simulator |
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
-//! How far a move has come, as the cluster knows it.
+//! The state of a migration, as the cluster stores it.
 
-/// The phase of a move. It says which side may accept writes.
+/// The phase of a migration. The phase decides which side may accept writes.
 ///
-/// | phase | the old server accepts writes | the cluster accepts writes |
+/// | phase | the source accepts writes | the cluster accepts writes |
 /// |---|---|---|
 /// | copying, following | yes | only from the run |
 /// | switching | perhaps | only from the run |
@@ -13,24 +13,24 @@
 pub enum Phase {
     /// The copy is not complete.
     Copying = 1,
-    /// The copy is complete, and changes follow.
+    /// The copy is complete, and the import applies the changes of the source.
     Following = 2,
-    /// The old server may refuse writes.
+    /// The cutover has begun, so the source may already refuse writes.
     Switching = 3,
-    /// The cluster has taken the place of the old server.
+    /// The cluster has taken over from the source.
     TakenOver = 4,
-    /// The old server gets the last changes of the cluster.
+    /// Migrating back has begun: the source receives the last changes of the cluster.
     Returning = 5,
-    /// The old server has taken the place of the cluster.
+    /// The source has taken over from the cluster.
     GivenBack = 6,
 }
 
 impl Phase {
-    /// All of them, in their order.
+    /// All phases, in order.
     pub const ALL: [Self; 6] =
         [Self::Copying, Self::Following, Self::Switching, Self::TakenOver, Self::Returning, Self::GivenBack];
 
-    /// Its name in commands and replies.
+    /// The name of the phase in commands and replies.
     pub fn name(self) -> &'static str {
         match self {
             Self::Copying => "copying",
@@ -52,50 +52,52 @@ impl Phase {
         Self::ALL.into_iter().find(|phase| *phase as u8 == number)
     }
 
-    /// Whether only the run may change the databases of the move.
+    /// Whether the databases of the migration refuse all writes except those of the run.
     pub fn is_closed(self) -> bool {
         self != Self::TakenOver
     }
 }
 
-/// What the cluster knows of a move.
+/// What the cluster stores about a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
-    /// The number of its first run.
+    /// Identifies the migration. This is the number of its first run.
     pub number: u64,
-    /// How far it has come.
+    /// The current phase.
     pub phase: Phase,
-    /// Since when, in milliseconds since 1970.
+    /// When the phase began, in milliseconds since 1970.
     pub since_ms: u64,
     /// The run that may take the next step.
     pub run: u64,
-    /// The command, process and machine of that run.
+    /// The command, process id and host name of the current run.
     pub by: String,
-    /// When it has last written something.
+    /// When the current run last wrote something, in milliseconds since 1970.
     pub heard_ms: u64,
-    /// The databases that belong to the move, one bit for each. After the switch, other moves can take the empty ones, even all of them.
+    /// The databases that belong to the migration, one bit for each. After the cutover, other migrations can
+    /// claim those that are empty, even all of them.
     pub databases: u16,
-    /// The database with the record of the position.
+    /// The database in which the import stores its position in the replication stream.
     pub home: u8,
-    /// Whether there was a complete copy at some time. Then the cluster can go on without the old server.
+    /// Whether the copy has ever been complete. If so, the cluster can take over without the source.
     pub was_complete: bool,
-    /// What identifies the old server: see [`Migration::is_from`].
+    /// The names that identify the source, as [`Migration::is_from`] compares them.
     pub source: String,
-    /// The settings with which the old server accepts writes again.
+    /// The settings with which the source accepts writes again.
     pub note: String,
 }
 
 impl Migration {
-    /// Whether a step may lead from here to another phase, or to the end of the move (`None`), which deletes the copy.
+    /// Whether a step may lead from the current phase to `next`. `None` ends the migration and deletes the
+    /// copy.
     pub fn may_become(&self, next: Option<Phase>) -> bool {
         use Phase::{Copying, Following, GivenBack, Returning, Switching, TakenOver};
         match next {
             None => !matches!(self.phase, TakenOver | Returning),
-            // Without a database of its own, an import has no place for its position.
+            // Without a database of its own, an import cannot store its position.
             Some(Copying | Following | Switching) if self.databases == 0 => false,
             Some(Copying) => matches!(self.phase, Following | GivenBack),
             Some(Following) => matches!(self.phase, Copying | Switching),
-            // If the old server is lost, the last complete copy is all that is left.
+            // If the source is lost, the last complete copy is all that is left.
             Some(Switching) => self.was_complete && matches!(self.phase, Copying | Following | GivenBack),
             Some(TakenOver) => matches!(self.phase, Switching | Returning),
             Some(Returning) => self.phase == TakenOver,
@@ -103,19 +105,20 @@ impl Migration {
         }
     }
 
-    /// Whether this is the move of the server with one of these names, which are separated by spaces: the names of its history, of its process, and
-    /// its address. A restart changes the first two, and another server that takes its place has the same history.
+    /// Whether the source of this migration has one of these names. The names are separated by spaces: a
+    /// server's replication ids, its run id, and its address. One match is enough, because a restart changes
+    /// the ids, and a replica that takes over keeps only the replication id.
     pub fn is_from(&self, names: &str) -> bool {
         self.source.split(' ').any(|name| names.split(' ').any(|other| other == name))
     }
 
-    /// The address of the old server.
+    /// The address of the source.
     pub fn address(&self) -> &str {
         let last = self.source.rsplit(' ').next().unwrap_or_default();
         if last.is_empty() { "another server" } else { last.split('@').next().unwrap_or_default() }
     }
 
-    /// Its fields as text.
+    /// The names and values of all fields, as text.
     pub fn fields(&self) -> [(&'static str, String); 11] {
         [
             ("move", self.number.to_string()),
@@ -132,7 +135,7 @@ impl Migration {
         ]
     }
 
-    /// Reads them again. `None` if one is missing or wrong.
+    /// Parses the output of [`Self::fields`]. `None` if a field is missing or invalid.
     pub fn of_fields(field: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let number = |name| field(name)?.parse::<u64>().ok();
         Some(Self {

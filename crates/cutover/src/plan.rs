@@ -1,117 +1,120 @@
-//! What each command does, step by step. The order is what protects the data, so it stands here and nowhere else.
+//! The steps of each command. Their order protects the data, so it is defined only here.
 
 use crate::phase::Phase;
 
-/// What a user wants.
+/// The command that the user has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// `quorate import`: copies, and follows.
+    /// `quorate import`: copies all keys, and then follows the changes.
     Import,
-    /// `quorate import --switch`: the cluster takes the place of the old server.
+    /// `quorate import --switch`: the cutover, in which the cluster takes over from the source.
     Switch {
-        /// The old server does not come back, so the copy is all that is left.
+        /// The source will not come back, so the copy is all that is left.
         source_is_lost: bool,
     },
-    /// `quorate import --abort`: the old server stays, and the copy is deleted.
+    /// `quorate import --abort`: the source stays in use, and the copy is deleted.
     Abort {
-        /// The old server does not come back.
+        /// The source will not come back.
         source_is_lost: bool,
-        /// Also if the cluster has taken over, and applications have written there.
+        /// Abort even if the cluster has taken over and applications have written to it.
         discards_writes: bool,
     },
-    /// `quorate export --switch`: the old server takes the place of the cluster.
+    /// `quorate export --switch`: migrates back, so that the source takes over from the cluster.
     GiveBack,
 }
 
-/// A step. The names in brackets belong to the answers.
+/// A step of a run. A name in brackets is the [`Answer`](crate::Answer) that the step gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     // --- the cluster ---
-    /// Ask for the move of this old server, and whether its last run lives (`Found`).
+    /// Ask for the migration of this source, and whether its last run is still alive (`Found`).
     Look,
-    /// Another run lives: wait until it has ended, or has nearly caught up.
+    /// Another run is alive: wait until that run has ended, or has nearly caught up.
     Wait,
-    /// Create a move (`Changed`).
+    /// Create a migration (`Changed`).
     Begin,
-    /// Take the place of the run before this one (`Changed`).
+    /// Supersede the previous run (`Changed`).
     Join {
-        /// That run.
+        /// The number of the previous run.
         after: u64,
     },
-    /// The same, because the last step has got no answer: after this, it cannot run any more (`Changed`).
+    /// Join again under a new number, because the last step got no reply. Afterwards, that step can no longer
+    /// take effect (`Changed`).
     Rejoin {
         /// The number that this run had for that step.
         after: u64,
     },
-    /// Go on to this phase, or end the move and delete the copy (`Changed`).
+    /// Change to this phase. `None` ends the migration and deletes the copy (`Changed`).
     Change(Option<Phase>),
 
-    // --- the old server ---
-    /// Open the connection over which this run changes the old server. If it ends, the run does.
+    // --- the source ---
+    /// Open the connection over which this run changes the source. If the connection ends, so does the run.
     Connect,
-    /// End the connections of earlier runs, so that none of them changes the old server any more.
+    /// Close the connections of earlier runs, so that those runs can no longer change the source.
     EndEarlierRuns,
-    /// Fail if it has lost its keys: perhaps the copy is all that is left.
+    /// Fail if the source has lost its keys, because the copy may be all that is left.
     CheckKeys,
-    /// Fail if it does not accept writes.
+    /// Fail if the source does not accept writes.
     CheckOpen,
-    /// Let it refuse writes, also after a restart.
+    /// Make the source refuse writes, also after a restart.
     Close,
-    /// The same for its replicas: one of them could take its place.
+    /// Make the replicas of the source refuse writes, because a replica could be promoted.
     CloseReplicas,
-    /// Read the position behind its last write.
+    /// Read the position after the last write of the source.
     ReadEnd,
-    /// Fail if it has restarted or accepts writes.
+    /// Fail if the source has restarted or accepts writes.
     CheckClosed,
-    /// Clients need not wait any longer: they get errors.
+    /// End the pause of the source's clients. Their writes get errors instead of waiting.
     EndPause,
-    /// Let it accept writes again.
+    /// Make the source accept writes again.
     Open,
 
     // --- data ---
-    /// Ask it for everything since the copy (`HasChanges`).
+    /// Ask the source for all changes since the copy (`HasChanges`).
     Receive,
-    /// Copy all keys. Those of an earlier copy are replaced one by one.
+    /// Copy all keys. The keys of an earlier copy are replaced one by one.
     Copy,
-    /// Delete what the old server no longer has.
+    /// Delete the keys that the source no longer has.
     DeleteRest,
     /// Compare all keys while applications write.
     Compare,
-    /// Run everything up to the end, and compare what has changed.
+    /// Apply all changes up to the source's last write, and compare the keys that have changed.
     CatchUp,
-    /// Run what changes, without an end.
+    /// Apply the changes of the source as they arrive, indefinitely.
     Follow,
 
-    // --- the way back ---
-    /// Make the old server a replica of the cluster, unless it is one.
+    // --- migrating back ---
+    /// Make the source a replica of the cluster, unless it already is one.
     Obey,
-    /// Fail if the old server does not follow the cluster closely.
+    /// Fail if the source lags far behind the cluster.
     CheckReplica,
-    /// Wait until it has the last change of the cluster.
+    /// Wait until the source has the last change of the cluster.
     AwaitLastChange,
-    /// The same for its replicas: one of them could take its place at once.
+    /// Wait until the replicas of the source have the last change too, because a replica could be promoted at
+    /// once.
     AwaitReplicas,
-    /// It is no replica any more.
+    /// Promote the source from replica to master.
     Promote,
 }
 
-/// What each run does first: whatever it sends to the old server after this comes after everything that earlier runs have sent.
+/// The first steps of each run. Whatever the run sends to the source afterwards arrives after everything that
+/// earlier runs have sent.
 pub(crate) fn after_joining() -> Vec<Act> {
     sabotage!(after_joining());
     vec![Act::EndEarlierRuns]
 }
 
-/// Lets the old server accept writes again, if it perhaps refuses them in this phase.
+/// The steps that make the source accept writes again, if it may be refusing them in this phase.
 pub(crate) fn opening(phase: Phase) -> Vec<Act> {
     match phase {
         Phase::Copying | Phase::Following => Vec::new(),
         Phase::Switching => vec![Act::Open],
-        // It has followed the cluster.
+        // The source may be a replica of the cluster.
         Phase::TakenOver | Phase::Returning | Phase::GivenBack => vec![Act::Promote, Act::Open],
     }
 }
 
-/// Copies everything, perhaps not for the first time.
+/// The steps that copy all keys, possibly over an earlier copy.
 pub(crate) fn copying(phase: Phase) -> Vec<Act> {
     sabotage!(copying_again(phase));
     let mut acts = vec![Act::CheckKeys];
@@ -122,7 +125,8 @@ pub(crate) fn copying(phase: Phase) -> Vec<Act> {
     acts
 }
 
-/// Follows on `Following`. Writes that the old server accepts before it is closed are before its end, and there are none after that.
+/// The cutover, which begins in the phase `Following`. The source is closed before its last position is read,
+/// so every write that it has accepted lies before that position.
 pub(crate) fn switching() -> Vec<Act> {
     sabotage!(switch_plan());
     vec![
@@ -139,8 +143,9 @@ pub(crate) fn switching() -> Vec<Act> {
     ]
 }
 
-/// Writes that have waited in the old server since the switch must find a replica, which refuses them. The cluster is closed before its last change is
-/// looked for.
+/// The steps of migrating back. Writes may have been paused in the source since the cutover. The source
+/// becomes a replica before that pause ends, so that it refuses those writes. The cluster is closed before
+/// the run waits for its last change.
 pub(crate) fn giving_back(phase: Phase) -> Vec<Act> {
     sabotage!(return_plan(phase));
     let mut acts = Vec::new();

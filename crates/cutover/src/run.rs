@@ -1,4 +1,4 @@
-//! One execution of a command.
+//! One execution of a migration command, as a state machine without I/O.
 
 use std::collections::VecDeque;
 
@@ -8,68 +8,70 @@ use crate::plan::{Act, Command, after_joining, copying, giving_back, opening, sw
 /// The result of an act.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is done.
+    /// The act has succeeded, and has nothing to report.
     Done,
-    /// The move of this old server, and whether its last run lives.
+    /// The migration of this source, and whether its last run is still alive.
     Found(Option<Migration>, bool),
-    /// The same after a step. The step has changed nothing if another run has come between.
+    /// The migration after a step. The step has changed nothing if another run has superseded this one.
     Changed(Option<Migration>),
-    /// Whether the old server still has everything since the copy.
+    /// Whether the source still has all changes since the copy.
     HasChanges(bool),
 }
 
 /// How a command ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The cluster has taken the place of the old server, because of this run or before it.
+    /// The cluster has taken over from the source, in this run or earlier.
     TakenOver {
-        /// This run has done it.
+        /// This run has performed the cutover.
         is_new: bool,
     },
-    /// The old server stays, and the copy is deleted.
+    /// The source stays in use, and the copy is deleted.
     Aborted,
-    /// The old server has taken the place of the cluster.
+    /// The source has taken over from the cluster.
     GivenBack,
-    /// There is no move of this server.
+    /// There is no migration of this source.
     Unknown,
-    /// Not done: applications have written into the cluster.
+    /// Refused: applications have written to the cluster.
     HasWrites,
-    /// Not done: the old server is about to take the place of the cluster.
+    /// Refused: the source is about to take over from the cluster.
     Returns,
-    /// Not done: the cluster has not taken the place of this server.
+    /// Refused: the cluster has not taken over from this source.
     NotReplaced,
-    /// Not done: there was never a complete copy.
+    /// Refused: the copy was never complete.
     Incomplete,
-    /// Another run goes on in the place of this one.
+    /// Another run has superseded this run.
     Overtaken,
-    /// Not done, for this reason. The old server accepts writes.
+    /// The command has failed for this reason. The source accepts writes.
     Failed(String),
-    /// Not done, for this reason. Perhaps no side accepts writes until the command is repeated.
+    /// The command has failed for this reason. Possibly neither side accepts writes until the command is
+    /// repeated.
     Closed(String),
 }
 
-/// See the module.
+/// One execution of a command. The caller performs each act that [`Self::next_act`] returns, and reports the
+/// outcome with [`Self::answered`] or [`Self::failed`].
 #[derive(Debug)]
 pub struct Run {
     command: Command,
     number: u64,
-    /// The move as the cluster had it in its last answer.
+    /// The migration as the cluster last reported it.
     now: Option<Migration>,
     plan: VecDeque<Act>,
     act: Act,
-    /// The old server perhaps refuses writes because of this run.
+    /// The source may be refusing writes because of this run.
     has_closed: bool,
-    /// It has waited for an import that runs.
+    /// This run has waited for an import that is still running.
     has_waited: bool,
-    /// The cluster may take over at any moment, because the last step is on its way.
+    /// The step to `TakenOver` was sent, so the cluster may take over at any time.
     has_sent_last: bool,
-    /// Why this run puts everything back.
+    /// The failure because of which this run is rolling back.
     failure: Option<String>,
     ending: Option<Ending>,
 }
 
 impl Run {
-    /// `number` is a random one.
+    /// Begins a run. `number` must be random.
     pub fn new(command: Command, number: u64) -> Self {
         Self {
             command,
@@ -85,12 +87,12 @@ impl Run {
         }
     }
 
-    /// The number that the cluster knows.
+    /// The number by which the cluster knows this run.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The move as the cluster had it in its last answer.
+    /// The migration as the cluster last reported it.
     pub fn state(&self) -> Option<&Migration> {
         self.now.as_ref()
     }
@@ -103,7 +105,7 @@ impl Run {
         if let Some(ending) = self.ending.clone() {
             return Err(ending);
         }
-        // A step without an answer has run all the same.
+        // Skip a step that has taken effect although its reply was lost.
         while let Some(Act::Change(next)) = self.plan.front()
             && *next == self.phase()
         {
@@ -138,7 +140,7 @@ impl Run {
         )
     }
 
-    /// The last act is done.
+    /// Reports that the last act has succeeded.
     pub fn answered(&mut self, answer: Answer) {
         match (self.act, answer) {
             (Act::Wait, _) => self.has_waited = true,
@@ -211,7 +213,7 @@ impl Run {
         }
     }
 
-    /// Decides what comes before the first step. `lives`: the last run has not ended.
+    /// Plans the steps up to joining the migration. `lives` means that the last run has not ended.
     fn choose(&mut self, lives: bool) {
         let Some(now) = &self.now else {
             match self.command {
@@ -224,9 +226,9 @@ impl Run {
             return;
         };
         let waits = match self.command {
-            // A supervisor that repeats the import must not disturb a switch.
+            // A supervisor that restarts the import must not disturb a cutover.
             Command::Import => lives,
-            // The import that runs has perhaps changes that the old server has forgotten.
+            // The running import may have spooled changes that the source has already dropped.
             Command::Switch { source_is_lost: false } => {
                 lives && (!self.has_waited || now.by.starts_with("switch"))
             }
@@ -241,10 +243,10 @@ impl Run {
         };
     }
 
-    /// The cluster accepts the steps of this run, and of no other.
+    /// Plans the rest of the command, once the cluster accepts steps only from this run.
     fn joined(&mut self) {
         let Some(now) = &self.now else { return };
-        // Another run was perhaps faster.
+        // Another run may have changed the phase in the meantime.
         self.ending = self.refusal(now);
         let (phase, change) = (now.phase, |phase| Act::Change(Some(phase)));
         let mut plan = if self.needs_source() { after_joining() } else { Vec::new() };
@@ -277,7 +279,7 @@ impl Run {
         self.plan = plan.into();
     }
 
-    /// The step that was on its way has run, or never will.
+    /// Continues after `Rejoin`. The step that got no reply has either taken effect, or never will.
     fn rejoined(&mut self, found: Option<Migration>) {
         let before = std::mem::replace(&mut self.now, found).map(|now| now.phase);
         let phase = self.phase();
@@ -292,10 +294,11 @@ impl Run {
         }
     }
 
-    /// The last act has failed. `is_open`: perhaps it has run all the same, or still will.
+    /// Reports that the last act has failed. `is_open` means that its outcome is unknown: the act may have
+    /// taken effect, or may still do so.
     pub fn failed(&mut self, why: String, is_open: bool) {
         if let Some(first) = self.failure.take() {
-            // It was not possible to put everything back.
+            // The rollback has failed too.
             self.end_with(first);
         } else if self.phase() == Some(Phase::TakenOver) && matches!(self.command, Command::Switch { .. }) {
             self.ending = Some(Ending::TakenOver { is_new: true });
@@ -331,7 +334,8 @@ impl Run {
         self.has_closed
     }
 
-    /// Whether the old server may accept writes again. If the last step is on its way, both sides could.
+    /// Whether this run may reopen the source. It must not once the step to `TakenOver` was sent, because
+    /// then both sides could accept writes.
     fn may_open(&self) -> bool {
         sabotage!(may_open(self));
         self.has_closed && !self.has_sent_last

@@ -12,7 +12,7 @@ fn without(acts: Vec<Act>, missing: Act) -> Vec<Act> {
     acts.into_iter().filter(|act| *act != missing).collect()
 }
 
-/// Exchanges two steps.
+/// Swaps two steps.
 fn exchanged(mut acts: Vec<Act>, one: Act, other: Act) -> Vec<Act> {
     let place = |wanted| acts.iter().position(|act| *act == wanted);
     if let (Some(first), Some(second)) = (place(one), place(other)) {
@@ -21,12 +21,12 @@ fn exchanged(mut acts: Vec<Act>, one: Act, other: Act) -> Vec<Act> {
     acts
 }
 
-/// A run that has slept can still change the old server.
+/// A run that was suspended can still change the source.
 pub(crate) fn after_joining() -> Option<Vec<Act>> {
     is_on("old-run-connected").then(Vec::new)
 }
 
-/// An old server that has lost its data replaces the last copy.
+/// A source that has lost its data overwrites the last copy.
 pub(crate) fn copying_again(phase: Phase) -> Option<Vec<Act>> {
     is_on("emptied-first").then(|| without(correctly(|| copying(phase)), Act::CheckKeys))
 }
@@ -51,12 +51,12 @@ pub(crate) fn return_plan(phase: Phase) -> Option<Vec<Act>> {
     Some(without(acts(), missing))
 }
 
-/// Both sides accept writes if the last step was only late.
+/// Both sides accept writes if the step to `TakenOver` was only delayed.
 pub(crate) fn may_open(run: &Run) -> Option<bool> {
     is_on("opened-after-last-step").then(|| run.has_closed())
 }
 
-/// The position of the first group counts for all.
+/// The position of the first group is used for all groups.
 pub(crate) fn progress_of_both(first: Progress) -> Option<Progress> {
     is_on("one-position").then_some(first)
 }
@@ -67,9 +67,9 @@ pub(crate) fn next_group_step(
     run: u64,
 ) -> Option<Result<Option<GroupStep>, OutOfStep>> {
     let (first, own) = (first?, own?);
-    // Only the run that has switched the first group opens the others.
+    // Only the run that has performed the cutover in the first group opens the other groups.
     let is_left = is_on("other-groups-left-closed") && first.run != run;
-    // A group takes over as soon as it is told of the switch.
+    // A group takes over as soon as it learns that the cutover has begun.
     let is_early = is_on("group-opens-first")
         && own.run == run
         && first.phase == Phase::Switching
@@ -79,7 +79,7 @@ pub(crate) fn next_group_step(
     (is_left || is_early).then_some(Ok(opening))
 }
 
-/// A user that the old server has deleted stays in the cluster.
+/// A user that the source has deleted stays in the cluster.
 pub(crate) fn user_steps(
     scope: UserScope,
     old: &UserVersions,

@@ -1,7 +1,8 @@
 //! Decides which users an import writes or deletes.
 //!
-//! The cluster remembers each user that a move has copied, with a version: a checksum of the user's rules on the old server. So a later run can tell
-//! which users have changed or disappeared there, and leaves alone the users that were created in the cluster.
+//! The cluster remembers each user that a migration has copied, with a version: a checksum of the user's
+//! rules on the source. So a later run can tell which users have changed or disappeared on the source, and
+//! leaves alone the users that were created in the cluster.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +14,11 @@ pub type UserVersions = BTreeMap<String, u32>;
 pub enum UserStep {
     /// Give the user the rules of this version.
     Set(String, u32),
-    /// The import has copied the user earlier, and the old server has deleted it since.
+    /// Delete the user. The import copied it earlier, and the source has deleted it since.
     Delete(String),
 }
 
-/// The users of the old server that a run writes.
+/// Which users of the source a run writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserScope {
     /// Every user, even if it has not changed.
@@ -29,7 +30,7 @@ pub enum UserScope {
 }
 
 impl UserScope {
-    /// The steps that bring the `copied` users up to date with those of the `old` server.
+    /// The steps that bring the `copied` users up to date with `old`, the users of the source.
     pub fn steps(self, old: &UserVersions, copied: &UserVersions) -> Vec<UserStep> {
         sabotage!(user_steps(self, old, copied));
         let is_written = |name: &String, version: &u32| match self {

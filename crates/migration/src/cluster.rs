@@ -1,4 +1,4 @@
-//! A connection to the cluster. Each command runs once, whatever happens to the servers.
+//! A connection to the cluster. Each command runs exactly once, even if servers fail.
 
 use std::time::Duration;
 
@@ -10,29 +10,30 @@ use quorate_resp::Frame;
 use crate::Target;
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 
-/// Encoded size of an answer. No `DUMP` returns more.
+/// The largest encoded reply. No `DUMP` returns more.
 const REPLY_BYTES_MAX: usize = 512 << 20;
-/// Bytes of values that are read at once, unless a single one has more.
+/// Bytes of values that are read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
 
-/// See the module. Clones share it.
+/// A pipelined connection to one group. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Cluster(Pipeline);
 
 impl Cluster {
-    /// Inside of a runtime. `patience`: for how long a command is sent again if no server answers.
+    /// Must be called inside a Tokio runtime. `patience` is how long a command is retried if no server
+    /// answers.
     pub(crate) fn open(target: &Target, patience: Duration) -> anyhow::Result<Self> {
         let mut config = target.access.client_config();
         config.reply_bytes_max = REPLY_BYTES_MAX;
         Ok(Self(Pipeline::new(config)?.retry_for(patience)))
     }
 
-    /// From now on, everything fails once the cluster has closed the session of this connection.
+    /// Makes all commands fail once the cluster has closed the session of this connection.
     pub(crate) fn in_one_session(self) -> Self {
         Self(self.0.in_one_session())
     }
 
-    /// Sends commands together. Returns their answers, also errors.
+    /// Sends commands in one pipeline. Returns their replies, including error replies.
     pub(crate) async fn send<A: AsRef<[u8]>>(&self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         self.send_encoded(keys::encoded(commands)).await
     }
@@ -42,7 +43,7 @@ impl Cluster {
         if commands.is_empty() { Ok(Vec::new()) } else { Ok(self.0.request(commands).await?) }
     }
 
-    /// An error of the cluster is an error here.
+    /// Sends one command, and turns an error reply into an error.
     pub(crate) async fn ask<A: AsRef<[u8]> + Clone>(&self, command: &[A]) -> anyhow::Result<Frame> {
         let name = String::from_utf8_lossy(command[0].as_ref()).into_owned();
         match self.send(&[command.to_vec()]).await?.pop() {
@@ -53,7 +54,7 @@ impl Cluster {
         }
     }
 
-    /// The next names of a search. `None` at the end.
+    /// The next key names of a scan, or `None` at its end.
     pub(crate) async fn names(&self, scan: &mut Scan) -> anyhow::Result<Option<Vec<Name>>> {
         let Some(question) = scan.question() else { return Ok(None) };
         scan.names(self.send(&question).await?).map(Some)
@@ -76,13 +77,14 @@ impl Cluster {
         Ok(parts)
     }
 
-    /// What these keys contain.
+    /// Reads the values and deadlines of these keys.
     pub(crate) async fn read(&self, names: &[Name]) -> anyhow::Result<Vec<Content>> {
         let questions = keys::read(names);
         keys::values(&questions, self.send(&questions).await?)
     }
 
-    /// Builds a large value under the name of its part. Returns why that is not possible; nothing is left of it then.
+    /// Builds a large value under its temporary name. The inner error is the cluster's refusal, after which
+    /// the partial value is deleted.
     pub(crate) async fn build(&self, pieces: Pieces) -> anyhow::Result<Result<(), String>> {
         for request in pieces.requests {
             if let Some(text) = error_in(&self.send_encoded(request).await?) {

@@ -1,4 +1,5 @@
-//! `quorate export`: writes all data to a file that Redis and Valkey load, or lets one of their servers follow the cluster.
+//! `quorate export`: writes all data to an RDB file for Redis or Valkey, or lets such a server replicate the
+//! cluster in order to migrate back.
 
 mod changes;
 mod feed;
@@ -25,11 +26,11 @@ use quorate_rdb::Writer;
 use super::import::{self, Connecting, Exporter, Source};
 use super::{Failed, Target, backup, backup_file, complain, exit, keys, old_backup, print};
 
-/// The oldest version of the file that contains libraries of functions.
+/// The oldest RDB version that can hold function libraries.
 const VERSION_OF_LIBRARIES: u16 = 10;
-/// The oldest version that is written. Redis 5.0 loads it.
+/// The oldest RDB version that is written. Redis 5.0 loads it.
 const VERSION_MIN: u16 = 9;
-/// The version that only Valkey 9 and later load.
+/// The RDB version that only Valkey 9 and later load.
 const VERSION_OF_VALKEY: u16 = 80;
 /// Bytes to write at once.
 const WRITE_BYTES: usize = 1 << 20;
@@ -37,12 +38,12 @@ const WRITE_BYTES: usize = 1 << 20;
 /// The server that loads the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Reader {
-    /// Redis 7.0 and later, or 5.0 without streams and functions
+    /// Redis 7.0 and later. Redis 5.0 loads the file too if it has no streams and no functions
     Redis,
-    /// Redis 5.0 to 6.2: without functions
+    /// Redis 5.0 to 6.2. Functions are left out
     #[value(name = "redis-6.2")]
     Redis6,
-    /// Valkey 9.0 and later, if fields of hashes expire
+    /// Valkey 9.0 and later. Needed if hash fields have a TTL
     #[value(name = "valkey-9")]
     Valkey9,
 }
@@ -57,23 +58,27 @@ impl Reader {
     }
 }
 
-/// `export`.
+/// The arguments of `quorate export`.
 #[derive(Args, Debug)]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long the backup may make no progress")))]
 pub struct ExportArgs {
-    /// The file to write, such as dump.rdb, or `-` for standard output. An existing file is replaced once the new one is complete
+    /// The RDB file to write, such as dump.rdb, or `-` for standard output. An existing file is replaced only
+    /// once the new file is complete
     #[arg(long, value_name = "FILE", required_unless_present_any = ["listen", "switch"])]
     out: Option<PathBuf>,
-    /// Lets an old server follow the cluster: serves it at this address as soon as it gets the command REPLICAOF
+    /// Lets a Redis or Valkey server replicate the cluster: run REPLICAOF on that server with this address
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["out", "from"])]
     listen: Option<Address>,
-    /// File with the password of the old server (masterauth). Needed unless it is on this machine
+    /// File with the password that the replica must send (its masterauth). Required unless --listen is a
+    /// loopback address
     #[arg(long, value_name = "FILE", requires = "listen")]
     replica_password_file: Option<PathBuf>,
-    /// The old server takes the place of the cluster as soon as it has the last change: `redis://old-host:6379`. If it does not follow the cluster yet, add --listen
+    /// Migrates back: this source, such as `redis://old-host:6379`, takes over as soon as it has the last
+    /// change of the cluster. If the source does not replicate the cluster yet, add --listen
     #[arg(long, value_name = "URL", conflicts_with_all = ["out", "from"])]
     switch: Option<String>,
-    /// With --switch: a Redis Sentinel that applications ask for the cluster. From then on, all Sentinels name the old server
+    /// With --switch: one of the Redis Sentinels through which applications find the cluster. After the
+    /// cutover, all Sentinels name the source
     #[arg(long, value_name = "URL", requires = "switch")]
     sentinel: Option<Source>,
     #[command(flatten)]
@@ -81,7 +86,7 @@ pub struct ExportArgs {
     /// The server that loads the file
     #[arg(long = "for", value_name = "SERVER", default_value = "redis", conflicts_with = "listen")]
     reader: Reader,
-    /// Takes the data from this backup instead of a cluster: a path, or `s3://BUCKET/FILE`
+    /// Exports this backup instead of a running cluster: a path, or `s3://BUCKET/FILE`
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -138,7 +143,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     });
     drop(progress);
     if written.is_err() {
-        // The error is about the file, which may not exist.
+        // The original error is reported below. The file may not exist.
         let _ = remove_file(&part);
     }
     let version = written.with_context(|| format!("{}; nothing was exported", part.display()))?;
@@ -158,7 +163,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     Ok(print(format!("{}: {} keys; {loads}{left_out}\n", out.display(), keyspace.keys()))?)
 }
 
-/// If there is an address, the old server follows the cluster there first.
+/// Migrates back. With `listen`, this process also serves the data that the source replicates first.
 fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     let password = serve::password(args.replica_password_file.as_ref())?;
@@ -168,7 +173,7 @@ fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(
     };
     serve::check(&listen, password.as_deref())?;
     let target = args.target.clone();
-    // It ends with this process.
+    // The thread ends with this process.
     thread::spawn(move || {
         if let Err(failed) = serve::serve(&listen, password, &target) {
             exit(Err(failed));
@@ -181,14 +186,14 @@ fn values(keyspace: &Keyspace) -> impl Iterator<Item = (u8, Record<'_>)> {
     (0..DATABASES as u8).flat_map(|number| keyspace.iter(number).map(move |(_, value)| (number, value)))
 }
 
-/// Whether there is something that Redis 6.2 does not know.
+/// Whether the data has something that Redis 6.2 does not know: functions, or hash fields with a TTL.
 fn has_more(keyspace: &Keyspace) -> bool {
     let expires =
         |value: Record<'_>| dump::version(Dialect::Redis, value, keyspace.seed()) > VERSION_OF_LIBRARIES;
     keyspace.scripts().library_texts().next().is_some() || values(keyspace).any(|(_, value)| expires(value))
 }
 
-/// Returns the version of the file, too.
+/// Writes the RDB file. Returns `out` and the RDB version that was used.
 fn write<W: Write>(
     keyspace: &Keyspace,
     reader: Reader,

@@ -1,4 +1,4 @@
-//! Reads the changes of all keys of a cluster: the commands, and what the answers say.
+//! Reads the change feed of all databases of a cluster: builds the commands, and parses their replies.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use quorate_resp::Frame;
 /// Changes of each database that are read at once.
 const CHANGES_MAX: usize = 10_000;
 
-/// A key, after the number of its database.
+/// A database number and a key.
 pub(crate) type Name = Arc<(u8, Vec<u8>)>;
 
 /// A change in a cluster.
@@ -24,17 +24,18 @@ pub(crate) enum Change {
 /// A place in the order of all changes.
 pub(crate) type Position = (u64, u64);
 
-/// Asks for the position behind the last change.
+/// The command that asks for the position after the last change.
 pub(crate) fn question_for_end() -> Vec<String> {
     ["XREAD", "STREAMS", &feed(0), "+"].map(str::to_owned).to_vec()
 }
 
-/// What the answer to that says.
+/// Parses the reply to [`question_for_end`].
 pub(crate) fn end(answer: Frame) -> anyhow::Result<Position> {
     entries(answer).first().map(|(id, ..)| *id).context("the cluster does not say which change was the last")
 }
 
-/// Asks for the changes after this position. `wait_ms`: for how long the cluster waits if there are none.
+/// The command that asks for the changes after this position. `wait_ms` is how long the cluster blocks if
+/// there are none.
 pub(crate) fn question((index, number): Position, wait_ms: Option<&str>) -> Vec<String> {
     let mut words = ["XREAD", "COUNT", &CHANGES_MAX.to_string()].map(str::to_owned).to_vec();
     words.extend(wait_ms.into_iter().flat_map(|ms| ["BLOCK", ms]).chain(["STREAMS"]).map(str::to_owned));
@@ -43,12 +44,12 @@ pub(crate) fn question((index, number): Position, wait_ms: Option<&str>) -> Vec<
     words
 }
 
-/// The changes in the answer to that, and the position behind them. `None` if there are none.
+/// Parses the reply to [`question`]: the changes, and the position after them. `None` if there are none.
 pub(crate) fn changes(answer: Frame) -> Option<(Vec<Change>, Position)> {
     in_order(entries(answer))
 }
 
-/// Reads `4711-2`.
+/// Parses a position such as `4711-2`.
 pub(crate) fn parse_position(text: &str) -> Option<Position> {
     let (index, number) = text.split_once('-')?;
     Some((index.parse().ok()?, number.parse().ok()?))
@@ -61,7 +62,7 @@ fn array(frame: Frame) -> Vec<Frame> {
     if let Frame::Array(items) = frame { items } else { Vec::new() }
 }
 
-/// The changes of all keys of a database.
+/// The name of the feed with the changes of all keys of a database.
 fn feed(database: u8) -> String {
     format!("__changes@{database}__:*")
 }
@@ -86,7 +87,8 @@ fn entries(answer: Frame) -> Vec<Entry> {
     all
 }
 
-/// Puts the changes of all databases into one order, as far as all of them are known, and returns the position behind them.
+/// Merges the changes of all databases into one order, up to the position where all feeds are complete. Also
+/// returns the position after them.
 fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     let text = |fields: &[Frame], name: &str| {
         let mut pairs = fields.chunks_exact(2);
@@ -95,10 +97,11 @@ fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     };
     let is_mark = |entry: &Entry| text(&entry.2, "event").is_some_and(|event| *event == *b"mark");
     if !entries.iter().all(is_mark) {
-        // It may be behind changes that did not fit into the answer.
+        // A mark may lie beyond changes that did not fit into the reply.
         entries.retain(|entry| !is_mark(entry));
     }
-    // A full one has perhaps more changes, which must come before later ones of others.
+    // A feed that has filled its reply may have more changes, which must come before later changes of other
+    // databases.
     let ends = (0..DATABASES as u8).filter_map(|database| {
         let ids = entries.iter().filter(|entry| entry.1 == database).map(|entry| entry.0);
         if ids.clone().count() < CHANGES_MAX { None } else { ids.max() }

@@ -1,4 +1,20 @@
-//! `quorate import`: copies the data of a Redis or Valkey server into the cluster.
+//! `quorate import`: copies the data of an RDB file, or of a running Redis, Valkey or Quorate (the source),
+//! into the cluster.
+//!
+//! For a running source, `quorate_cutover` decides the steps, and these modules perform them:
+//!
+//! | module | contents |
+//! |---|---|
+//! | `live_migration`, `status`, `preflight` | the commands and their messages, `--status` and `--check` |
+//! | `executor`, `copying`, `migrate_back` | perform each step of a run |
+//! | `source`, `source_control`, `sentinels` | query the source, close and open it, and redirect its Sentinels |
+//! | `replication_spool`, `stream` | receive and parse the replication stream |
+//! | `scan`, `events` | read the keys and their changes without replication (`--scan`) |
+//! | `load`, `file_summary` | write all keys of a snapshot or file, and summarise the result |
+//! | `follow`, `transaction`, `record`, `recopy` | apply each change exactly once |
+//! | `compare`, `values` | compare both sides before the cutover |
+//! | `writer`, `route`, `steps`, `groups` | send data and steps to the groups of the cluster |
+//! | `users` | copy the users |
 
 mod compare;
 mod copying;
@@ -52,50 +68,62 @@ use writer::Writer;
 /// Keys that one command deletes.
 const DELETED_MAX: usize = 1_000;
 
-/// `import SOURCE`
+/// The arguments of `quorate import`.
 #[derive(Args, Debug)]
 pub struct ImportArgs {
-    /// A running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such as dump.rdb; `-` reads it from standard input
+    /// The source: a running Redis, Valkey or Quorate, such as `redis://old-host:6379`, or an RDB file, such
+    /// as dump.rdb. `-` reads an RDB file from standard input
     source: PathBuf,
-    /// Shows what the file or the running server has that a cluster cannot hold, and what an import needs. Changes no data. A running server is asked to store its current settings (CONFIG REWRITE), because the switch needs that
+    /// Shows what the source has that a cluster cannot hold, and what the migration needs. Changes no data. A
+    /// running source is asked to store its current settings (CONFIG REWRITE), because the cutover needs that
+    /// command to work
     #[arg(long)]
     check: bool,
-    /// Replaces keys that exist already. This also continues an import that has ended early
+    /// Allows an import into a cluster that already has keys. A file replaces the keys with the same names,
+    /// which also continues an interrupted import. A running source first empties the databases that it needs
     #[arg(long, conflicts_with = "check")]
     replace: bool,
-    /// Lets the cluster take the place of the running server that was copied
+    /// Performs the cutover: the source stops accepting writes, and the cluster takes over
     #[arg(long, conflicts_with_all = ["check", "replace"])]
     switch: bool,
-    /// Ends the import of a running server: the server is as before, and the copy is deleted
+    /// Ends the migration: the source stays in use as before, and the copy in the cluster is deleted
     #[arg(long, conflicts_with_all = ["check", "replace", "switch"])]
     abort: bool,
-    /// Shows how far the import of a running server has come
+    /// Shows the phase and the progress of the migration
     #[arg(long, conflicts_with_all = ["check", "replace", "switch", "abort"])]
     status: bool,
-    /// With --switch: the cluster continues with the last copy. With --abort: deletes it. Only if the running server does not come back
+    /// Only for a source that will not come back. With --switch, the cluster takes over with the last copy.
+    /// With --abort, the copy is deleted
     #[arg(long)]
     source_lost: bool,
-    /// With --switch, if the running server cannot pause its writes: you have stopped all applications
+    /// With --switch, for a source that cannot pause its writes: confirms that you have stopped all
+    /// applications
     #[arg(long, requires = "switch", conflicts_with = "source_lost")]
     writes_stopped: bool,
-    /// With --abort, after a rehearsal: also deletes what applications have written since the cluster has taken over
+    /// With --abort, after a rehearsal: also deletes what applications have written to the cluster since the
+    /// cutover
     #[arg(long, requires = "abort", conflicts_with = "source_lost")]
     discard_writes: bool,
-    /// For managed services that do not let a replica copy them: reads all keys, and follows the events that report changes
+    /// For managed services that allow no replica: reads all keys with SCAN, and follows changes through
+    /// keyspace notifications
     #[arg(long)]
     scan: bool,
-    /// With --switch: also if some keys are not the same in the cluster, for example because they belong to a module
+    /// With --switch: performs the cutover even if some keys differ between the source and the cluster, for
+    /// example because they belong to a module
     #[arg(long, requires = "switch")]
     accept_differences: bool,
-    /// With --switch: a Redis Sentinel that applications ask for the running server, such as `redis://old-host:26379`. From then on, all Sentinels name the cluster
+    /// With --switch: one of the Redis Sentinels through which applications find the source, such as
+    /// `redis://old-host:26379`. After the cutover, all Sentinels name the cluster
     #[arg(long, value_name = "URL", requires = "switch")]
     sentinel: Option<Source>,
-    /// Copies the users of the running server, too, with their permissions and the hashes of their passwords. The switch brings them up to date
+    /// Also copies the users of the source, with their permissions and password hashes. The cutover brings
+    /// the copied users up to date
     #[arg(long, conflicts_with_all = ["check", "abort"])]
     users: bool,
     #[command(flatten)]
     connecting: Connecting,
-    /// Folder for what the running server sends until it is in the cluster [default: that for temporary files]
+    /// Directory that buffers the data of the source until it is in the cluster [default: the directory for
+    /// temporary files]
     #[arg(long, value_name = "DIR")]
     spool: Option<PathBuf>,
     #[command(flatten)]
@@ -165,7 +193,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
             "Redis Sentinels cannot watch several groups: give the applications the addresses of the proxies",
         ));
     }
-    // If it does not answer, the command says that later, or does not need it.
+    // If the source does not answer, the command reports that later, or does not need the source.
     let is_quorate = !args.source_lost && Questions::open_to_any(&source).is_ok_and(|old| old.is_quorate);
     let (scans, replaces, is_stopped) = (args.scan || is_quorate, args.replace, args.writes_stopped);
     let live = Live {
@@ -192,7 +220,8 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
     }
 }
 
-/// `export --switch`: the old server takes the place of the cluster. `exporter` gives it the data, if it does not follow the cluster yet.
+/// `export --switch`: migrates back, so that the source takes over from the cluster. `exporter` serves the
+/// data if the source does not replicate the cluster yet.
 pub(super) fn give_back(
     url: &str,
     connecting: &Connecting,
@@ -209,7 +238,7 @@ pub(super) fn give_back(
         copies_users: false,
         replaces: false,
         accepts_differences: false,
-        // It may be a managed service, too.
+        // The source may be a managed service.
         scans: true,
         is_stopped: false,
         sentinel: sentinel.map(|sentinel| connecting.sentinel(sentinel)).transpose()?,
@@ -218,7 +247,8 @@ pub(super) fn give_back(
     live.run(Command::GiveBack)
 }
 
-/// Writes the keys of a file into the cluster. Those with the same names are replaced, or left out.
+/// Writes the keys of an RDB file into the cluster. Existing keys are replaced if `replaces` is set, and are
+/// otherwise left alone.
 pub(super) fn put(file: File, target: &Target, replaces: bool) -> Result<(), Failed> {
     let (found, ended) =
         load::load(load::items_of(file), std::slice::from_ref(target), None, replaces, &mut |_| {});
@@ -232,7 +262,8 @@ pub(super) fn put(file: File, target: &Target, replaces: bool) -> Result<(), Fai
     }
 }
 
-/// Deletes keys of the cluster. `is_alone`: it has one group, so a command can have any keys.
+/// Deletes keys of the cluster. `is_alone` means that the cluster is not sharded, so one command can name any
+/// keys.
 pub(super) fn delete(names: &[Name], target: &Target, is_alone: bool) -> anyhow::Result<()> {
     let writer = Writer::open(std::slice::from_ref(target), target.timeout)?;
     let of_one_database = names.chunk_by(|(one, _), (other, _)| one == other);
@@ -261,7 +292,7 @@ fn survey_file(path: &Path, name: &str) -> anyhow::Result<Found> {
     survey(file, bytes, name)
 }
 
-/// Reads everything, and notes what a cluster cannot hold.
+/// Reads a whole RDB file, and notes what a cluster cannot hold.
 fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
     let mut progress = Progress::new(format!("checking {name}"), &complain);
     let mut found = Found::default();
@@ -285,7 +316,7 @@ fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
     Ok(found)
 }
 
-/// An import needs all groups.
+/// The targets for all groups. An import cannot be limited to one group.
 fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
     if target.access.group.is_some() {
         return Err(Failed::not_executed("an import concerns all groups: leave out --group"));
@@ -293,7 +324,7 @@ fn each_group(target: &Target) -> Result<Vec<Target>, Failed> {
     Ok(target.each_group()?)
 }
 
-/// Keys of applications could have the same names as those of the file.
+/// Fails if the cluster has keys, because the file could have keys with the same names.
 fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
     let keys =
         groups.iter().map(|group| Ok(ask_any(group, |server| ask_info(server, group.timeout))?.keys()));

@@ -1,5 +1,5 @@
-//! How keys are found, read and written: the commands, and what the answers say. They are the same for the cluster and for old servers. Whoever
-//! needs them has a connection of its own.
+//! Builds the commands that find, read and write keys, and parses their replies. The commands work for the
+//! cluster and for a source. The caller sends them over its own connection.
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
@@ -12,7 +12,7 @@ const SCAN_COUNT: &[u8] = b"1000";
 /// Larger values are written in pieces of this size.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
-/// A key, after the number of its database.
+/// A database number and a key.
 pub(crate) type Name = (u8, Vec<u8>);
 
 /// A command with its arguments.
@@ -40,7 +40,7 @@ pub(crate) fn error_in(answers: &[Frame]) -> Option<String> {
     })
 }
 
-/// A search for all keys of a database.
+/// A scan of all keys of a database.
 pub(crate) struct Scan {
     database: u8,
     /// `None` at the end.
@@ -52,7 +52,7 @@ impl Scan {
         Self { database, cursor: Some(Bytes::from_static(b"0")) }
     }
 
-    /// Asks for some names. `None` if there are no more.
+    /// The commands that ask for the next names. `None` if the scan has ended.
     pub(crate) fn question(&self) -> Option<[Words; 2]> {
         let cursor = self.cursor.as_ref()?;
         Some([select(self.database), words([b"SCAN", cursor, b"COUNT", SCAN_COUNT])])
@@ -64,7 +64,7 @@ impl Scan {
 
     /// The names in the answers to [`Self::question`].
     pub(crate) fn names(&mut self, answers: Vec<Frame>) -> anyhow::Result<Vec<Name>> {
-        // An old server's errors do not come so far.
+        // Only errors of the cluster get here. Those of a source have already failed the query.
         if let Some(text) = error_in(&answers) {
             bail!("the cluster refuses SCAN: {text}");
         }
@@ -82,7 +82,7 @@ impl Scan {
 pub(crate) struct Value {
     /// What `DUMP` returns.
     pub(crate) payload: Bytes,
-    /// When it expires; 0 if never.
+    /// When the key expires, in milliseconds since 1970; 0 if never.
     pub(crate) due_ms: u64,
 }
 
@@ -92,7 +92,7 @@ impl Value {
         Self { payload: payload.into(), due_ms: value.meta().deadline_ms }
     }
 
-    /// The key with this value, for a file of Redis.
+    /// The key with this value, for an RDB file.
     pub(crate) fn for_file(self, (database, name): Name) -> Key {
         let deadline_ms = Some(self.due_ms).filter(|due_ms| *due_ms > 0);
         Key { database: database.into(), name, deadline_ms, value: Ok(self.payload.into()) }
@@ -102,7 +102,8 @@ impl Value {
 /// A value, or none, or why it cannot be read.
 pub(crate) type Content = Result<Option<Value>, String>;
 
-/// What the answers to `DUMP` and `PTTL` say. `now_ms`: the time there, or 0 for the answer to `PEXPIRETIME`.
+/// Parses the replies to `DUMP` and `PTTL`. `now_ms` is the time of the server, or 0 if the second reply is
+/// to `PEXPIRETIME`.
 pub(crate) fn value(answers: &[Frame], now_ms: u64) -> Content {
     match answers {
         [Frame::Error(text), _] => Err(String::from_utf8_lossy(text).into_owned()),
@@ -110,22 +111,22 @@ pub(crate) fn value(answers: &[Frame], now_ms: u64) -> Content {
             let due_ms = u64::try_from(*due).map_or(0, |due| now_ms + due);
             Ok(Some(Value { payload: payload.clone(), due_ms }))
         }
-        // Otherwise, it has just been removed.
+        // The key has just been removed.
         _ => Ok(None),
     }
 }
 
-/// Asks the cluster for these keys.
+/// The commands that read these keys from the cluster.
 pub(crate) fn read<'n>(names: impl IntoIterator<Item = &'n Name>) -> Vec<Words> {
     about(names, &["DUMP", "PEXPIRETIME"])
 }
 
-/// What the answers to [`read`] say.
+/// Parses the replies to the commands of [`read`].
 pub(crate) fn values(questions: &[Words], answers: Vec<Frame>) -> anyhow::Result<Vec<Content>> {
     Ok(self::answers(questions, answers)?.chunks_exact(2).map(|answers| value(answers, 0)).collect())
 }
 
-/// Asks these questions about each key, in its database.
+/// Builds each of these commands for each key, with a `SELECT` wherever the database changes.
 pub(crate) fn about<'n>(names: impl IntoIterator<Item = &'n Name>, questions: &[&'static str]) -> Vec<Words> {
     let (mut commands, mut selected) = (Vec::new(), None);
     for (database, key) in names {
@@ -147,14 +148,14 @@ pub(crate) fn answers(commands: &[Words], answers: Vec<Frame>) -> anyhow::Result
         if command[0] != "SELECT" {
             about.push(answer);
         } else if let Frame::Error(text) = answer {
-            // What follows would be about keys of another database.
+            // The later replies would be about keys of another database.
             bail!("{}", String::from_utf8_lossy(&text));
         }
     }
     Ok(about)
 }
 
-/// Gives a key this value. Fails if the key exists, unless it `replaces` that.
+/// The command that gives a key this value. The command fails if the key exists, unless `replaces` is set.
 pub(crate) fn restore(name: &[u8], value: Value, replaces: bool) -> Words {
     let mut command = words([b"RESTORE", name, value.due_ms.to_string().as_bytes()]);
     command.extend([value.payload, Bytes::from_static(b"ABSTTL")]);
@@ -162,10 +163,11 @@ pub(crate) fn restore(name: &[u8], value: Value, replaces: bool) -> Words {
     command
 }
 
-/// A value that is too large for one command. It is built under the name of a part, so that applications never see it before it is complete.
+/// A value that is too large for one command. It is built under the temporary name `part`, so that
+/// applications never see it incomplete.
 pub(crate) struct Pieces {
     pub(crate) part: Vec<u8>,
-    /// They are sent one after the other.
+    /// The encoded pipelines that build the value. They are sent one after another.
     pub(crate) requests: Vec<BytesMut>,
 }
 

@@ -1,4 +1,14 @@
-//! Copies data between a cluster and Redis or Valkey, in both directions.
+//! Copies data between a cluster and Redis or Valkey, in both directions. For a live migration, the crate
+//! `quorate-cutover` decides the order of the steps, and this crate performs them.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`import`] | `quorate import`: loads an RDB file, or migrates a running source |
+//! | [`export`] | `quorate export`: writes an RDB file, or migrates back |
+//! | [`restore_keys`] | `quorate restore --only`: restores some keys into a running cluster |
+//! | `cluster` | an exactly-once connection to one group |
+//! | `keys` | the commands that find, read and write keys |
+//! | `feed` | the commands that read the change feed of a cluster |
 
 #![forbid(unsafe_code)]
 

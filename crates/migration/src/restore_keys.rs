@@ -1,4 +1,5 @@
-//! `quorate restore --only`: puts some keys of an earlier moment back into the cluster that runs, and leaves everything else alone.
+//! `quorate restore --only`: restores some keys from an earlier point in time into a running cluster, and
+//! leaves all other keys alone.
 
 use std::cmp::Reverse;
 use std::fs::File;
@@ -16,20 +17,20 @@ use super::{Failed, Target, backup, backup_file, complain, import, print};
 /// Names that are shown of each kind.
 const NAMES_SHOWN_MAX: usize = 10;
 
-/// The newest version of such files that is written: it has all types.
+/// The RDB version of the temporary file. It can hold all types.
 const VERSION: u16 = 12;
 
-/// Which keys, and how.
+/// The options of `quorate restore --only`.
 pub struct PutBack<'a> {
     /// The cluster.
     pub target: &'a Target,
-    /// As for `KEYS`.
+    /// The keys to restore, as a pattern of `KEYS`.
     pub pattern: &'a str,
     /// Keys that have changed since then are replaced.
     pub replaces: bool,
     /// Keys that did not exist then are deleted.
     pub deletes: bool,
-    /// Otherwise, it only says what it would do.
+    /// Without confirmation, the command only prints what it would do.
     pub is_confirmed: bool,
 }
 
@@ -51,7 +52,7 @@ struct Shrunk {
 }
 
 impl PutBack<'_> {
-    /// `then` is the state of the earlier moment.
+    /// Restores the keys. `then` is the state at the chosen point in time.
     pub fn run(&self, then: &Machine) -> Result<(), Failed> {
         let found = self.compare(then.keyspace())?;
         let Differences { missing, changed, newer, shrunk } = &found;
@@ -92,7 +93,7 @@ impl PutBack<'_> {
         ))?)
     }
 
-    /// Takes a backup of the cluster, so that both sides are states of one moment.
+    /// Compares `then` with a fresh backup of the cluster, so that both sides are consistent states.
     fn compare(&self, then: &Keyspace) -> Result<Differences, Failed> {
         let now = backup::take(self.target)?;
         let now = backup_file::load(&now, &mut Progress::new("reading the cluster".to_owned(), &complain))?;
@@ -142,7 +143,7 @@ impl PutBack<'_> {
         Ok(found)
     }
 
-    /// Writes these keys as Redis does, because that can be imported.
+    /// Writes these keys to a temporary RDB file, which the import can load.
     fn write<'a>(&self, then: &Keyspace, names: impl Iterator<Item = &'a Name>) -> anyhow::Result<File> {
         let path = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
         let context = || format!("{}; TMPDIR can name another folder", path.display());
@@ -160,7 +161,8 @@ impl PutBack<'_> {
     }
 }
 
-/// `--missing` leaves a collection alone if an application has written to it after it was deleted, so its old elements stay lost.
+/// Warns about collections that have lost elements. If an application has written to a deleted collection,
+/// `--missing` leaves it alone, so its old elements stay lost.
 fn describe_shrunk(shrunk: &[Shrunk]) -> String {
     let one = |Shrunk { name, elements_then, elements_now }: &Shrunk| {
         format!("{} ({elements_then} elements then, {elements_now} now)", written(name))

@@ -1,5 +1,6 @@
-//! The keys that a replica does not have as they are, in the order in which they have changed. Only their names are kept, so a key that changes
-//! all the time needs no more room than others, and a replica can be slow or away for a while.
+//! The queue of keys that have changed and must be sent to the replica, in the order of their changes. The
+//! queue holds only names, and each name once. So a key that changes constantly needs no extra memory, and a
+//! replica can be slow or disconnected for a while.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,12 +9,12 @@ use tokio::sync::Notify;
 
 pub(super) use crate::feed::{Change, Name};
 
-/// Bytes of waiting names. If there are more, the replica gets a new copy of everything.
+/// The most memory for queued names. Beyond it, the replica gets a full copy.
 const NAMES_BYTES_MAX: usize = 1 << 30;
-/// Memory of a name besides its bytes.
+/// Memory overhead of one name.
 const NAME_BYTES: usize = 100;
 
-/// See the module.
+/// The queue, shared by the task that reads the change feed and the task that writes to the replica.
 #[derive(Debug)]
 pub(super) struct Changes {
     names_bytes_max: usize,
@@ -36,7 +37,7 @@ impl Waiting {
             Change::Key(name) if !self.names.insert(Arc::clone(name)) => return,
             Change::Key(name) => self.bytes += name.1.len() + NAME_BYTES,
             Change::Emptied(database) => {
-                // A key that is set again must come after this.
+                // If a key of this database is set again, it must be queued after the flush.
                 let stays = |name: &Name| name.0 != *database;
                 self.names.retain(stays);
                 self.order.retain(|change| if let Change::Key(name) = change { stays(name) } else { true });
@@ -62,7 +63,7 @@ impl Changes {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds what has changed since.
+    /// Appends changes to the queue.
     pub(super) fn add(&self, changes: impl IntoIterator<Item = Change>) {
         let mut waiting = self.lock();
         changes.into_iter().for_each(|change| waiting.add(change));
@@ -73,7 +74,7 @@ impl Changes {
         self.has_grown.notify_one();
     }
 
-    /// Adds what a replica has perhaps not got, before everything that waits.
+    /// Puts changes that the replica may have missed back at the front of the queue.
     pub(super) fn put_back(&self, changes: impl IntoIterator<Item = Change>) {
         let mut waiting = self.lock();
         let later = std::mem::take(&mut waiting.order);
@@ -82,7 +83,7 @@ impl Changes {
         self.has_grown.notify_one();
     }
 
-    /// Some changes are not known, so only a new copy of everything helps.
+    /// Records that changes were lost, so the replica needs a full copy.
     pub(super) fn lose(&self) {
         let mut waiting = self.lock();
         waiting.forget();
@@ -95,12 +96,13 @@ impl Changes {
         self.lock().losses
     }
 
-    /// A replica gets a copy of everything as it is from now on.
+    /// Empties the queue, because a full copy begins.
     pub(super) fn forget(&self) {
         self.lock().forget();
     }
 
-    /// Removes the next changes. Waits until there are any, or until they were lost more often.
+    /// Removes the next changes from the queue. Waits until there is a change, or until the number of losses
+    /// differs from `losses`.
     pub(super) async fn take(&self, count_max: usize, losses: u64) -> Vec<Change> {
         loop {
             {

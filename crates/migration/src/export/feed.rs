@@ -13,12 +13,12 @@ const CHANGES_WAIT_MS: &str = "1000";
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// The position behind the last change.
+    /// The position after the last change.
     pub(super) async fn position(&self) -> anyhow::Result<Position> {
         feed::end(self.ask(&feed::question_for_end()).await?)
     }
 
-    /// Notes what changes from this position on, without an end.
+    /// Adds all changes after this position to `changes`. Never returns.
     pub(super) async fn follow(&self, mut position: Position, changes: &Changes) {
         let mut has_failed = false;
         loop {
@@ -28,7 +28,7 @@ impl Cluster {
                     (position, has_failed) = (next, false);
                 }
                 Ok(None) => {}
-                // It ends with the position from which on changes are known.
+                // The error ends with the position from which the cluster still knows the changes.
                 Err(error) if error.to_string().contains("CHANGESLOST") => {
                     let text = error.to_string();
                     position = text.rsplit(' ').next().and_then(feed::parse_position).unwrap_or(position);

@@ -1,7 +1,8 @@
-//! A replica of the cluster: a Redis or Valkey server that got the command `REPLICAOF`. It gets an RDB file, and then each key that has changed.
+//! Serves a replica of the cluster: a Redis or Valkey server that has run `REPLICAOF`. The replica gets an
+//! RDB file, and then each key that changes.
 //!
-//! All of them since Redis 5.0 must understand everything, because one that does not know a type in the file ends at once. So newer details
-//! follow as commands that may fail.
+//! Every version since Redis 5.0 must understand the whole file, because a server exits if it meets an
+//! unknown type. Newer features of a value therefore follow as commands that may fail.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use crate::cluster::Cluster;
 use crate::complain;
 use crate::keys::{Content, Name, Scan, Value, Words, encoded, restore, select, words};
 
-/// A replica says something every second, also while it loads the file. So it is gone if it says nothing for so long.
+/// A replica sends something every second, even while it loads the file. After this much silence, it counts
+/// as gone.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// A replica ends the connection if it hears nothing for 60 seconds by default.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -31,32 +33,34 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 pub(super) const INPUT_BYTES_MAX: usize = 64 << 10;
 /// Keys that are read and sent together.
 const KEYS_MAX: usize = 1_000;
-/// The version of the file that all servers since Redis 5.0 load.
+/// The RDB version that all servers since Redis 5.0 load.
 const RDB_VERSION: u16 = 9;
-/// The random text behind the file, and in the name of its history.
+/// The length of the random marker at the end of the file, and of the replication id.
 const MARK_BYTES: usize = 40;
 
-/// Runs a command that an old server perhaps does not know.
+/// A script that runs a command and ignores its error, because an older replica may not know the command.
 const TRY: &str = "return redis.pcall(unpack(ARGV)) and 1";
 
-/// What the replica has, as far as is known. It outlives the connection.
+/// What the replica is known to have received. This state outlives the connection.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// A random name for everything that was sent since the last copy of all keys.
+    /// The replication id: a random name for the stream since the last full copy.
     history: String,
-    /// How often changes had been lost when that began.
+    /// How often changes had been lost when the last full copy began.
     losses: u64,
-    /// The position behind the last byte that was sent.
+    /// The position after the last byte that was sent.
     sent: u64,
-    /// The last position that the replica has confirmed, and the changes after it with the positions behind them.
+    /// The last position that the replica has confirmed. `unconfirmed` has the later batches of changes, each
+    /// with its end position.
     confirmed: u64,
     unconfirmed: VecDeque<(u64, Vec<Change>)>,
-    /// Its libraries of functions, if they are known.
+    /// The function libraries of the replica, if they are known.
     functions: Option<Bytes>,
 }
 
 impl Progress {
-    /// Whether a replica that has everything up to this position of a history needs only the rest, which waits again then.
+    /// Whether a replica at this replication id and position can continue without a full copy. If so, the
+    /// changes that it lacks are queued again.
     fn continues(&mut self, history: &[u8], position: u64, changes: &Changes) -> bool {
         let is_known = *history == *self.history.as_bytes()
             && self.losses == changes.losses()
@@ -76,7 +80,7 @@ impl Progress {
     }
 }
 
-/// Whether this answer to `FUNCTION DUMP` contains nothing.
+/// Whether this reply to `FUNCTION DUMP` contains no library.
 fn is_empty(functions: &Bytes) -> bool {
     functions.len() <= FOOTER_BYTES
 }
@@ -87,7 +91,7 @@ fn random_text() -> anyhow::Result<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// What the replica has said: the last position that it has confirmed, and when it said something.
+/// The last position that the replica has confirmed, and when the replica last sent something.
 type Heard = (Option<u64>, Instant);
 
 /// Reads confirmations until the connection ends.
@@ -122,13 +126,14 @@ pub(super) struct ReplicaConnection<'a> {
     pub(super) changes: &'a Changes,
     writer: WriteHalf<TcpStream>,
     heard: watch::Receiver<Heard>,
-    /// The database that is selected there.
+    /// The database that is selected on the replica.
     database: Option<u8>,
     name: String,
 }
 
 impl<'a> ReplicaConnection<'a> {
-    /// After the replica has sent `PSYNC`. `buffer` has what came after that.
+    /// Takes over the connection after the replica has sent `PSYNC`. `buffer` has the input after that
+    /// command.
     pub(super) fn new(
         (cluster, changes): (&'a Cluster, &'a Changes),
         (stream, name): (TcpStream, String),
@@ -142,7 +147,7 @@ impl<'a> ReplicaConnection<'a> {
 
     /// Ends the connection, so that the replica tries again at once.
     pub(super) async fn close(mut self) {
-        // Perhaps it has ended already.
+        // The connection may be closed already.
         drop(self.writer.shutdown().await);
     }
 
@@ -153,7 +158,8 @@ impl<'a> ReplicaConnection<'a> {
         Ok(())
     }
 
-    /// Sends what the replica lacks, until the connection ends. It has everything up to a position of a history.
+    /// Sends what the replica lacks, until the connection ends. `history` and `position` are the replication
+    /// id and the position up to which the replica has the stream.
     pub(super) async fn run(
         &mut self,
         progress: &mut Progress,
@@ -168,7 +174,7 @@ impl<'a> ReplicaConnection<'a> {
         self.follow(progress).await
     }
 
-    /// Sends all keys. What changes meanwhile follows.
+    /// Sends a full copy. Keys that change during the copy are sent again afterwards.
     async fn copy(&mut self, progress: &mut Progress) -> anyhow::Result<()> {
         complain(&format!("{} gets a copy of all keys", self.name));
         *progress = Progress {
@@ -192,7 +198,8 @@ impl<'a> ReplicaConnection<'a> {
                                 file.key(&value.for_file(name.clone()))?;
                                 keys += 1;
                             }
-                            // With its details.
+                            // This key is sent later as a change, with the features that the file cannot
+                            // hold.
                             Ok(Some(_)) | Err(_) => {
                                 self.changes.add([Change::Key(Arc::new(name.clone()))]);
                             }
@@ -206,7 +213,7 @@ impl<'a> ReplicaConnection<'a> {
         }
         let rest = file.finish()?;
         self.write(&[&rest, mark.as_bytes()].concat()).await?;
-        // Until then, it would take changes for a part of the file.
+        // Until its first confirmation, the replica would mistake changes for a part of the file.
         while self.heard.borrow_and_update().0.is_none() {
             timeout(SILENCE_MAX, self.heard.changed())
                 .await
@@ -238,7 +245,7 @@ impl<'a> ReplicaConnection<'a> {
                     if self.changes.losses() != progress.losses {
                         bail!("more has changed than the cluster or this command remembers, so it needs a new copy");
                     }
-                    // Also if this fails, they are sent again.
+                    // Record the changes first, so that they are sent again if this attempt fails.
                     progress.unconfirmed.push_back((u64::MAX, changes.clone()));
                     self.send_changes(progress, &changes).await?;
                     if let Some((end, _)) = progress.unconfirmed.back_mut() {
@@ -255,7 +262,7 @@ impl<'a> ReplicaConnection<'a> {
         self.write(&bytes).await
     }
 
-    /// A sign of life, and the libraries of functions if they have changed.
+    /// Sends `PING`, and the function libraries if they have changed.
     async fn send_functions(&mut self, progress: &mut Progress) -> anyhow::Result<()> {
         let answer = self.cluster.ask(&["FUNCTION", "DUMP"]).await?;
         let functions = answer.as_text().cloned().context("the cluster has not returned its functions")?;
@@ -305,7 +312,7 @@ impl<'a> ReplicaConnection<'a> {
 fn restored((database, key): &Name, content: Content) -> Vec<Words> {
     let Value { payload, due_ms } = match content {
         Ok(Some(value)) => value,
-        // A replica removes nothing itself.
+        // A replica never expires keys itself.
         Ok(None) => return vec![words([b"DEL", key])],
         Err(why) => {
             let name = String::from_utf8_lossy(key);

@@ -1,4 +1,5 @@
-//! `quorate export --listen`: a Redis or Valkey server follows the cluster, as the replica of this process.
+//! `quorate export --listen`: this process acts as the master of a Redis or Valkey server, which thereby
+//! replicates the cluster.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -23,22 +24,22 @@ use super::users;
 use crate::cluster::Cluster;
 use crate::{Failed, Target, complain};
 
-/// Connections at the same time, of which one belongs to a replica.
+/// The most simultaneous connections. Only one of them can be a replica.
 const CONNECTIONS_MAX: usize = 16;
 
-/// For how long a command is sent again if no server of the cluster answers.
+/// How long a command is retried if no server of the cluster answers.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// What all connections share.
 struct Shared {
     cluster: Cluster,
     changes: Arc<Changes>,
-    /// Belongs to the connection of the replica while there is one.
+    /// `None` while a replica is connected, because its connection has taken the value.
     progress: Mutex<Option<Progress>>,
     password: Option<String>,
 }
 
-/// What the old server sends as `masterauth`.
+/// Reads the password that the replica must send (its `masterauth`).
 pub(super) fn password(file: Option<&PathBuf>) -> anyhow::Result<Option<String>> {
     let password = file.map(|path| {
         text_file::read_password(path).with_context(|| format!("--replica-password-file {}", path.display()))
@@ -46,7 +47,7 @@ pub(super) fn password(file: Option<&PathBuf>) -> anyhow::Result<Option<String>>
     Ok(password.transpose()?.filter(|password| !password.is_empty()))
 }
 
-/// Fails if anyone could copy all keys.
+/// Fails if anyone on the network could copy all keys: the address is not local, and there is no password.
 pub(super) fn check(listen: &Address, password: Option<&str>) -> Result<(), Failed> {
     let is_local = listen.host == "localhost" || listen.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if password.is_some() || is_local {
@@ -116,7 +117,7 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
             Some(Incoming::TooLarge(why)) => bail!("a command is too large: {why}"),
             None => {
                 let read = timeout(SILENCE_MAX, stream.read_buf(&mut buffer)).await;
-                // Health checks of others say nothing.
+                // Health checks connect without sending anything.
                 if matches!(read, Err(_) | Ok(Ok(0))) {
                     return Ok(());
                 }
@@ -142,7 +143,7 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
             (b"psync", [history, next]) => {
                 let free = shared.progress.lock().unwrap_or_else(PoisonError::into_inner).take();
                 let Some(mut progress) = free else {
-                    // It tries again.
+                    // The replica retries after this error.
                     stream.write_all(b"-NOMASTERLINK another server follows the cluster here\r\n").await?;
                     continue;
                 };
@@ -167,7 +168,7 @@ async fn greet(mut stream: TcpStream, name: String, shared: &Shared) -> anyhow::
     }
 }
 
-/// Takes the same time for all passwords.
+/// Compares passwords in constant time.
 fn is_equal(one: &[u8], other: &[u8]) -> bool {
     digest(&SHA256, one).as_ref() == digest(&SHA256, other).as_ref()
 }

@@ -1,4 +1,4 @@
-//! Names the users that change, because no replica gets them.
+//! Warns about users that change in the cluster, because users are not sent to the replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorate_resp::Frame;
 use crate::cluster::Cluster;
 use crate::complain;
 
-/// Time between two looks at them.
+/// The time between two checks of the users.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// The rules of each user.
@@ -25,7 +25,7 @@ async fn users(cluster: &Cluster) -> anyhow::Result<Users> {
     Ok(lines.iter().filter_map(user).collect())
 }
 
-/// Has no end, unless this program may not see the users.
+/// Checks the users periodically. Returns only if the export lacks the permission for `ACL LIST`.
 pub(super) async fn watch(cluster: Cluster) {
     let mut known: Option<Users> = None;
     loop {
@@ -41,14 +41,14 @@ pub(super) async fn watch(cluster: Cluster) {
             Err(error) if error.to_string().contains("NOPERM") => {
                 return complain(&format!("users that change are not named: {error:#}"));
             }
-            // The changes of keys report the same failure.
+            // The task that follows the keys reports the same failure.
             Err(_) => {}
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// The users that are only on one side, or not the same.
+/// The users that were added, changed or deleted.
 fn changed<'a>(before: &'a Users, after: &'a Users) -> impl Iterator<Item = &'a String> {
     let is_other = |(name, rules): &(&String, &String)| before.get(*name) != Some(*rules);
     let gone = before.keys().filter(|name| !after.contains_key(*name));

@@ -1,7 +1,8 @@
-//! Compares the old server with the cluster, key by key, while applications write to it.
+//! Compares the source with the cluster, key by key, while applications write to the source.
 //!
-//! The cluster is asked when it has everything that the old server had at the moment of its answer. A key that has changed in between is compared
-//! again later. So only the keys of the last moment are left for the pause of the switch.
+//! A key is first read from the source. It is read from the cluster once the cluster has applied all changes
+//! up to that read. A key that has changed in between is compared again later. So only the most recently
+//! changed keys are left for the pause of the cutover.
 
 mod large;
 
@@ -19,30 +20,31 @@ use super::writer::{ClusterScan, Writer};
 use crate::keys::{self, Name, PIECE_BYTES, Scan, Value};
 use large::Large;
 
-/// Keys that are compared at once, and bytes of their values. `DUMP` of these takes some milliseconds.
+/// The most keys, and bytes of values, that are compared at once. Their `DUMP` takes a few milliseconds.
 const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the comparison in the pause may take.
 const LAST_MAX: Duration = Duration::from_millis(300);
-/// How often the keys that have changed are compared again until that is so.
+/// The most rounds over the changed keys, until one round takes less than [`LAST_MAX`].
 const ROUNDS_MAX: usize = 50;
-/// By how many milliseconds deadlines may differ. Redis 6.2 does not tell them exactly.
+/// By how many milliseconds deadlines may differ. Redis 6.2 does not report them exactly.
 const DEADLINE_MS: u64 = 1_000;
-/// Names in a message.
+/// The most key names in a message.
 const NAMES_SHOWN: usize = 5;
 
-/// See the module.
+/// The state of a comparison between the source and the cluster.
 pub(super) struct Comparison<'a> {
     old: Questions,
     writer: &'a Writer,
-    /// The average size of the last values, for servers that do not tell the size of the next ones.
+    /// The average size of the latest values: an estimate for sources that do not report sizes.
     usual_bytes: u64,
     compared: u64,
     /// Keys that were different, and were copied again.
     pub(super) repaired: u64,
-    /// Keys that the cluster cannot have as they are.
+    /// Keys that still differ after they were copied again.
     different: BTreeSet<Name>,
-    /// Streams with groups, if the old server only reports changes: it does not report what consumers read and confirm.
+    /// With `--scan`: the streams that have consumer groups. No notification reports what consumers read and
+    /// acknowledge, so these keys are always compared again.
     silent: BTreeSet<Name>,
 }
 
@@ -60,7 +62,7 @@ impl<'a> Comparison<'a> {
             for database in databases_in(follower.record.databases) {
                 self.compare_database(database, follower, &mut progress)?;
             }
-            // Otherwise, keys have moved between databases that were compared and others.
+            // After `SWAPDB`, keys may have moved into a database that was already compared, so start again.
             if !follower.changed.as_mut().is_some_and(|changed| std::mem::take(&mut changed.is_swapped)) {
                 break;
             }
@@ -84,7 +86,7 @@ impl<'a> Comparison<'a> {
         self.compare(&changed.into_iter().collect::<Vec<_>>(), follower)
     }
 
-    /// The keys that differ, in words. `None` if there are none.
+    /// Describes the keys that differ. `None` if there are none.
     pub(super) fn differences(&self) -> Option<String> {
         let count = self.different.len();
         let names: Vec<String> = self
@@ -113,7 +115,7 @@ impl<'a> Comparison<'a> {
             self.compare(&names, follower)?;
             progress.step(&format!("comparing database {database}: {} keys", self.compared), None);
         }
-        // The others were compared before, or have changed since.
+        // Find the keys that only the cluster has. All other keys were compared above, or have changed since.
         let mut scan = self.writer.scan(database);
         while let Some(names) = only_in_cluster(&mut scan, self.writer, &mut self.old)? {
             self.compare(&names, follower)?;
@@ -121,7 +123,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Compares keys. Those that differ are copied again: some commands round numbers in another way than the old server.
+    /// Compares keys, and copies again those that differ. Keys can differ because some commands round numbers
+    /// differently from the source.
     fn compare(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<()> {
         for names in names.chunks(KEYS_MAX) {
             follower.keep_sessions()?;
@@ -141,7 +144,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Those of these keys that differ. Others have perhaps changed meanwhile, and are compared later.
+    /// Returns those of these keys that differ. A key that changes during the comparison is not returned, but
+    /// compared again later.
     fn different(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<Vec<Name>> {
         let (mut different, mut some, mut some_bytes) = (Vec::new(), Vec::new(), 0);
         for (name, bytes) in names.iter().zip(self.old.sizes(names)?) {
@@ -167,7 +171,7 @@ impl<'a> Comparison<'a> {
         Ok(different)
     }
 
-    /// The same for a value that is read in parts.
+    /// Whether a large value differs. The value is read in parts.
     fn is_large_different(
         &mut self,
         name: &Name,
@@ -180,7 +184,7 @@ impl<'a> Comparison<'a> {
         if follower.events.is_some() && compared.has_groups {
             self.silent.insert(name.clone());
         }
-        // It counts only if the key has not changed meanwhile.
+        // The result is valid only if the key has not changed meanwhile.
         let (_, end) = follower.read(&mut self.old, &[])?;
         follow_until(end, follower)?;
         let ahead = follower.ahead.get(name).copied();
@@ -188,7 +192,7 @@ impl<'a> Comparison<'a> {
         Ok(changed.is_settled(name, begin.offset, ahead) && !compared.is_same)
     }
 
-    /// The same for values that are read at once.
+    /// Returns those of these keys that differ. Their values are read at once.
     fn different_of(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<Vec<Name>> {
         let (old, end) = follower.read(&mut self.old, names)?;
         let bytes: usize = old.keys.iter().flatten().map(|value| value.payload.len()).sum();
@@ -206,7 +210,8 @@ impl<'a> Comparison<'a> {
                 Some(value) if value.payload.len() > PIECE_BYTES => self.has(name, value)?,
                 value => match new.next() {
                     Some(Ok(new)) => is_same(value.as_ref(), new.as_ref(), old.now_ms),
-                    // It is too large, so it is another one.
+                    // The cluster's value is too large to read, so it differs from the small value of the
+                    // source.
                     Some(Err(_)) | None => false,
                 },
             };
@@ -246,7 +251,7 @@ fn follow_until(end: u64, follower: &mut Follower<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Those of the next names in the cluster that the old server does not have. `None` at the end.
+/// Continues a scan of the cluster, and returns the keys that the source does not have. `None` at the end.
 pub(super) fn only_in_cluster(
     scan: &mut ClusterScan,
     writer: &Writer,
@@ -259,7 +264,7 @@ pub(super) fn only_in_cluster(
     Ok(Some(names))
 }
 
-/// 0 stands for none.
+/// Whether two deadlines are equal within [`DEADLINE_MS`]. 0 means no deadline.
 fn has_same_deadline(one_ms: u64, other_ms: u64) -> bool {
     (one_ms == 0) == (other_ms == 0) && one_ms.abs_diff(other_ms) <= DEADLINE_MS
 }
@@ -270,17 +275,17 @@ fn is_same(old: Option<&Value>, new: Option<&Value>, now_ms: u64) -> bool {
         (Some(old), Some(new)) => {
             has_same_deadline(old.due_ms, new.due_ms) && are_equal(&old.payload, &new.payload, now_ms)
         }
-        // It has just expired on one side.
+        // A key that is missing on one side may just have expired there.
         (Some(value), None) | (None, Some(value)) => (1..=now_ms + DEADLINE_MS).contains(&value.due_ms),
     }
 }
 
-/// What the stream has changed since it was compared.
+/// The keys that the replication stream has changed since they were compared.
 #[derive(Default)]
 pub(super) struct Changed {
-    /// The position of the last change of each key …
+    /// The position of the last change of each key.
     names: BTreeMap<Name, u64>,
-    /// … and of the last command that concerned all keys.
+    /// The position of the last command that affected all keys.
     all: u64,
     is_swapped: bool,
 }
@@ -298,8 +303,8 @@ impl Changed {
         std::mem::take(&mut self.names).into_keys().collect()
     }
 
-    /// Whether the cluster still has this key as the old server had it at this position. `ahead`: up to where it was read again. Otherwise, it must be
-    /// compared once more.
+    /// Whether the cluster still has this key as the source had it at `position`. If not, the key is noted
+    /// for another comparison. `ahead` is the position at which the key was last copied again.
     fn is_settled(&mut self, name: &Name, position: u64, ahead: Option<u64>) -> bool {
         let last = self.names.get(name).copied().max(ahead).unwrap_or(0).max(self.all);
         if last > position {

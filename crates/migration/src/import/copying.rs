@@ -1,4 +1,4 @@
-//! Gets the data of the old server: everything at first, and then what changes.
+//! Gets the data of the source: first a full copy, and then the changes.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::source::Questions;
 use super::users::{SourceUsers, copy_users};
 use crate::{complain, print};
 
-/// A copy that has not begun yet: its changes already arrive.
+/// A replication stream whose full copy is not loaded yet. Its changes are already being spooled.
 pub(super) struct Stream {
     inflow: Arc<Inflow>,
     events: Option<Events>,
@@ -28,7 +28,8 @@ pub(super) struct Stream {
 }
 
 impl<'a> Sides<'a> {
-    /// Asks the old server for all its data, before the move begins. If it refuses, no database of the cluster has been closed or emptied.
+    /// Asks the source for all its data before the migration begins. So if the source refuses, no database of
+    /// the cluster has been closed or emptied.
     pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
         let live = self.live;
         if live.copies_users {
@@ -44,12 +45,12 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// Asks the old server for its changes since the copy. Returns whether it still has them.
+    /// Asks the source for its changes since the copy. Returns whether the source still has them.
     pub(super) fn receive(&mut self, has_copy: bool) -> anyhow::Result<bool> {
         let live = self.live;
         self.writer.enrol(&self.membership())?;
         self.users = copy_users(live, self.writer)?;
-        // This run has begun the move, and has asked for the data before that.
+        // This run has begun the migration, and has already asked for the data.
         if self.stream.is_some() {
             return Ok(false);
         }
@@ -84,7 +85,8 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// After an interruption, the comparison finds what has changed.
+    /// Subscribes to keyspace notifications. After an interruption, a comparison finds the keys that have
+    /// changed meanwhile.
     fn receive_events(&mut self, record: Option<Record>) -> anyhow::Result<bool> {
         let (events, inflow) = Events::begin(&self.live.source, &self.live.spool)?;
         let Some(record) = record.filter(|record| record.id == HISTORY) else {
@@ -101,8 +103,8 @@ impl<'a> Sides<'a> {
         Ok(true)
     }
 
-    /// The record for a history that goes on under another name. `None` if the cluster has changes that are not part of it: another server has
-    /// taken over without them.
+    /// The record for a stream that continues under another replication id, after a failover of the source.
+    /// `None` if the cluster has changes that the promoted server never received.
     fn renamed(&self, record: &Record, id: String) -> anyhow::Result<Option<Record>> {
         let info = Questions::open(&self.live.source)?.info("replication")?;
         // The first position that the two histories do not share.
@@ -110,7 +112,8 @@ impl<'a> Sides<'a> {
         Ok(has_all.then(|| Record { id, ..record.clone() }))
     }
 
-    /// Copies all keys. Those of an earlier copy stay until they are replaced, because perhaps nothing else is left of them.
+    /// Copies all keys. The keys of an earlier copy stay until they are replaced, because that copy may be
+    /// all that is left of the data.
     pub(super) fn copy(&mut self) -> anyhow::Result<()> {
         let Stream { inflow, events, history, offset } = self.stream.take().context("no stream has begun")?;
         let items: Items = match events {
@@ -127,7 +130,7 @@ impl<'a> Sides<'a> {
         drop(progress);
         ended.context("the copy is incomplete; run the same command again")?;
         print(format!("copied {found}"))?;
-        // The earlier sessions have perhaps expired during the copy, or have made room for its many sessions.
+        // The earlier sessions may have expired during the copy, or been evicted by its many sessions.
         self.writer.enrol(&self.membership())?;
         let databases = self.databases();
         let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
@@ -137,7 +140,7 @@ impl<'a> Sides<'a> {
         Ok(())
     }
 
-    /// Deletes the keys of an earlier copy that the old server no longer has.
+    /// Deletes the keys of an earlier copy that the source no longer has.
     pub(super) fn delete_rest(&mut self) -> anyhow::Result<()> {
         let (writer, had_keys) = (self.writer, self.had_keys);
         let follower = self.follower.as_mut().context("nothing was copied")?;
@@ -154,7 +157,7 @@ impl<'a> Sides<'a> {
         Ok(())
     }
 
-    /// An earlier run may have ended while it built a large value.
+    /// Deletes the partial value that an earlier run leaves if it ends while it builds a large value.
     fn delete_parts(&self, databases: u16) -> anyhow::Result<()> {
         for database in databases_in(databases) {
             self.writer.select(database)?;
@@ -164,8 +167,8 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// Fails at the first key of another database than these. The old server has emptied that database since its snapshot, so the move does not own it, and
-/// the key could replace one of applications or of another move.
+/// Fails at the first key outside `databases`. The source has emptied that database since its snapshot, so
+/// the migration does not own it. The key could overwrite a key of an application or of another migration.
 fn only_in(databases: u16, mut items: Items) -> Items {
     Box::new(move || {
         let next = items()?;

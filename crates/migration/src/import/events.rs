@@ -1,5 +1,6 @@
-//! The changes of a server that sends no stream to replicas, such as many managed services. It reports which keys have changed, and then their values
-//! are read. In the stream, `TOUCH` stands for such a report.
+//! Follows a source that allows no replica, such as many managed services. Keyspace notifications report
+//! which keys have changed, and the import then reads their values. Each notification is appended to the
+//! spooled stream as a `TOUCH` command.
 
 use std::io;
 use std::path::Path;
@@ -15,18 +16,18 @@ use super::source::{Questions, Source, text};
 use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
 
-/// The name of a history that consists of reports.
+/// The replication id of a stream that consists of notifications.
 pub(super) const HISTORY: &str = "key-events";
-/// The reports of all databases.
+/// The channels with the notifications of all databases.
 const CHANNELS: &str = "__keyevent@*__:*";
-/// A question whether everything has arrived waits for at most so long before it is sent.
+/// The longest delay before the receiving thread sends the `PING` that [`Events::arrived`] waits for.
 const WAIT: Duration = Duration::from_millis(5);
-/// Otherwise, a dead connection would look like one without changes.
+/// The time between pings. Without pings, a dead connection would look like a source without changes.
 const ASK_EVERY: Duration = Duration::from_secs(5);
-/// A key that shows whether the old server reports all kinds of changes. It disappears at once.
+/// A key that is written and deleted at once, to test whether the source reports all kinds of changes.
 pub(super) const PROBE: &str = "quorate:import:probe";
 const CHANGES: [&str; 6] = ["SET k 1", "HSET k f 1", "RPUSH k 1", "SADD k 1", "ZADD k 1 m", "XADD k 1 f 1"];
-/// Commands that no event reports.
+/// Commands that cause no notification.
 const SILENT: [&str; 7] = [
     "flushall",
     "flushdb",
@@ -37,7 +38,7 @@ const SILENT: [&str; 7] = [
     "function|restore",
 ];
 
-/// See the module.
+/// The subscription to the changes of the source. A thread receives them.
 #[derive(Clone)]
 pub(super) struct Events {
     inflow: Arc<Inflow>,
@@ -52,17 +53,18 @@ struct State {
 
 #[derive(Default)]
 struct Counts {
-    /// How often it was asked whether everything has arrived, and up to which of these questions it has.
+    /// The number of calls of [`Events::arrived`]. `answered` is the number of the last call for which all
+    /// notifications have arrived.
     asked: u64,
     answered: u64,
-    /// Reports about [`PROBE`].
+    /// The number of notifications about [`PROBE`].
     probed: usize,
-    /// Why no more reports come.
+    /// Why the subscription has ended.
     ended: Option<String>,
 }
 
 impl Events {
-    /// Begins to listen. Everything that changes from now on is in the stream of the returned [`Inflow`].
+    /// Subscribes. Every later change appears in the stream of the returned [`Inflow`].
     pub(super) fn begin(source: &Source, folder: &Path) -> anyhow::Result<(Self, Arc<Inflow>)> {
         let mut questions = Questions::open(source)?;
         if questions.is_quorate {
@@ -94,7 +96,7 @@ impl Events {
         Ok((events, inflow))
     }
 
-    /// Fails if the old server does not report all changes.
+    /// Fails if the source does not report all kinds of changes.
     fn check(&self, source: &Source) -> anyhow::Result<()> {
         let mut questions = Questions::open(source)?;
         let words = |line: &str| {
@@ -118,7 +120,7 @@ impl Events {
         Ok(())
     }
 
-    /// Waits for the reports of everything that has changed until now. Returns the end of the stream.
+    /// Waits for the notifications of all changes up to this call. Returns the end of the stream.
     pub(super) fn arrived(&self) -> anyhow::Result<u64> {
         let mut counts = self.state.lock();
         counts.asked += 1;
@@ -139,9 +141,10 @@ impl State {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Follows a cluster of Quorate from this position on. Its changes name emptied databases, too.
+    /// Follows the change feed of a source that is a Quorate cluster, from this position on. The feed also
+    /// reports emptied databases.
     fn follow(&self, inflow: &Arc<Inflow>, mut old: Questions, mut position: Position) -> anyhow::Result<()> {
-        // The last question whether everything has arrived, and the end of the changes after it was asked.
+        // The number of the last call of `arrived`, and the end of the feed after that call.
         let mut awaited = (0, position);
         while Arc::strong_count(inflow) > 1 {
             let (asked, answered) = self.questions();
@@ -173,17 +176,17 @@ impl State {
         Ok(())
     }
 
-    /// How many questions there were, and how many of them have their answer.
+    /// The number of calls of [`Events::arrived`], and how many of them are answered.
     fn questions(&self) -> (u64, u64) {
         let counts = self.lock();
         (counts.asked, counts.answered)
     }
 
-    /// Returns when nothing else uses the stream.
+    /// Receives notifications until nothing else uses the stream.
     fn receive(&self, inflow: &Arc<Inflow>, mut link: ReplicationConnection) -> io::Result<()> {
         link.set_patience(WAIT)?;
         let mut decoder = ReplyDecoder::new(ReplyLimits::default());
-        // The last question that was sent, while its answer is missing.
+        // `sent` is the number of the call of `arrived` whose `PING` has no reply yet.
         let (mut sent, mut at, mut database) = (None, Instant::now(), String::new());
         while Arc::strong_count(inflow) > 1 {
             let (asked, answered) = self.questions();
@@ -220,19 +223,20 @@ impl State {
     }
 }
 
-/// The database and the key of a report.
+/// The database and the key of a notification.
 fn report(frame: &Frame) -> Option<(&str, &[u8])> {
     let Frame::Array(parts) = frame else { return None };
     let [kind, _, channel, key] = &parts[..] else { return None };
     let channel = std::str::from_utf8(channel.as_text()?).ok()?;
     let (database, event) = channel.strip_prefix("__keyevent@")?.split_once("__:")?;
-    // These can be switched on, too: a read has missed a key, and a change has created one.
+    // Ignore two optional events: a read has missed a key, and a change has created a key.
     (**kind.as_text()? == *b"pmessage" && !["keymiss", "new"].contains(&event))
         .then_some((database, key.as_text()?))
 }
 
-/// Whether this frame answers `PING`. Redis answers a subscriber with a list, and other servers with a plain status, so every frame counts that does not
-/// belong to the subscription. After an error, no reports would come.
+/// Whether this frame answers `PING`. Redis answers a subscriber with a list, and other servers with a plain
+/// status, so every frame outside the subscription counts. Fails on an error reply, because no notifications
+/// would follow.
 fn is_pong(frame: &Frame) -> io::Result<bool> {
     if let Frame::Error(why) = frame {
         let why = String::from_utf8_lossy(why);
@@ -244,7 +248,7 @@ fn is_pong(frame: &Frame) -> io::Result<bool> {
     Ok(!parts.first().is_some_and(|kind| ["psubscribe", "pmessage"].contains(&&*text(kind))))
 }
 
-/// How often something has changed without a report.
+/// How often the source has run commands that cause no notification.
 pub(super) fn silent_changes(questions: &mut Questions) -> anyhow::Result<u64> {
     let info: Info = questions.info("commandstats")?;
     let calls = |name: &&str| {

@@ -1,4 +1,4 @@
-//! The two sides of a move: does what a [`Run`] asks for.
+//! Performs the acts that a [`Run`] asks for, on the two sides of a migration: the source and the cluster.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -24,25 +24,26 @@ use super::writer::Writer;
 use crate::server_connection::Info;
 use crate::{complain, pause};
 
-/// The pause begins when so few bytes are missing, or no more than the cluster runs in this time.
+/// The pause of the cutover begins when the cluster lags by at most `NEAR_BYTES`, or by no more than it
+/// applies in `NEAR_TIME`.
 const NEAR_BYTES: u64 = 64 << 10;
 const NEAR_TIME: Duration = Duration::from_millis(500);
-/// An import that makes no progress for so long does not run.
+/// An import that makes no progress for this long counts as stopped.
 const IDLE_MAX: Duration = Duration::from_secs(20);
-/// For how long the cluster may come no nearer.
+/// How long the lag of the cluster may fail to shrink before the cutover gives up.
 const STALLED_MAX: Duration = Duration::from_secs(60);
-/// What helps if the old server is gone.
+/// The advice for a source that does not answer.
 const LOST: &str = "If the old server does not come back, add --source-lost to --switch or --abort";
-/// Without a way to close the old server, nothing may change there for so long.
+/// If the source cannot be closed, it must show no change for this long.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The connections to the source and to the cluster, and the state that the acts of one run share.
 pub(super) struct Sides<'a> {
     pub(super) live: &'a Live<'a>,
     pub(super) writer: &'a Writer,
     command: Command,
     by: String,
-    /// What identifies the old server.
+    /// The names that identify the source.
     source: String,
     pub(super) run: u64,
     old: Option<SourceControl>,
@@ -51,21 +52,21 @@ pub(super) struct Sides<'a> {
     pub(super) follower: Option<Follower<'a>>,
     comparison: Option<Comparison<'a>>,
     keepalive: Option<Keepalive>,
-    /// The users that the switch copies once more, if the move has users.
+    /// The users that the cutover copies once more, if the migration includes users.
     pub(super) users: Option<UserScope>,
-    /// The password that the old server had for its master.
+    /// The `masterauth` that the source had before it became a replica of the cluster.
     pub(super) master_password: Option<String>,
     /// The cluster had keys of an earlier copy.
     pub(super) had_keys: bool,
-    /// Changes that no event reports.
+    /// How often the source had run commands without a notification when the comparison began.
     silent: u64,
-    /// The position behind the last write of the old server.
+    /// The position after the last write of the source.
     end: u64,
     pub(super) paused: Option<Instant>,
     pub(super) sentinels: Option<Sentinels>,
-    /// Why there are none, although the user has named one.
+    /// Why `sentinels` is `None` although the user has named a Sentinel.
     pub(super) unwatched: Option<anyhow::Error>,
-    /// Why not all Sentinels name the cluster.
+    /// The result of redirecting the Sentinels to the cluster.
     pub(super) unled: anyhow::Result<()>,
 }
 
@@ -124,7 +125,7 @@ impl<'a> Sides<'a> {
             Act::ReadEnd => self.end = self.read_end()?,
             Act::CheckClosed => self.check_closed()?,
 
-            // Its writes have waited since the switch.
+            // The writes of the source may have been paused since the cutover.
             Act::EndPause if self.command == Command::GiveBack => self.old()?.unpause()?,
             Act::EndPause => self.end_pause()?,
             Act::Open => self.open()?,
@@ -157,7 +158,7 @@ impl<'a> Sides<'a> {
     }
 
     fn note(&mut self, moves: Vec<Known>) -> Result<Option<Known>, Trouble> {
-        // An import of an older program does not say which server it has copied. There is only one.
+        // An import by an older version has not recorded its source. At most one such import exists.
         let is_ours = |known: &Known| known.it.is_from(&self.source) || known.it.source.is_empty();
         let found = moves.into_iter().rfind(is_ours);
         let now = found.as_ref().map(|known| known.it.clone());
@@ -180,7 +181,7 @@ impl<'a> Sides<'a> {
 
     fn begin(&mut self) -> Result<Answer, Trouble> {
         let databases = used_databases(&self.old()?.info("keyspace")?).max(1);
-        // The snapshot is expensive for the old server, so it is not asked if the cluster is going to refuse the step.
+        // A snapshot is expensive for the source, so do not ask for it if the cluster will refuse the step.
         let stream = if self.live.has_room(databases)? { Some(self.ask_for_everything()?) } else { None };
         let (run, databases) = (self.run.to_string(), databases.to_string());
         let mut words = vec!["BEGIN", &*run, &*self.by, &*self.source, &*databases];
@@ -211,7 +212,7 @@ impl<'a> Sides<'a> {
         Ok(Answer::Changed(now))
     }
 
-    /// The words that let another session write for this run.
+    /// The arguments of `IMPORT MOVE` that let another session write for this run.
     pub(super) fn membership(&self) -> [String; 6] {
         let number = self.now().map_or(0, |now| now.number);
         join(number, self.run, self.run, &self.by, &self.source)
@@ -226,7 +227,7 @@ impl<'a> Sides<'a> {
             words.push(&note);
         }
         if next == Some(Phase::TakenOver) {
-            // Its session ends.
+            // The takeover closes the session of the keepalive.
             self.keepalive = None;
         }
         let found = self.step(&words)?;
@@ -242,18 +243,19 @@ impl<'a> Sides<'a> {
         self.now().map_or(0, |now| now.databases)
     }
 
-    /// The old server has perhaps begun to use others.
+    /// Adds to the migration the databases that the source has begun to use.
     pub(super) fn add_used_databases(&mut self) -> anyhow::Result<()> {
         let used = used_databases(&self.old()?.info("keyspace")?);
         if used & !self.databases() == 0 { Ok(()) } else { self.writer.add_databases(used) }
     }
 
-    /// How the old server was closed, if this run has done it.
+    /// How the source is closed. `None` if this run has not connected to the source.
     pub(super) fn closing(&self) -> Option<Closing> {
         self.old.as_ref().map(|old| old.closing)
     }
 
-    /// An import that runs has files with changes that the old server may not keep any more. Returns when it has nearly caught up, or when there is none.
+    /// Waits until a running import has nearly caught up, or has ended. That import has spooled changes which
+    /// the source may have dropped from its backlog.
     fn wait(&mut self) -> anyhow::Result<()> {
         let by = self.now().map_or_else(String::new, |now| now.by.clone());
         let mut progress = Progress::new(String::new(), &complain);
@@ -276,7 +278,7 @@ impl<'a> Sides<'a> {
             if !is_copying && (self.live.scans || behind <= info.number("repl_backlog_size") / 2) {
                 return Ok(());
             }
-            // The more, the better.
+            // A larger `state` means more progress.
             let state = (!is_copying, if is_copying { self.live.keys()? } else { u64::MAX - behind });
             if best < Some(state) {
                 (best, since) = (Some(state), Instant::now());
@@ -288,13 +290,13 @@ impl<'a> Sides<'a> {
         }
     }
 
-    // --- the old server ---
+    // --- the source ---
 
     pub(super) fn old(&self) -> anyhow::Result<&SourceControl> {
         self.old.as_ref().context("the old server is not connected")
     }
 
-    /// The connections of all runs of this cluster begin with it.
+    /// The prefix of the connection names of all runs of this cluster.
     fn prefix(&self) -> String {
         let cluster =
             self.live.info().map_or_else(|_| String::new(), |info| info.text("quorate_cluster").to_owned());
@@ -309,7 +311,7 @@ impl<'a> Sides<'a> {
         let (source, wait) = (&self.live.source, self.live.timeout());
         let how = (self.live.scans, self.live.is_stopped);
         let mut questions = Questions::open_to_any(source).map_err(|why| self.with_advice(why))?;
-        // An import of a server that is refused here must still be able to end.
+        // An abort must work even if the source is not supported.
         if !matches!(self.command, Command::Abort { .. }) {
             questions.check_supported()?;
         }
@@ -332,7 +334,7 @@ impl<'a> Sides<'a> {
             && matches!(self.command, Command::Switch { .. })
             && let Err(why) = refuse_without(&mut questions)
         {
-            // No one can tell those of a managed service anything.
+            // The Sentinels of a managed service cannot be redirected, so only warn.
             match self.live.scans {
                 true => complain(&format!("{why:#}")),
                 false => return Err(why),
@@ -346,7 +348,8 @@ impl<'a> Sides<'a> {
         Ok(())
     }
 
-    /// Adds the advice for a lost server if the old server does not answer, and if there is a copy to continue with or to delete.
+    /// Adds the advice for a lost source if the source does not answer, and if there is a copy to take over
+    /// or to delete.
     fn with_advice(&self, why: anyhow::Error) -> anyhow::Error {
         // With these errors, the server is there: it refuses the login, or TLS has failed.
         let has_answered = [io::ErrorKind::PermissionDenied, io::ErrorKind::InvalidData];
@@ -356,21 +359,22 @@ impl<'a> Sides<'a> {
         if is_silent && has_copy { anyhow!("{why:#}. {LOST}") } else { why }
     }
 
-    /// Keys that never expire: in the old server, and in the databases of the move.
+    /// The number of keys without a TTL: in the source, and in the cluster's databases of the migration.
     fn lasting_keys(&self) -> anyhow::Result<(u64, u64)> {
         let (old, new) = (self.old()?.info("keyspace")?, self.live.current_infos()?);
         let lasting = |info: &Info, databases: u16| -> u64 {
             let sizes = databases_in(databases).map(|database| sizes(info, database));
             sizes.map(|(keys, expiring)| keys - expiring).sum()
         };
-        // Without the record.
+        // The record of the import does not count.
         Ok((
             lasting(&old, u16::MAX),
             new.iter().map(|info| lasting(info, self.databases()).saturating_sub(1)).sum(),
         ))
     }
 
-    /// An empty source would delete the last copy.
+    /// Fails if the source has lost more than half of its keys, because copying it would destroy the last
+    /// copy.
     fn check_keys(&mut self) -> anyhow::Result<()> {
         let (old, new) = self.lasting_keys()?;
         self.had_keys = new > 0;
@@ -411,14 +415,16 @@ impl<'a> Sides<'a> {
         Ok(())
     }
 
-    /// Nothing keeps applications from writing there, so they must have stopped.
+    /// Fails if the source changes within [`QUIET`]. Nothing keeps applications from writing to it, so they
+    /// must have stopped.
     fn check_quiet(&mut self) -> anyhow::Result<()> {
         let follower = self.follower.as_mut().context("nothing was copied")?;
         let (before, begun) = (follower.changes, Instant::now());
         while begun.elapsed() < QUIET {
             follower.step()?;
         }
-        // The stream also has signs of life, but events report only changes.
+        // The replication stream also grows by pings, so its end proves nothing. Notifications report only
+        // changes.
         let has_changed = follower.changes != before || self.live.scans && self.read_end()? != self.end;
         if has_changed {
             bail!("applications still write to {}. Stop them before", self.live.source);
@@ -438,7 +444,7 @@ impl<'a> Sides<'a> {
         let old = self.old()?;
         let settings = match serde_json::from_str(&now.note) {
             Ok(settings) => settings,
-            // It was closed by an older program.
+            // An older version of Quorate has closed the source.
             Err(_) => {
                 let record = self.writer.ask(&["GET", RECORD])?;
                 let known = record.as_text().and_then(|record| settings_of_older(record));
@@ -457,12 +463,12 @@ impl<'a> Sides<'a> {
 
     // --- data ---
 
-    /// Compares everything while the old server is used.
+    /// Compares all keys while applications use the source.
     fn compare(&mut self) -> anyhow::Result<()> {
         if self.live.scans {
             let mut questions = Questions::open(&self.live.source)?;
             self.silent = silent_changes(&mut questions)?;
-            // No event reports changes of them.
+            // No notification reports changes of function libraries.
             copy_libraries(&mut questions, self.writer)?;
         }
         let follower = self.follower.as_mut().context("nothing was copied")?;
@@ -522,7 +528,7 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// Returns when the rest takes only a moment.
+/// Applies changes until the remaining lag is small enough for the pause of the cutover.
 fn come_near(follower: &mut Follower<'_>) -> anyhow::Result<()> {
     let (mut least, mut since) = (u64::MAX, Instant::now());
     loop {

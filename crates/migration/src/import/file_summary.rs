@@ -1,4 +1,4 @@
-//! What a file contains, for people.
+//! The summary of an RDB file or a copy that the user reads: what was found, and what was left out.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,13 +12,13 @@ const NAMES_SHOWN: usize = 3;
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) keys: u64,
-    /// Those of them whose deadline has passed.
+    /// How many of the keys have already expired.
     expired: u64,
     pub(super) libraries: u64,
-    /// The name and version of the server, and when it has written the file.
+    /// The name and version of the server that wrote the file. `written` is the time of writing.
     server: Option<String>,
     written: Option<Timestamp>,
-    /// Keys that are not in the cluster: for each reason their number, and the names of some.
+    /// The keys that were left out: for each reason, their number and a few names.
     pub(super) left_out: BTreeMap<String, (u64, Vec<String>)>,
 }
 
@@ -46,7 +46,7 @@ impl Found {
         reasons.collect()
     }
 
-    /// A note in the header of the file.
+    /// Records a metadata field from the header of the file.
     pub(super) fn note(&mut self, name: &[u8], value: &[u8]) {
         let value = String::from_utf8_lossy(value);
         match name {

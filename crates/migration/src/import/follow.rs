@@ -1,4 +1,4 @@
-//! Runs the changes of the old server in the cluster, each once and in their order.
+//! Applies the changes of the source to the cluster, exactly once and in order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::writer::Writer;
 use crate::complain;
 use crate::keys::Name;
 
-/// Commands and bytes of one transaction, if there are more.
+/// A transaction is closed once it has this many commands or bytes.
 const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
 /// How long to wait for changes before looking at something else.
@@ -39,30 +39,30 @@ pub(super) fn databases_in(set: u16) -> impl Iterator<Item = u8> {
     (0..16).filter(move |database| set & bit(*database) != 0)
 }
 
-/// See the module.
+/// Applies the replication stream, and tracks how far the cluster has come.
 pub(super) struct Follower<'a> {
     pub(super) source: &'a Source,
     pub(super) writer: &'a Writer,
     pub(super) inflow: Arc<Inflow>,
-    /// The stream only reports which keys have changed.
+    /// With `--scan`: the stream only names the keys that have changed.
     pub(super) events: Option<Events>,
     pub(super) stream: Stream,
-    /// As the cluster has it, and the database that is selected at [`Record::to`].
+    /// The record as the cluster has it. `selected` is the database that is selected at [`Record::to`].
     pub(super) record: Record,
     pub(super) selected: u8,
-    /// For each group, its own record.
+    /// The record as each group has stored it.
     pub(super) stored: Vec<Stored>,
-    /// Keys that were read again. They contain all changes up to this position.
+    /// Keys that were copied again, each with the position up to which it already contains all changes.
     pub(super) ahead: BTreeMap<Name, u64>,
-    /// While both sides are compared.
+    /// Collects the changed keys during a comparison.
     pub(super) changed: Option<Changed>,
-    /// Commands so far.
+    /// The number of commands that were applied.
     pub(super) changes: u64,
     /// When the last transaction ran.
     pub(super) written: Instant,
 }
 
-/// What a command or transaction of the old server changes.
+/// What a command or transaction of the source changes.
 #[derive(Default)]
 pub(super) struct Touched {
     pub(super) names: Vec<Name>,
@@ -70,7 +70,7 @@ pub(super) struct Touched {
     is_unknown: bool,
     /// A command names no keys, such as `FLUSHDB`.
     pub(super) concerns_all: bool,
-    /// The databases that were exchanged, one bit for each.
+    /// The databases that `SWAPDB` has swapped, one bit for each.
     pub(super) swapped: u16,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Extends the sessions of the run if the old server has been quiet for a long time.
+    /// Extends the sessions of the run if the source has been quiet for a long time.
     pub(super) fn keep_sessions(&mut self) -> anyhow::Result<()> {
         if self.written.elapsed() < IDLE_MAX {
             return Ok(());
@@ -117,8 +117,8 @@ impl<'a> Follower<'a> {
         self.inflow.end().saturating_sub(self.record.to)
     }
 
-    /// Reads keys of the old server as they are at one moment. Also returns the position up to which the cluster needs all changes before the two can
-    /// be compared.
+    /// Reads keys of the source at one instant. Also returns the position that the cluster must reach before
+    /// the keys can be compared.
     pub(super) fn read(&self, old: &mut Questions, names: &[Name]) -> anyhow::Result<(Found, u64)> {
         let before = self.inflow.end();
         let mut found = old.read(names)?;
@@ -126,12 +126,12 @@ impl<'a> Follower<'a> {
             let offset = found.offset;
             return Ok((found, offset));
         };
-        // The values can contain later changes, too. Then these keys are read once more.
+        // The values may contain later changes too. Such keys are read once more.
         found.offset = before;
         Ok((found, events.arrived()?))
     }
 
-    /// Runs what has arrived, or waits for a moment.
+    /// Applies the changes that have arrived, or waits briefly for changes.
     pub(super) fn step(&mut self) -> anyhow::Result<()> {
         self.keep_sessions()?;
         let (mut units, mut commands, mut bytes) = (Vec::new(), 0, 0);
@@ -159,14 +159,16 @@ impl<'a> Follower<'a> {
             }
             let rest = units.split_off(place);
             self.commit(units)?;
-            // The commands behind it would meet keys that are ahead, one after the other.
+            // Copy the keys of all later commands too. Otherwise those commands would meet keys that are
+            // ahead, one after another.
             return self.read_until(self.inflow.end(), rest.into(), 0).map(drop);
         }
         self.commit(units)
     }
 
-    /// Whether a command or transaction can simply run. If not, its keys must be read again: the cluster does not know a command, or has later changes
-    /// of some keys already. If it has those of all keys, nothing is left to do.
+    /// Whether a command or transaction can run as it is. If not, its keys must be copied again, because the
+    /// cluster does not know a command or already has later changes of some keys. If the cluster has later
+    /// changes of all keys, the commands are dropped from `unit`.
     fn can_run(&mut self, unit: &mut Unit) -> anyhow::Result<bool> {
         let Touched { names, is_unknown, concerns_all, .. } = self.touched(unit)?;
         let is_ahead = |offset: &u64| *offset >= unit.end;
@@ -231,7 +233,7 @@ impl<'a> Follower<'a> {
             } else if let Some([first, second]) = swapped(words) {
                 let home = self.writer.home();
                 commands.push((home, words.clone()));
-                // The record has moved, too.
+                // `SWAPDB` has moved the record too.
                 if first != second && [first, second].contains(&home) {
                     let other = if first == home { second } else { first };
                     let delete = ["DEL", RECORD].map(|word| Bytes::from_static(word.as_bytes()));
@@ -244,7 +246,7 @@ impl<'a> Follower<'a> {
         commands
     }
 
-    /// The old server knows its own commands.
+    /// Asks the source for the keys of a command that the cluster does not know.
     fn ask_for_keys(&self, words: &[Bytes]) -> anyhow::Result<Vec<Vec<u8>>> {
         let question: Vec<&[u8]> =
             [&b"COMMAND"[..], b"GETKEYS"].into_iter().chain(words.iter().map(|word| &word[..])).collect();
@@ -254,7 +256,7 @@ impl<'a> Follower<'a> {
         Ok(keys.iter().map(|key| text(key).into_bytes()).collect())
     }
 
-    /// Runs these in one transaction, with their position.
+    /// Runs these units in one transaction, which also stores their end position.
     fn commit(&mut self, mut units: Vec<Unit>) -> anyhow::Result<()> {
         let Some((end, selected)) = units.last().map(|unit| (unit.end, unit.database)) else { return Ok(()) };
         let commands: Vec<(u8, Vec<Bytes>)> = units.iter().flat_map(|unit| self.prepared(unit)).collect();
@@ -263,11 +265,11 @@ impl<'a> Follower<'a> {
         let next = Record { from, database, to: end, ..self.record.clone() };
         let answers = match self.transaction(&commands, next)? {
             Done::Ran(answers) => answers,
-            // Too much work for one transaction, or a command with a mistake.
+            // The work exceeds the budget of one transaction, or a command is invalid.
             Done::Refused(_) if units.len() > 1 => {
                 let second = units.split_off(units.len() / 2);
                 self.commit(units)?;
-                // Some keys may be ahead since then.
+                // The first half may have left some keys ahead of the stream.
                 return self.run(second);
             }
             Done::Refused(why) => {

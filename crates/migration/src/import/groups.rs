@@ -1,4 +1,4 @@
-//! Takes a step of a move in all groups. [`GroupStep`] has the order, and why it is safe.
+//! Takes a step of a migration in all groups. [`GroupStep`] decides the order.
 
 use anyhow::anyhow;
 use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
@@ -6,13 +6,13 @@ use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 use super::steps::{Known, Trouble, change, join};
 use super::writer::Writer;
 
-/// No group needs more steps, unless other runs come between all the time.
+/// No group needs more steps, unless other runs keep interfering.
 const STEPS_MAX: usize = 16;
 
-/// A run, and what the user wants of it.
+/// A run, and the options that the user has given it.
 pub(super) struct Runner<'a> {
     pub(super) run: u64,
-    /// What identifies the old server.
+    /// The names that identify the source.
     pub(super) source: &'a str,
     pub(super) replaces: bool,
     pub(super) aborts: bool,
@@ -25,7 +25,8 @@ impl Runner<'_> {
 }
 
 impl Writer {
-    /// Takes a step in the first group, and brings the others there. Returns the moves of the first one as they were last.
+    /// Takes a step in the first group, and brings the other groups to the same phase. Returns the latest
+    /// state of the first group's migrations.
     pub(super) fn step_everywhere(&self, words: &[&str], runner: &Runner<'_>) -> Result<Vec<Known>, Trouble> {
         let mut moves = self.step(0, words)?;
         for group in 1..self.count() {

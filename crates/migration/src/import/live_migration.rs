@@ -1,4 +1,5 @@
-//! `quorate import redis://…`: a running server and the cluster, and what users read about them. What happens in which order is in [`quorate_cutover`].
+//! `quorate import redis://…`: runs a command of a live migration, and explains its outcome to the user.
+//! [`quorate_cutover`] decides the order of the steps.
 
 use std::io;
 use std::net::IpAddr;
@@ -24,32 +25,32 @@ use super::writer::{OUTAGE_MAX, Writer};
 use crate::server_connection::{Info, ServerConnection};
 use crate::{Failed, Target, ask_info, complain, print};
 
-/// What to do with a running server.
+/// The source, the cluster and the options of a live migration.
 pub(super) struct Live<'a> {
     pub(super) source: Source,
     /// Each group of the cluster.
     pub(super) groups: &'a [Target],
-    /// The folder for files.
+    /// The directory for the spool files.
     pub(super) spool: PathBuf,
     pub(super) copies_users: bool,
-    /// Keys of the cluster are deleted first, if no application can need them.
+    /// Existing keys of the cluster are deleted first, if no application can need them.
     pub(super) replaces: bool,
     /// The cluster may take over although keys differ.
     pub(super) accepts_differences: bool,
-    /// Reads the keys and follows events, because the old server sends no stream.
+    /// Scan the keys and follow notifications, because the source sends no replication stream.
     pub(super) scans: bool,
-    /// The old server belongs to a cluster of Quorate.
+    /// The source is a Quorate cluster.
     pub(super) is_quorate: bool,
-    /// People have stopped the applications, because the old server cannot.
+    /// The operator has stopped the applications, because the source cannot pause their writes.
     pub(super) is_stopped: bool,
-    /// Names the old server to applications.
+    /// A Sentinel through which applications find their server.
     pub(super) sentinel: Option<Source>,
-    /// On the way back, the old server gets the data there.
+    /// When migrating back: the address from which the source replicates the cluster.
     pub(super) exporter: Option<Exporter>,
 }
 
 impl Live<'_> {
-    /// The group whose log decides about the move.
+    /// The group whose log decides the phase of the migration.
     pub(super) fn first(&self) -> &Target {
         &self.groups[0]
     }
@@ -60,7 +61,8 @@ impl Live<'_> {
 
     /// Runs a command until it ends.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
-        // Writes of applications wait for the others.
+        // Only a plain import can afford to wait long. The other commands can hold up the writes of
+        // applications.
         let patience = match command {
             Command::Import => self.timeout().max(OUTAGE_MAX),
             Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.timeout(),
@@ -76,7 +78,7 @@ impl Live<'_> {
             };
             match found {
                 Ok(found) => sides.sentinels = Some(found),
-                // If this is a repeated command, they name the other side already.
+                // If this command is a repetition, the Sentinels already name the other side.
                 Err(why) if why.is::<NotWatched>() => sides.unwatched = Some(why),
                 Err(why) => return Err(why.into()),
             }
@@ -122,7 +124,7 @@ impl Live<'_> {
                 Ok(print(format!("the cluster has taken the place of {source} at {since}: nothing to do\n"))?)
             }
             Ending::TakenOver { is_new: false } => {
-                // Perhaps only the Sentinels are missing.
+                // An earlier run may have ended before it redirected the Sentinels.
                 if let Some(sentinels) = &sides.sentinels {
                     sentinels.switch(&mut Questions::open(source)?)?;
                 }
@@ -165,7 +167,7 @@ impl Live<'_> {
         }
     }
 
-    /// Whether keys differ, and the switch goes on all the same.
+    /// Whether keys differ and `--accept-differences` allows that. Fails if keys differ without that flag.
     pub(super) fn accepts(&self, comparison: &Comparison<'_>) -> anyhow::Result<bool> {
         let Some(differences) = comparison.differences() else { return Ok(false) };
         if !self.accepts_differences {
@@ -178,13 +180,13 @@ impl Live<'_> {
         Ok(true)
     }
 
-    /// To pause the writes of a replica does not pause those of its master.
+    /// Fails if the source is a replica, because pausing a replica does not pause the writes of its master.
     pub(super) fn check_role(&self, info: &Info) -> anyhow::Result<()> {
         source_control::check_role(&self.source, info)
     }
 
-    /// What identifies the old server in the cluster, as far as it answers: the names of its history and of its process, and its address. A local one
-    /// is another one on each machine.
+    /// The names that identify the source: its replication ids and its run id if it answers, and its address.
+    /// A loopback address gets the host name appended, because it means a different server on each machine.
     pub(super) fn names(&self) -> String {
         let Source { address, .. } = &self.source;
         let is_local =
@@ -199,17 +201,17 @@ impl Live<'_> {
                     .to_vec()
             },
         );
-        // Without a history before the current one, there are only zeros.
+        // Without a previous replication id, that field has only zeros.
         let ids = ids.into_iter().filter(|id| id.bytes().any(|byte| byte != b'0'));
         ids.chain([format!("{address}{place}")]).collect::<Vec<_>>().join(" ")
     }
 
-    /// That of the first group.
+    /// The `INFO` of the first group.
     pub(super) fn info(&self) -> anyhow::Result<Info> {
         ask_any(self.first(), |server| ask_info(server, self.timeout()))
     }
 
-    /// The keys of all groups.
+    /// The number of keys in all groups.
     pub(super) fn keys(&self) -> anyhow::Result<u64> {
         self.groups
             .iter()
@@ -217,20 +219,22 @@ impl Live<'_> {
             .sum()
     }
 
-    /// That of each group, from a server that has applied everything that was confirmed until now.
+    /// The `INFO` of each group, from a server that has applied every write that was acknowledged before this
+    /// call.
     pub(super) fn current_infos(&self) -> anyhow::Result<Vec<Info>> {
         let wait = self.timeout();
         let ask = |server: &Address| {
             let mut connection = ServerConnection::open(server, wait)?;
-            // A read waits for it.
+            // A linearizable read waits until those writes are applied.
             connection.call(&["GET", RECORD], wait)?;
             connection.info(wait)
         };
         self.groups.iter().map(|group| ask_any(group, ask)).collect()
     }
 
-    /// Whether a move can probably begin in these databases. With several groups, keys in them are an error here: each group refuses the import too, but
-    /// by then, the first one could have closed the databases for applications.
+    /// Whether a migration can probably begin in these databases. In a sharded cluster, existing keys are an
+    /// error here. The group with the keys would refuse the import too, but by then the first group could
+    /// have closed the databases for applications.
     pub(super) fn has_room(&self, databases: u16) -> anyhow::Result<bool> {
         if self.replaces {
             return Ok(true);
@@ -250,7 +254,7 @@ impl Live<'_> {
 
     /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are none.
     fn left_closed(&self, why: &str, now: Option<&Migration>, run: u64) -> String {
-        // Then another run has come between, and this one no longer knows the phase.
+        // If another run has superseded this run, this run no longer knows the phase.
         let is_overtaken = why.contains(OVERTAKEN) || why.contains("SESSIONEXPIRED");
         let is_left = |now: &&Migration| now.run == run && now.phase < Phase::TakenOver && !is_overtaken;
         let Some(now) = now.filter(is_left) else { return String::new() };
@@ -262,7 +266,8 @@ impl Live<'_> {
         )
     }
 
-    /// Names the databases with keys that still accept writes after the way back, because they do not belong to the move.
+    /// After migrating back: warns about databases with keys that still accept writes, because they do not
+    /// belong to the migration.
     fn warn_of_open_databases(&self, now: &Migration) {
         let Ok(info) = self.info() else { return };
         let open = databases_in(!now.databases).filter(|database| sizes(&info, *database).0 > 0);
@@ -275,7 +280,7 @@ impl Live<'_> {
         }
     }
 
-    /// Fails unless the old server with this `INFO` belongs to another cluster, which has one group.
+    /// Fails unless the source with this `INFO` is another cluster, and is not sharded.
     pub(super) fn refuse_itself(&self, old: &Info) -> anyhow::Result<()> {
         if old.number("quorate_groups") > 1 {
             bail!(
@@ -308,7 +313,7 @@ pub(super) fn ask_any(group: &Target, ask: impl Fn(&Address) -> io::Result<Info>
     Err(last.context("no server was given")?)
 }
 
-/// The number of keys in a database, and of those that expire.
+/// The number of keys in a database, and the number of its keys with a TTL.
 pub(super) fn sizes(info: &Info, database: u8) -> (u64, u64) {
     let text = info.text(&format!("db{database}")).to_owned();
     let number =

@@ -1,4 +1,5 @@
-//! Writes the keys of a file into the cluster. A thread reads the file; several connections write, each key once.
+//! Writes the keys of an RDB file or a scan into the cluster. One thread reads, and several connections
+//! write. Each key is written exactly once.
 
 use std::io::Read;
 use std::thread;
@@ -25,15 +26,15 @@ use crate::keys::{PIECE_BYTES, Pieces, Value, error_in, restore};
 
 /// Connections that write to one group at the same time.
 const CONNECTIONS: usize = 4;
-/// Batches on their way to each connection.
+/// The most batches in flight for each connection.
 const BATCHES_EACH: usize = 4;
-/// Bytes of a batch, unless a single value has more.
+/// Bytes of a batch, unless a single value is larger.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// What the thread says that reads the file.
+/// A message from the thread that reads the file.
 enum Message {
     Batch(Batch),
-    /// A key or a library is not possible, for this reason.
+    /// A key or a library cannot be imported, for this reason.
     LeftOut(Vec<u8>, String),
     Note(Vec<u8>, Vec<u8>),
 }
@@ -44,16 +45,16 @@ struct Batch {
     /// Counted from 0.
     group: usize,
     database: u64,
-    /// A large value, which comes first. It is alone in its batch.
+    /// A large value, which is built before `request` is sent. It is the only key of its batch.
     pieces: Option<Pieces>,
     request: BytesMut,
-    /// The purpose of each command. Those for a large value have one together.
+    /// What each command writes. All commands for a large value share one subject.
     subjects: Vec<Subject>,
     /// How much of the file was read.
     position: u64,
 }
 
-/// Batches on their way.
+/// The batches in flight.
 type Sent = JoinSet<(Batch, anyhow::Result<Vec<Frame>>)>;
 
 enum Subject {
@@ -62,7 +63,7 @@ enum Subject {
     Script,
 }
 
-/// Lets a session write for the import of a running server: the words of `IMPORT MOVE`.
+/// The arguments of `IMPORT MOVE` that let a session write for a run of a live migration.
 pub(super) type Membership = [String; 6];
 
 /// Returns the next thing to write, and a position that tells how much was read.
@@ -80,7 +81,7 @@ pub(super) fn items_of(input: impl Read + Send + 'static) -> Items {
     })
 }
 
-/// Returns what is in the cluster, and why the rest is not.
+/// Writes all items. Returns a summary of what was written, and the error if the load ended early.
 pub(super) fn load(
     items: Items,
     groups: &[Target],
@@ -112,7 +113,7 @@ fn run(
     thread.join().map_err(|_| anyhow!("the thread that reads the file has ended"))?
 }
 
-/// Reads everything, and ends early if nothing is written any more.
+/// Reads all items, and sends them in batches. Ends early if the writer has stopped.
 fn read(
     mut items: Items,
     (groups, replaces): (usize, bool),
@@ -200,12 +201,12 @@ impl Batch {
         self.pieces = Some(Pieces::of(&value, &part)?);
         let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
         self.add(&[rename, &part, name]);
-        // If it did not get its name.
+        // Delete the temporary key, in case it was not renamed.
         self.add(&[b"DEL", &part]);
         Ok(())
     }
 
-    /// Returns an answer for each subject.
+    /// Sends the batch. Returns a reply for each subject.
     async fn send(&mut self, cluster: &Cluster) -> anyhow::Result<Vec<Frame>> {
         if let Some(pieces) = self.pieces.take()
             && let Err(text) = cluster.build(pieces).await?
@@ -216,14 +217,14 @@ impl Batch {
     }
 }
 
-/// Why something is not in the cluster.
+/// The error, if this reply means that its subject was not written.
 fn error_of(answer: &Frame) -> Option<String> {
     // `RENAMENX` has found another key with the name of a large value.
     if *answer == Frame::Integer(0) {
         return Some(ErrorText::BusyKey.text().to_owned());
     }
     let Frame::Error(text) = answer else { return None };
-    // A large value can expire before it gets its name.
+    // A missing key is no error: a large value can expire before it is renamed.
     (text != ErrorText::NoSuchKey.text()).then(|| String::from_utf8_lossy(text).into_owned())
 }
 
@@ -236,7 +237,7 @@ async fn write(
 ) -> anyhow::Result<()> {
     let mut sent = JoinSet::new();
     let mut result = send_all(inbox, &mut sent, target, found, show).await;
-    // After an error, others are still on their way, and count.
+    // After an error, other batches are still in flight, and their keys count.
     while !sent.is_empty() {
         result = result.and(settle(&mut sent, found).await.map(&mut *show));
     }
@@ -303,7 +304,8 @@ pub(super) async fn join_run(
     database: u64,
 ) -> anyhow::Result<Cluster> {
     let cluster = Cluster::open(target, patience)?;
-    // The next run closes the session. In another one, old values could replace what applications have written since the switch.
+    // The next run closes this session. In a new session, stale values could overwrite what applications have
+    // written since the cutover.
     let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
     let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
     commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
@@ -339,7 +341,7 @@ async fn settle(sent: &mut Sent, found: &mut Found) -> anyhow::Result<u64> {
             (Subject::Library, Some(text)) => {
                 found.leave_out(b"a library of functions", format_args!("the error {text}"));
             }
-            // Without it, clients send the text.
+            // Errors are harmless here: clients send the text of a missing script.
             (Subject::Script, _) => {}
         }
     }

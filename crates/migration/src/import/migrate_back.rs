@@ -1,4 +1,4 @@
-//! The way back: the old server follows the cluster, and takes its place when it has the last change.
+//! Migrating back: the source replicates the cluster, and takes over when it has the last change.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,21 +13,22 @@ use super::live_migration::Live;
 use super::source::{Questions, Source, text};
 use crate::{LOGIN, TLS, complain, pause};
 
-/// A key that shows how far the old server has come.
+/// A marker key that shows how far the source has replicated.
 const MARK: &str = "quorate:import:mark";
 /// The setting with the password that a replica sends.
 const MASTER_PASSWORD: &str = "masterauth";
-/// How far behind it may be. Writes wait for so long at most, and the cluster accepts them again after that.
+/// How far the source may lag. Writes are refused for at most this long, and then the cluster accepts them
+/// again.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-/// The address at which an old server gets the data of the cluster (`export --listen`), and what it must send there.
+/// The address from which the source replicates the cluster (`export --listen`), and the password for it.
 pub(crate) struct Exporter {
     pub(crate) address: Address,
     pub(crate) password: Option<String>,
 }
 
 impl Sides<'_> {
-    /// The old server becomes a replica of the cluster, unless it is one. It gets a copy of everything first.
+    /// Makes the source a replica of the cluster, unless it already is one. Waits for its full copy.
     pub(super) fn obey(&mut self) -> anyhow::Result<()> {
         let Live { source, exporter, .. } = self.live;
         if self.old()?.info("replication")?.text("role") != "slave" {
@@ -50,11 +51,11 @@ impl Sides<'_> {
         Ok(())
     }
 
-    /// The old server is no replica any more, but still refuses writes.
+    /// Promotes the source to master. It still refuses writes.
     pub(super) fn promote(&mut self) -> anyhow::Result<()> {
         let old = self.old()?;
         old.promote()?;
-        // Its own replicas may need the one that it had before.
+        // Restore the previous `masterauth`, which the replicas of the source may need.
         let password = self.live.exporter.as_ref().and_then(|exporter| exporter.password.as_ref());
         if let Some(password) = password
             && old.setting(MASTER_PASSWORD)? == *password
@@ -65,12 +66,12 @@ impl Sides<'_> {
         Ok(())
     }
 
-    /// Fails if the old server is far behind: then writes would wait for too long.
+    /// Fails if the source lags so far that writes would be impossible for too long.
     pub(super) fn check_replica(&mut self) -> anyhow::Result<()> {
         self.exchange_marks().context("the old server does not follow the cluster closely enough")
     }
 
-    /// Returns when the old server has everything. Nothing changes in the cluster any more.
+    /// Waits until the source has all keys and function libraries. The cluster is already closed.
     pub(super) fn await_last_change(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         self.paused = Some(begun);
@@ -80,7 +81,7 @@ impl Sides<'_> {
             let [mut theirs, mut ours] = [old.libraries()?, self.libraries()?];
             theirs.sort_unstable();
             ours.sort_unstable();
-            // Redis before 7.0 has none.
+            // Redis before 7.0 has no function libraries.
             if ours == theirs || theirs.is_empty() && begun.elapsed() > BEHIND_MAX / 2 {
                 return Ok(());
             }
@@ -91,7 +92,7 @@ impl Sides<'_> {
         }
     }
 
-    /// Their own replicas follow them with the same position.
+    /// Waits until the replicas of the source have reached its replication offset.
     pub(super) fn await_replicas(&mut self) -> anyhow::Result<()> {
         let end = self.old()?.info("replication")?.number("master_repl_offset");
         let begun = Instant::now();
@@ -119,12 +120,14 @@ impl Sides<'_> {
         Questions::open(&Source { address, login, tls, ..self.live.source.clone() })?.libraries()
     }
 
-    /// What changes before a mark reaches the old server before it. Each key that waits is sent as it is at that moment.
+    /// Sets and deletes a marker key, and waits until the source has seen both. Changes reach the source in
+    /// order, and each queued key is sent with its latest value. So the source then has every change before
+    /// the marker.
     fn exchange_marks(&self) -> anyhow::Result<()> {
         let (mut old, home) = (Questions::open(&self.live.source)?, self.writer.home().to_string());
         let (mark, begun) = (self.run.to_string(), Instant::now());
         old.ask(&["SELECT", &home])?;
-        // The copy before this can take longer than a session lasts.
+        // The preceding full copy can take longer than the TTL of a session.
         self.writer.enrol(&self.membership())?;
         self.writer.ask(&["SET", MARK, &mark])?;
         for (expected, delete) in [(Some(&mark), true), (None, false)] {

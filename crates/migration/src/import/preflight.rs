@@ -1,4 +1,5 @@
-//! `quorate import --check redis://…`: what will not come along from a running server, and what an import needs. It changes no data and no setting.
+//! `quorate import --check redis://…`: reports what cannot be migrated from a running source, and what the
+//! migration needs. It changes no data and no setting.
 
 use std::collections::BTreeMap;
 
@@ -22,19 +23,19 @@ use crate::{Failed, complain, print};
 
 /// The types that a cluster has.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
-/// These are sent by replicas and by this program.
+/// Commands that come from replicas and from the import itself, not from applications.
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
-/// The setup of a Redis Cluster, which applications do not use.
+/// The prefix of the commands that set up a Redis Cluster. Applications do not use them.
 const OF_CLUSTERS: &str = "cluster|";
 /// The oldest version that can pause only its writes.
 const VERSION_OF_PAUSES: (u32, u32) = (6, 2);
 /// By how many milliseconds clocks may differ.
 const CLOCKS_MS: u64 = 1_000;
-/// For how long an import should be able to be interrupted.
+/// The length of an interruption that the source's backlog should cover, in seconds.
 const INTERRUPTION_S: u64 = 60;
-/// Bytes of a name that is too long.
+/// How many bytes of an overlong key name are shown.
 const NAME_SHOWN: usize = 50;
-/// What an import asks, and then what the switch asks.
+/// The commands that an import sends, followed by those of the cutover.
 const QUESTIONS: [&str; 14] = [
     "REPLCONF capa eof",
     "INFO replication",
@@ -52,19 +53,19 @@ const QUESTIONS: [&str; 14] = [
     "CONFIG REWRITE",
 ];
 
-/// Of these, an import with --scan needs none.
+/// Commands that an import with `--scan` does not need.
 const OF_STREAMS: [&str; 2] = ["REPLCONF", "CONFIG"];
-/// Events of all kinds of changes, unless `A` stands for them.
+/// The flags of `notify-keyspace-events` for all kinds of changes. The flag `A` includes them all.
 const EVENTS: &str = "g$lshzt";
 
 /// What a cluster knows about the commands of Redis. Their names are in lower case.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownCommands {
-    /// Whether it has this command.
+    /// Whether the cluster has this command.
     pub exist: fn(&str) -> bool,
-    /// What to use instead of a missing one.
+    /// What to use instead of a missing command.
     pub instead: fn(&str) -> Option<&'static str>,
-    /// In what it differs: the names of commands, and the difference.
+    /// How a command differs from Redis: pairs of command names and their difference.
     pub differences: fn(&str) -> Vec<(&'static str, &'static str)>,
 }
 
@@ -79,7 +80,7 @@ struct Examination<'a> {
 
 type Check = fn(&mut Examination<'_>) -> anyhow::Result<String>;
 
-/// Prints a line for each check. Fails if one of them does.
+/// Prints a line for each check. Fails if a check fails.
 pub(super) fn examine(live: &Live<'_>, known: &KnownCommands) -> Result<(), Failed> {
     let mut old = Questions::open_to_any(&live.source)?;
     let info = old.info("all")?;
@@ -128,7 +129,8 @@ fn server(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(name)
 }
 
-/// Nothing of this runs: a transaction is thrown away, and `PSYNC` is refused behind another command.
+/// Checks that the source allows the commands of a migration. None of them runs: the transaction is
+/// discarded, and the source refuses a `PSYNC` that is pipelined after another command.
 fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let words = |line: &&str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let scans = it.live.scans;
@@ -170,8 +172,8 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-/// The switch stores in the configuration file of the old server that it refuses writes. Redis has no way to ask whether it could write that file, so this
-/// lets it store the settings that it has now.
+/// The cutover stores in the source's configuration file that the source refuses writes. Redis cannot be
+/// asked whether it could write that file, so this check makes it store its current settings.
 fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
         return Ok("the switch does not need one".to_owned());
@@ -220,7 +222,7 @@ fn look_at(old: &mut Questions, names: &[Name], found: &mut Found) -> anyhow::Re
             && matches!(answers[1], Frame::Integer(bytes) if bytes as u64 > string_bytes_max)
             && matches!(old.ask(&[b"STRLEN", &name[..]])?, Frame::Integer(length) if length as u64 > string_bytes_max);
         match &*kind {
-            // It has just disappeared.
+            // The key has just disappeared.
             "none" => {}
             kind if !TYPES.contains(&kind) => found.leave_out(name, format_args!("the type {kind}")),
             _ if length > limits.key_bytes_max => {
@@ -307,7 +309,7 @@ fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
         return Ok(format!("{} of data; there is no cluster yet", Bytes(needed)));
     };
     let (most, used) = (cluster.number("maxmemory"), cluster.number("used_memory"));
-    // Only a guess for several groups: a whole database is in one of them.
+    // With sharding this is only an estimate, because a database above 0 lies entirely in one group.
     let free = most.saturating_sub(used) * it.live.groups.len() as u64;
     if most > 0 && needed > free {
         bail!(
@@ -319,7 +321,7 @@ fn memory(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(format!("{} of data", Bytes(needed)))
 }
 
-/// Deadlines are times of the old server's clock.
+/// Compares the clocks, because the deadlines of keys come from the clock of the source.
 fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let old_ms = time_ms(&it.old.ask(&["TIME"])?).context("no answer to TIME")?;
     let target = it.live.first();
@@ -339,7 +341,8 @@ fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(format!("that of the old server and that of {whose} agree"))
 }
 
-/// The old server keeps the last changes for replicas that come back.
+/// Checks how long an interruption the source can bridge. Its backlog keeps the latest changes for replicas
+/// that reconnect.
 fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate {
         return Ok("after one, the import compares all keys".to_owned());
@@ -369,7 +372,7 @@ fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(format!("repl-backlog-size is {}, enough for {}", Bytes(bytes), time(seconds)))
 }
 
-/// An import with --scan learns from events what has changed.
+/// Checks the keyspace notifications, from which an import with `--scan` learns what has changed.
 fn events(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let Ok(kinds) = it.old.setting("notify-keyspace-events") else {
         return Ok(
@@ -391,7 +394,7 @@ fn time(seconds: u64) -> String {
     }
 }
 
-/// The snapshot of the old server is in a file until it is in the cluster.
+/// Checks the free space in the spool directory, which holds the snapshot of the source until it is loaded.
 fn space(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let folder = &it.live.spool;
     let disk = rustix::fs::statvfs(folder).with_context(|| format!("--spool {}", folder.display()))?;

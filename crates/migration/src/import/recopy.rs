@@ -1,5 +1,6 @@
-//! Copies single keys of the old server as they are now: those that an earlier import has left unfinished, and those whose changes cannot run in
-//! the cluster. They are then ahead of the stream.
+//! Copies the current value of single keys from the source. This repairs keys that an earlier import left
+//! unfinished, and keys whose changes cannot run in the cluster. Such a key is then *ahead* of the stream: it
+//! already contains changes that the import has not reached yet.
 
 use std::collections::VecDeque;
 
@@ -18,10 +19,11 @@ use crate::keys::{Name, PIECE_BYTES, Pieces, Value, restore, words};
 
 /// Keys that are read at once.
 const KEYS_MAX: usize = 100;
-/// Names to collect before that, perhaps several times the same.
+/// The most names, including duplicates, that are collected before their keys are read.
 const NAMES_MAX: usize = 10_000;
 
-/// Databases were exchanged, one bit for each: a key of one of them can have been in all of them.
+/// Adds each key of a swapped database under all swapped databases, because it can have been in any of them.
+/// `swapped` has one bit for each database.
 fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
     let others: Vec<Name> = names
         .iter()
@@ -31,18 +33,19 @@ fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
     names.extend(others);
 }
 
-/// The command that stores a key, and its name.
+/// The name of a key, and the command that stores the key.
 type Stores = (Name, Vec<Bytes>);
 
 impl Follower<'_> {
-    /// Repairs what an earlier attempt may have left: reads all keys again that may have got a later change already. Returns false if that is not
-    /// possible, and everything must be copied again.
+    /// Repairs what an earlier run may have left: copies all keys again that may already contain a later
+    /// change. Returns false if that is impossible, so that a full copy is needed.
     pub(super) fn resume(&mut self) -> anyhow::Result<bool> {
         self.read_until(self.record.to.max(self.record.ahead), VecDeque::new(), self.record.ahead)
     }
 
-    /// Reads all keys that change up to this position, instead of running the commands. `units`: what was taken from the stream already. Returns false
-    /// if databases were exchanged at a time at which unknown keys were `ahead`.
+    /// Copies all keys that change up to `end`, instead of running their commands. `units` were already taken
+    /// from the stream. Returns false if databases were swapped before `ahead`, the position up to which
+    /// unknown keys are ahead.
     pub(super) fn read_until(
         &mut self,
         end: u64,
@@ -64,7 +67,7 @@ impl Follower<'_> {
             swapped |= touched.swapped;
             names.extend(touched.names);
             if unit.end > self.record.to && touched.concerns_all && self.run_without_keys(&unit)? {
-                // They may have lost later changes.
+                // That command may have removed the later changes of the keys that are ahead.
                 names.extend(self.ahead.keys().cloned());
             }
             if unit.end >= end || names.len() >= NAMES_MAX && unit.end >= self.record.to {
@@ -75,8 +78,8 @@ impl Follower<'_> {
         Ok(true)
     }
 
-    /// Runs the commands that name no keys, such as `FLUSHDB`. Returns whether there were any. If this process ends now, the next one reads all
-    /// other keys of the unit again.
+    /// Runs the commands that name no keys, such as `FLUSHDB`. Returns whether there were any. If this
+    /// process ends right afterwards, the next run copies all other keys of the unit again.
     fn run_without_keys(&mut self, unit: &Unit) -> anyhow::Result<bool> {
         let has_no_keys = |(database, words): &&(u8, Vec<Bytes>)| {
             names_of(*database, words).is_some_and(|names| names.is_empty())
@@ -92,7 +95,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Copies keys as they are now. Everything else is in the cluster up to the position `end`, with this database selected.
+    /// Copies the current values of these keys. `end` is the position up to which the cluster has all other
+    /// changes, with the database that is selected at that position.
     pub(super) fn read_again(&mut self, mut names: Vec<Name>, end: (u64, u8)) -> anyhow::Result<()> {
         names.retain(|name| !self.writer.is_record(name));
         names.sort_unstable();
@@ -112,7 +116,8 @@ impl Follower<'_> {
                             self.leave_out(name, &why)?;
                             continue;
                         }
-                        // The next one is built under the same name.
+                        // Store this value at once, because the next large value is built under the same
+                        // temporary name.
                         bytes = BYTES_MAX;
                         words([b"RENAME", PART.as_bytes(), &name.1])
                     }
@@ -140,7 +145,7 @@ impl Follower<'_> {
 
     /// The position of the stream at which each key was read.
     pub(super) fn offsets(&self, found: &Found) -> Vec<u64> {
-        // Reports have positions of their own.
+        // A stream of notifications has its own positions, unrelated to the offsets of the source.
         if self.events.is_some() { vec![found.offset; found.keys.len()] } else { found.offsets.clone() }
     }
 
@@ -150,7 +155,7 @@ impl Follower<'_> {
             return Ok(());
         }
         let commands: Vec<_> = keys.iter().map(|((database, _), words)| (*database, words.clone())).collect();
-        // They contain later changes now, which must not run again.
+        // The keys contain changes up to `offset`, which must not run again.
         let ahead = self.record.ahead.max(offset);
         let answers = match self.transaction(&commands, Record { ahead, ..self.record.clone() })? {
             Done::Ran(answers) => answers,
@@ -184,7 +189,7 @@ impl Follower<'_> {
         }
     }
 
-    /// The cluster cannot hold this value, and must not keep an earlier one.
+    /// Warns that the cluster cannot hold this value, and deletes the earlier value of the key.
     fn leave_out(&mut self, name: &Name, why: &str) -> anyhow::Result<()> {
         let (database, key) = name;
         complain(&format!("{} in database {database} does not come along: {why}", key.escape_ascii()));

@@ -1,5 +1,6 @@
-//! How far an import has come in the stream of the old server. The cluster keeps it in a key, which changes in the same transaction as the data: so every
-//! command of the old server runs once, and an import that was interrupted goes on.
+//! The position of an import in the replication stream of the source. The cluster keeps this record in a key,
+//! which changes in the same transaction as the data. So every command of the source runs exactly once, and
+//! an interrupted import can resume.
 
 use quorate_cutover::Progress;
 use quorate_keyspace::slots::IMPORT_PART;
@@ -8,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::source_control::Settings;
 
-/// The key, in the first database of the import. The cluster deletes it when it takes over.
+/// The key of the record, in the first database of the import. The cluster deletes the key when it takes
+/// over.
 pub(super) const RECORD: &str = migrations::RECORD;
 
 /// A large value has this name until it is complete.
@@ -16,21 +18,21 @@ pub(super) const PART: &str = IMPORT_PART;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The name of the old server's history.
+    /// The replication id of the source.
     pub(super) id: String,
-    /// Everything up to this position is in the cluster, and this database was selected there.
+    /// Everything up to this position is in the cluster. `database` is selected at this position.
     pub(super) from: u64,
     pub(super) database: u8,
     /// Everything up to this position has run, perhaps with errors that are still to be repaired.
     pub(super) to: u64,
-    /// Some keys were read again, and contain changes up to this position.
+    /// Some keys were copied again, and already contain changes up to this position.
     pub(super) ahead: u64,
     /// The databases of the import, one bit for each.
     pub(super) databases: u16,
 }
 
 impl Record {
-    /// The record of two groups together. `None` if they follow different histories.
+    /// The combined record of two groups. `None` if their replication ids differ.
     pub(super) fn and(self, other: &Self) -> Option<Self> {
         let progress = |record: &Self| Progress { to: record.to, ahead: record.ahead };
         let Progress { to, ahead } = progress(&self).and(progress(other));
@@ -44,7 +46,7 @@ impl Record {
     }
 }
 
-/// What version 0.2.0 kept in its record while the old server was perhaps closed.
+/// The settings that version 0.2.0 kept in its record while the source might be closed.
 pub(super) fn settings_of_older(record: &[u8]) -> Option<Settings> {
     let record: serde_json::Value = serde_json::from_slice(record).ok()?;
     serde_json::from_value(record.pointer("/stage/switches")?.clone()).ok()

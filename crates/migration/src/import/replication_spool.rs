@@ -1,5 +1,5 @@
-//! What a server sends to its replicas: a snapshot, and then every write. It disconnects a replica that reads slowly, so a thread puts
-//! everything into files as fast as it comes.
+//! Receives what the source sends to its replicas: a snapshot, and then every write. The source disconnects a
+//! replica that reads slowly, so a thread spools everything into files as fast as it arrives.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -21,15 +21,16 @@ use crate::wait;
 
 const READ_BYTES: usize = 256 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// The server may prepare its snapshot for so long without a word; it sends empty lines meanwhile.
+/// The longest silence of the source. While it prepares a snapshot, it sends empty lines.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The server disconnects replicas that say nothing for a minute.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
-/// A file is emptied when everything in it was read, and it is larger than this.
+/// The spool file is truncated when it is larger than this and has been read completely.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// What arrives within this time counts as one part: the list of parts lasts as long as the copy.
+/// Data that arrives within this time shares one entry in `arrivals`. That list grows for as long as the copy
+/// takes.
 const ARRIVAL_MS: u64 = 10;
-/// The random text behind a snapshot whose length was not known.
+/// The length of the random marker that ends a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
 /// How often the server may say that it is not ready.
 const TRIES_MAX: u32 = 60;
@@ -38,11 +39,11 @@ const TRIES_MAX: u32 = 60;
 pub(super) enum Begins {
     /// With a snapshot, which contains everything up to this position.
     Anew { id: String, offset: u64 },
-    /// At the position that was asked for. The name of the history may be a new one.
+    /// At the requested position. `id` is the replication id, which may have changed.
     GoesOn { id: Option<String> },
 }
 
-/// See the module.
+/// The spool files for the snapshot and the stream. One thread writes them while the import reads.
 pub(super) struct Inflow {
     received: Mutex<Received>,
     changed: Condvar,
@@ -52,19 +53,20 @@ pub(super) struct Inflow {
 
 #[derive(Default)]
 struct Received {
-    /// Bytes of the snapshot, and whether they are all.
+    /// The bytes of the snapshot that have arrived. `has_snapshot` means that it is complete.
     snapshot: u64,
     has_snapshot: bool,
-    /// The position behind the last byte of the stream, and that of the first byte in its file.
+    /// The position after the last byte of the stream. `first` is the position of the first byte in the spool
+    /// file.
     stream: u64,
     first: u64,
-    /// When the parts of the stream arrived that end at these positions.
+    /// The end position and the arrival time in milliseconds of each part of the stream.
     arrivals: VecDeque<(u64, u64)>,
-    /// Why nothing more comes.
+    /// Why the connection has ended.
     ended: Option<String>,
 }
 
-/// The end of the snapshot.
+/// How the end of the snapshot is recognised.
 enum Ends {
     After(u64),
     WithMark(Vec<u8>),
@@ -72,16 +74,16 @@ enum Ends {
 }
 
 impl Inflow {
-    /// Asks for everything behind a position of a history, or for a snapshot.
+    /// Asks the source for the stream after a replication id and position (`after`), or for a snapshot.
     pub(super) fn begin(
         source: &Source,
         after: Option<(&str, u64)>,
         folder: &Path,
     ) -> anyhow::Result<(Arc<Self>, Begins)> {
         let mut link = ReplicationConnection::open(source)?;
-        // If it is not possible, the next answers say why.
+        // An error is ignored here, because the next replies explain it.
         link.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;
-        // Only Valkey 9 knows it, and needs it.
+        // Only Valkey 9 knows this option, and needs it.
         link.ask(&["REPLCONF", "version", "9.0.0"])?;
         let (id, next) = after.map_or(("?", -1), |(id, offset)| (id, offset as i64 + 1));
         let mut tries = 0;
@@ -126,14 +128,14 @@ impl Inflow {
         Ok((inflow, begins))
     }
 
-    /// Nothing has arrived yet.
+    /// An empty spool whose stream begins at `position`.
     pub(super) fn at(position: u64, has_snapshot: bool, folder: &Path) -> anyhow::Result<Arc<Self>> {
         let received = Received { has_snapshot, stream: position, first: position, ..Received::default() };
         let (snapshot, stream) = (file(folder)?, file(folder)?);
         Ok(Arc::new(Self { received: Mutex::new(received), changed: Condvar::new(), snapshot, stream }))
     }
 
-    /// Receives in a thread, until that ends.
+    /// Runs `receive` in a thread, and records why it ends.
     pub(super) fn receive_with(
         self: &Arc<Self>,
         receive: impl FnOnce(&Arc<Self>) -> io::Result<()> + Send + 'static,
@@ -151,12 +153,12 @@ impl Inflow {
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The position behind the last byte that has arrived.
+    /// The position after the last byte that has arrived.
     pub(super) fn end(&self) -> u64 {
         self.lock().stream
     }
 
-    /// When the part of the stream arrived that contains this position.
+    /// The arrival time of the part of the stream that contains this position.
     pub(super) fn arrived_ms(&self, position: u64) -> u64 {
         let mut received = self.lock();
         while received.arrivals.len() > 1 && received.arrivals.front().is_some_and(|(end, _)| *end < position)
@@ -166,7 +168,8 @@ impl Inflow {
         received.arrivals.front().map_or_else(now_ms, |(_, at)| *at)
     }
 
-    /// Reads what has arrived behind this position, and waits for it if there is nothing yet. Returns no bytes after `patience`.
+    /// Reads what has arrived after this position. If there is nothing, waits for at most `patience`, and may
+    /// return 0 bytes.
     pub(super) fn read(
         &self,
         position: u64,
@@ -193,7 +196,7 @@ impl Inflow {
         Ok(bytes)
     }
 
-    /// Adds to the stream what has arrived. Returns its end.
+    /// Appends bytes to the stream. Returns the end of the stream.
     pub(super) fn append(&self, bytes: &[u8]) -> io::Result<u64> {
         let mut received = self.lock();
         if !bytes.is_empty() {
@@ -211,7 +214,7 @@ impl Inflow {
         Ok(end)
     }
 
-    /// Returns when nothing else uses it.
+    /// Receives data until nothing else uses the spool.
     fn receive(self: &Arc<Self>, mut link: ReplicationConnection, mut ends: Ends) -> io::Result<()> {
         link.set_patience(ACKNOWLEDGE_EVERY / 4)?;
         let mut told: Option<Instant> = None;
@@ -230,7 +233,8 @@ impl Inflow {
                 }
             }
             self.append(&bytes)?;
-            // The stream begins only after the first answer. It never confirms a write, because the cluster does not have it yet.
+            // The source begins the stream only after the first acknowledgement. The offset is always 0,
+            // because the cluster does not have the writes yet.
             if told.is_none_or(|told| told.elapsed() >= ACKNOWLEDGE_EVERY) {
                 told = Some(Instant::now());
                 link.send(&["REPLCONF", "ACK", "0"])?;
@@ -293,7 +297,7 @@ impl Read for Snapshot {
     }
 }
 
-/// Adds to the end of a connection why the old server has closed it, if that would happen again.
+/// Adds to a connection error why the source has closed the connection, if the cause would recur.
 fn explained(source: &Source, error: io::Error, position: u64) -> io::Error {
     match cause(source, position) {
         Ok(Some(cause)) => io::Error::other(format!("{error}, because {cause}")),
@@ -301,7 +305,7 @@ fn explained(source: &Source, error: io::Error, position: u64) -> io::Error {
     }
 }
 
-/// `position`: up to where the stream has arrived.
+/// Looks for the reason why the source has closed the connection. The stream has arrived up to `position`.
 fn cause(source: &Source, position: u64) -> anyhow::Result<Option<String>> {
     let mut questions = Questions::open(source)?;
     let has_failed = questions.info("persistence")?.text("rdb_last_bgsave_status") == "err";
@@ -339,7 +343,7 @@ pub(super) struct ReplicationConnection {
     socket: Stream,
     pub(super) input: BytesMut,
     buffer: Vec<u8>,
-    /// For how long [`Self::read`] waits, and for how long the server has been silent.
+    /// How long [`Self::read`] waits. `silence` is how long the server has sent nothing.
     patience: Duration,
     silence: Duration,
 }
@@ -377,7 +381,8 @@ impl ReplicationConnection {
                 self.input.extend_from_slice(&self.buffer[..count]);
                 self.silence = Duration::ZERO;
             }
-            // No clock is asked: this process was perhaps stopped, and hears what has come meanwhile at the next read.
+            // Add up timeouts instead of reading a clock. If this process was suspended, the next read
+            // returns what has arrived meanwhile.
             Err(error) if is_late(&error) => {
                 self.silence += self.patience;
                 if self.silence >= SILENCE_MAX {
@@ -390,7 +395,7 @@ impl ReplicationConnection {
         Ok(())
     }
 
-    /// The next line. Empty ones only say that the server is alive.
+    /// The next non-empty line. Empty lines only show that the server is alive.
     fn line(&mut self) -> io::Result<String> {
         loop {
             while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
@@ -409,7 +414,7 @@ impl ReplicationConnection {
         self.line()
     }
 
-    /// An error of the server is an error here.
+    /// Sends one command, and turns an error reply into an error.
     pub(super) fn command(&mut self, words: &[&str]) -> anyhow::Result<()> {
         let answer = self.ask(words)?;
         match answer.strip_prefix('-') {

@@ -1,4 +1,4 @@
-//! The groups that a command of an import concerns. They are counted from 0.
+//! Finds the groups to which a command of an import goes. Groups are counted from 0 here.
 
 use bytes::Bytes;
 use quorate_keyspace::slots::is_in_each_group;
@@ -6,13 +6,13 @@ use quorate_keyspace::{Home, commands};
 
 use super::stream::names_of;
 
-/// See the module.
+/// The groups that must run a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     One(usize),
-    /// It changes what each group has, such as the record or the functions.
+    /// The command changes something that every group has, such as the record or the functions.
     All,
-    /// It has keys of several groups, so none of them can run it.
+    /// The command has keys of several groups, so no group can run it.
     Spread,
 }
 

@@ -1,4 +1,4 @@
-//! Reads all keys of a running server, one after the other.
+//! `--scan`: reads all keys of a running source with `SCAN` and `DUMP`.
 
 use std::collections::VecDeque;
 
@@ -12,26 +12,28 @@ use super::writer::Writer;
 use crate::complain;
 use crate::keys::{Name, Scan};
 
-/// Keys that are read at once, and bytes of their values, as far as the ones before them tell.
+/// The most keys that are read at once, and the most bytes of their values, estimated from the previous
+/// batch.
 const KEYS_MAX: usize = 500;
 const BYTES: usize = 4 << 20;
 
 struct AllKeys {
     questions: Questions,
-    /// The last one is not complete yet.
+    /// A scan for each remaining database. The last scan is in progress.
     scans: Vec<Scan>,
-    /// Names that were found, and how many are read next.
+    /// Names that were found but not read yet. `count` is the size of the next batch.
     names: Vec<Name>,
     count: usize,
     items: VecDeque<Item>,
     done: u64,
 }
 
-/// Libraries of functions, and then keys. They can come twice, and have perhaps changed since. The position is the number of bytes that were read.
+/// Returns the function libraries, and then the keys. A key can occur twice, and may have changed since it
+/// was read. The position is the number of bytes that were read.
 pub(super) fn all_keys(source: &Source) -> anyhow::Result<Items> {
     let mut questions = Questions::open(source)?;
     let keyspace = questions.info("keyspace")?;
-    // Those that a cluster does not have are named later.
+    // Include the databases that a cluster does not have, so that their keys are reported as left out.
     let databases = (0..=u8::MAX).filter(|database| sizes(&keyspace, *database).0 > 0);
     let scans = databases.map(Scan::new).collect();
     let items = questions.libraries()?.into_iter().map(|(_, text)| Item::Library(text)).collect();

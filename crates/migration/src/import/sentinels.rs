@@ -1,5 +1,5 @@
-//! `--sentinel`: the Redis Sentinels that applications ask for their server name another one, so that the applications need no change. The way
-//! to the cluster and the way back are the same.
+//! `--sentinel`: redirects the Redis Sentinels through which applications find their server, so that the
+//! applications need no change. The cutover and migrating back use the same procedure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,13 +17,13 @@ use super::source::{Questions, Source, text};
 use crate::server_connection::{ServerConnection, refusal};
 use crate::{LOGIN, Target, ask_info};
 
-/// These stay the same.
+/// The settings that the Sentinels keep for the next master.
 const SETTINGS: [&str; 3] = ["down-after-milliseconds", "failover-timeout", "parallel-syncs"];
-/// The setting for how they log in.
+/// The setting with the password that the Sentinels send to the master.
 const PASSWORD: &str = "auth-pass";
 /// The user that needs no name to log in.
 const DEFAULT_USER: &str = "default";
-/// Earlier Sentinels log in without the name of a user.
+/// Sentinels before this version log in without a user name.
 const VERSION_OF_USERS: u32 = 6;
 /// How Sentinels name their connections, and what they subscribe to.
 const CONNECTION: &str = "name=sentinel-";
@@ -32,14 +32,15 @@ const CHANNEL: &str = "__sentinel__:hello";
 /// All Sentinels that watch a server, and the server that they will watch instead.
 pub(crate) struct Sentinels {
     all: Vec<Source>,
-    /// The name by which applications ask for it.
+    /// The master name for which applications ask.
     name: String,
     /// `SENTINEL MONITOR` and `SENTINEL SET`.
     commands: [Vec<String>; 2],
 }
 
 impl Sentinels {
-    /// Finds those of the old server by one of them. They will watch the cluster.
+    /// Finds all Sentinels of the source through `one` of them, and prepares the commands that make them
+    /// watch the cluster.
     pub(super) fn find(one: &Source, old: &mut Questions, target: &Target) -> anyhow::Result<Self> {
         let run_id = old.info("server")?.text("run_id").to_owned();
         let watched = Watched::find(one, "the old server", |master| master.text("runid") == run_id)?;
@@ -50,7 +51,7 @@ impl Sentinels {
                 continue;
             }
             let address = watched.address(server)?;
-            // Applications accept no other.
+            // Applications accept only a server whose role is master.
             if role(&address, one, target)? == "master" {
                 masters.push(address);
             }
@@ -64,12 +65,13 @@ impl Sentinels {
         }
     }
 
-    /// Finds those of the cluster by one of them. They will watch the old server.
+    /// Finds all Sentinels of the cluster through `one` of them, and prepares the commands that make them
+    /// watch the source.
     pub(crate) fn find_back(one: &Source, old: &Source, target: &Target) -> anyhow::Result<Self> {
         Questions::open(old)?.ask(&["PING"])?;
         let infos = target.access.servers.iter().filter_map(|server| ask_info(server, target.timeout).ok());
         let run_ids: BTreeSet<String> = infos.map(|info| info.text("run_id").to_owned()).collect();
-        // The one that they name may be down.
+        // The server that the Sentinels name may be down, so match addresses too.
         let addresses: BTreeSet<Address> =
             target.access.servers.iter().filter_map(|server| resolved(server).ok()).collect();
         let watched = Watched::find(one, "the cluster", |master| {
@@ -81,14 +83,15 @@ impl Sentinels {
         watched.give(&next, old.login.as_ref())
     }
 
-    /// After this time without an answer, they look for another master.
+    /// After this time without a reply, the Sentinels look for another master.
     pub(super) fn patience(&self) -> Duration {
         let [_, set] = &self.commands;
         let mut words = set.iter().skip_while(|word| *word != SETTINGS[0]).skip(1);
         Duration::from_millis(words.next().and_then(|text| text.parse().ok()).unwrap_or(0))
     }
 
-    /// From now on, they name the cluster. Applications ask them when they connect again, so the old server closes their connections.
+    /// Redirects the Sentinels to the cluster. The source then closes the connections of applications,
+    /// because they ask a Sentinel only when they reconnect.
     pub(super) fn switch(&self, old: &mut Questions) -> anyhow::Result<()> {
         self.follow("the cluster")?;
         for kind in ["normal", "pubsub"] {
@@ -97,12 +100,13 @@ impl Sentinels {
         Ok(())
     }
 
-    /// From now on, they name the old server, which must accept writes already. The cluster closes the connections of all clients.
+    /// Redirects the Sentinels to the source, which must already accept writes. The cluster then closes the
+    /// connections of all clients.
     pub(crate) fn switch_back(&self, target: &Target) -> anyhow::Result<()> {
         self.follow("the old server")?;
         for server in &target.access.servers {
             let wait = target.timeout;
-            // Whoever uses a server that does not answer will look for another one.
+            // The clients of a server that does not answer reconnect by themselves.
             let Ok(mut connection) = ServerConnection::open(server, wait) else { continue };
             for kind in ["normal", "pubsub"] {
                 accepted(connection.call(&["CLIENT", "KILL", "TYPE", kind], wait)?)
@@ -130,38 +134,40 @@ impl Sentinels {
 
     fn tell_all(&self) -> anyhow::Result<()> {
         let mut all = self.all.iter().map(Questions::open).collect::<anyhow::Result<Vec<_>>>()?;
-        // First all of them forget the server. Those that still know it would tell the others.
+        // First all Sentinels forget the server. A Sentinel that still knew it would tell the others.
         for sentinel in &mut all {
-            // One that does not know it any more refuses this. Any other reason makes the next command fail.
+            // A Sentinel that has already forgotten the server refuses this command. Any other error makes
+            // the next command fail.
             sentinel.try_all(&[["SENTINEL", "REMOVE", &self.name].to_vec()])?;
         }
         for sentinel in &mut all {
             for command in &self.commands {
                 sentinel.ask(command)?;
             }
-            // Some applications wait there until another server is the master. Old Sentinels refuse this.
+            // Some applications wait in a subscription for the master to change. Older Sentinels refuse this
+            // command.
             sentinel.try_all(&[["CLIENT", "KILL", "TYPE", "pubsub"].to_vec()])?;
         }
         Ok(())
     }
 }
 
-/// The Sentinel watches other servers. Perhaps it has been told already.
+/// The Sentinel watches other servers. It may have been redirected already.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct NotWatched(String);
 
-/// What Sentinels watch.
+/// A master and the Sentinels that watch it.
 struct Watched {
     all: Vec<Source>,
-    /// What the first of them says about the master.
+    /// What the first Sentinel reports about the master.
     master: Entry,
-    /// Some cannot log in with the name of a user.
+    /// Some of the Sentinels are too old to log in with a user name.
     is_early: bool,
 }
 
 impl Watched {
-    /// Finds all Sentinels that watch a master by one of them.
+    /// Finds all Sentinels that watch a master, through `one` of them.
     fn find(one: &Source, what: &str, is_meant: impl Fn(&Entry) -> bool) -> anyhow::Result<Self> {
         let mut questions = Questions::open(one)?;
         let mut masters = entries(&questions.ask(&["SENTINEL", "MASTERS"])?);
@@ -177,7 +183,7 @@ impl Watched {
             let address = Address { host: other.text("ip").to_owned(), port: other.text("port").parse()? };
             let other = Source { address, ..one.clone() };
             let known = Questions::open(&other).and_then(|mut other| self::is_early(&mut other));
-            // It would lead the others back.
+            // A Sentinel that is left out would lead the others back to the previous master.
             is_early |= known.with_context(|| {
                 format!("all Sentinels must change together. Start {other}, or run SENTINEL RESET {name} on the others")
             })?;
@@ -186,7 +192,8 @@ impl Watched {
         Ok(Self { all, master, is_early })
     }
 
-    /// How Sentinels tell applications this server. Not each Sentinel accepts a name.
+    /// The address of this server that the Sentinels give to applications. It is an IP address, because not
+    /// every Sentinel accepts a host name.
     fn address(&self, server: &Address) -> anyhow::Result<Address> {
         let address = resolved(server)?;
         if is_local(&address.host) && !is_local(self.master.text("ip")) {
@@ -195,7 +202,7 @@ impl Watched {
         Ok(address)
     }
 
-    /// They will watch another server, and log in there.
+    /// Prepares the commands that make the Sentinels watch `next`, and log in to it.
     fn give(self, next: &Address, login: Option<&Login>) -> anyhow::Result<Sentinels> {
         let master = &self.master;
         let name = master.text("name");
@@ -230,7 +237,7 @@ fn is_early(sentinel: &mut Questions) -> anyhow::Result<bool> {
         .is_some_and(|it| it < VERSION_OF_USERS))
 }
 
-/// The same with a number instead of a name.
+/// Resolves the host name to an IP address.
 fn resolved(server: &Address) -> anyhow::Result<Address> {
     let Address { host, port } = server;
     let mut addresses = (host.as_str(), *port).to_socket_addrs().with_context(|| host.clone())?;
@@ -238,7 +245,8 @@ fn resolved(server: &Address) -> anyhow::Result<Address> {
     Ok(Address { host: address.ip().to_string(), port: *port })
 }
 
-/// The role of this server for applications. They connect to it as they do to their Sentinels.
+/// The role that this server reports to applications. Applications connect to it with the TLS settings that
+/// they use for their Sentinels.
 fn role(server: &Address, one: &Source, target: &Target) -> anyhow::Result<String> {
     greet(server, one.tls.as_ref(), target).with_context(|| {
         let (how, advice) = match one.is_encrypted {
@@ -281,9 +289,10 @@ fn accepted(answer: Frame) -> io::Result<Frame> {
     if let Frame::Error(text) = &answer { Err(refusal(text)) } else { Ok(answer) }
 }
 
-/// Fails if Sentinels watch the old server. Without `--sentinel`, they would soon make one of its replicas the master, which accepts writes.
+/// Fails if Sentinels watch the source. Without `--sentinel`, they would soon promote one of its replicas,
+/// which would accept writes.
 pub(super) fn refuse_without(old: &mut Questions) -> anyhow::Result<()> {
-    // Some managed services refuse these questions.
+    // Some managed services refuse these commands.
     let clients = old.ask(&["CLIENT", "LIST"]).map_or_else(|_| String::new(), |clients| text(&clients));
     let watchers = clients.lines().filter(|client| client.contains(CONNECTION));
     let host = |client: &str| {
@@ -307,7 +316,7 @@ pub(super) fn refuse_without(old: &mut Questions) -> anyhow::Result<()> {
     )
 }
 
-/// Whether only programs on the same machine can reach it.
+/// Whether this host is a loopback address.
 fn is_local(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

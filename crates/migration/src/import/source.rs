@@ -1,4 +1,4 @@
-//! The running server that is imported: its address, and questions to it.
+//! The source of a live migration: its address and credentials, and a connection for queries.
 
 mod any_name;
 
@@ -23,38 +23,43 @@ use crate::server_connection::{Info, ServerConnection};
 use crate::{complain, parse_server, read_tls};
 use any_name::{remedy, with_any_name};
 
-/// How a running server is named, and one that encrypts its connections.
+/// The URL schemes of a source without and with TLS.
 pub(super) const SCHEME: &str = "redis://";
 const ENCRYPTED: &str = "rediss://";
-/// How long it may be silent, unless the command says something else.
+/// How long the source may be silent, unless the command has its own timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// It can close connections that are idle for a second (`timeout 1`).
+/// A connection that was idle for this long is checked first. The source can close connections after one idle
+/// second (`timeout 1`).
 const IDLE_MAX: Duration = Duration::from_millis(500);
-/// A value can have 512 MB there, and several are read at once.
+/// A value of the source can have 512 MB, and several values are read at once.
 const REPLY_LIMITS: ReplyLimits = ReplyLimits { reply_bytes_max: 4 << 30, ..ReplyLimits::DEFAULT };
 
-/// How to connect to a running server, besides its address.
+/// How to connect to the source, besides its address.
 #[derive(Args, Debug)]
 pub(crate) struct Connecting {
-    /// With `rediss://…`: file with the authorities that sign the certificate of the running server [default: those that the system trusts]
+    /// With `rediss://…`: file with the certificate authorities that sign the source's certificate [default:
+    /// the authorities that the system trusts]
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
-    /// With `rediss://…`: folder with a certificate (tls.crt, tls.key), if the running server asks its clients for one
+    /// With `rediss://…`: directory with a client certificate (tls.crt, tls.key), if the source requires one
     #[arg(long, value_name = "DIR")]
     source_cert: Option<PathBuf>,
-    /// With `rediss://…`: the certificate of the running server may be for another name, or for none. The authorities must have signed it all the same
+    /// With `rediss://…`: accepts a source whose certificate is for another name, or for no name. A trusted
+    /// authority must still have signed the certificate
     #[arg(long)]
     source_any_name: bool,
-    /// File with the password of the running server. A password can also be in the environment, as `QUORATE_SOURCE_PASSWORD`
+    /// File with the password of the source. The password can also be in the environment variable
+    /// `QUORATE_SOURCE_PASSWORD`
     #[arg(long, value_name = "FILE", env = "QUORATE_SOURCE_PASSWORD_FILE")]
     source_password_file: Option<PathBuf>,
-    /// File with the password of the Sentinels. A password can also be in the environment, as `QUORATE_SENTINEL_PASSWORD`
+    /// File with the password of the Sentinels. The password can also be in the environment variable
+    /// `QUORATE_SENTINEL_PASSWORD`
     #[arg(long, value_name = "FILE", env = "QUORATE_SENTINEL_PASSWORD_FILE")]
     sentinel_password_file: Option<PathBuf>,
 }
 
 impl Connecting {
-    /// The running server with this address.
+    /// The source with this URL, with its password and certificates.
     pub(super) fn source(&self, url: &str) -> anyhow::Result<Source> {
         let mut source: Source = url.parse()?;
         if source.database != 0 {
@@ -70,7 +75,7 @@ impl Connecting {
         Ok(source)
     }
 
-    /// A Sentinel of it.
+    /// Adds the password and the certificates to the address of a Sentinel.
     pub(super) fn sentinel(&self, sentinel: &Source) -> anyhow::Result<Source> {
         let mut sentinel = sentinel.clone();
         sentinel.log_in_with(password(self.sentinel_password_file.as_deref(), "sentinel")?);
@@ -78,7 +83,8 @@ impl Connecting {
         Ok(sentinel)
     }
 
-    /// Reads the certificates, if the server needs them. Without authorities, those count that the system trusts.
+    /// Reads the certificates if the source uses TLS. Without `--source-ca`, the authorities of the system
+    /// are trusted.
     fn encrypt(&self, source: &mut Source) -> anyhow::Result<()> {
         if !source.is_encrypted {
             return Ok(());
@@ -103,7 +109,7 @@ impl Connecting {
     }
 }
 
-/// The password of a running server or its Sentinels, if it is in a file or in the environment.
+/// The password of the source or of its Sentinels, from a file or from the environment.
 fn password(file: Option<&Path>, whose: &str) -> anyhow::Result<Option<String>> {
     if let Some(file) = file {
         let password = text_file::read_password(file);
@@ -116,16 +122,17 @@ fn password(file: Option<&Path>, whose: &str) -> anyhow::Result<Option<String>> 
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(super) address: Address,
-    /// Without the name of a user if the address has none: Redis before 6.0 does not know users.
+    /// The user name is empty if the URL has none, because Redis before 6.0 has no users.
     pub(super) login: Option<Login>,
-    /// A single word stands before the host. It is the password, or the user if the password is somewhere else.
+    /// The URL has a single word before the host. That word is the password, or the user if the password
+    /// comes from a file or the environment.
     pub(super) is_login_short: bool,
-    /// All databases are copied.
+    /// The database in the URL. It only causes a warning, because all databases are copied.
     pub(super) database: u64,
     pub(super) is_encrypted: bool,
-    /// Set if it is encrypted, by [`Connecting`].
+    /// Set by [`Connecting`] if the connection is encrypted.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// For how long it may be silent when it was asked something.
+    /// How long the source may take to reply.
     pub(super) timeout: Duration,
 }
 
@@ -178,14 +185,14 @@ impl FromStr for Source {
     }
 }
 
-/// Without the password.
+/// Shows the URL without the password.
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", if self.is_encrypted { ENCRYPTED } else { SCHEME }, self.address)
     }
 }
 
-/// `%40` in a URL stands for `@`.
+/// Decodes percent escapes: `%40` in a URL stands for `@`.
 fn decode(text: &str) -> anyhow::Result<String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -198,30 +205,30 @@ fn decode(text: &str) -> anyhow::Result<String> {
     String::from_utf8(bytes).context("the user or the password is not text")
 }
 
-/// A connection for questions.
+/// A connection for queries to the source. It reconnects if the source has closed it while it was idle.
 pub(super) struct Questions {
     connection: ServerConnection,
     source: Source,
-    /// Names this process of the server.
+    /// Identifies the process of the source, so that a restart is noticed.
     run_id: String,
-    /// It belongs to a Redis Cluster, and refuses transactions with keys of several slots.
+    /// The source belongs to a Redis Cluster, and refuses transactions with keys of several slots.
     is_clustered: bool,
-    /// It belongs to a cluster of Quorate.
+    /// The source is a Quorate cluster.
     pub(super) is_quorate: bool,
     is_kvrocks: bool,
-    /// The last `SELECT`, and when the connection was used.
+    /// The database of the last `SELECT`. `used` is when the connection was last used.
     selected: Option<Vec<u8>>,
     used: Instant,
 }
 
-/// What keys contain at one moment. In a Redis Cluster, each key has a moment of its own.
+/// The values of keys at one instant. In a Redis Cluster, each key is read at its own instant.
 pub(super) struct Found {
-    /// The position of the stream at the last of these moments, and the time there.
+    /// The position of the stream at the last read. `now_ms` is the time of the source at that read.
     pub(super) offset: u64,
     pub(super) now_ms: u64,
     /// `None` for a key that does not exist.
     pub(super) keys: Vec<Option<Value>>,
-    /// The position of the stream at the moment of each key.
+    /// The position of the stream at which each key was read.
     pub(super) offsets: Vec<u64>,
 }
 
@@ -232,7 +239,7 @@ impl Questions {
         Ok(questions)
     }
 
-    /// The same for a server that perhaps has only a part of the keys.
+    /// Connects without checking that the source is supported. It may have only a part of the keys.
     pub(super) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
         let connect = || {
             let (login, tls) = (source.login.as_ref(), source.tls.as_ref());
@@ -276,7 +283,8 @@ impl Questions {
         self.check_masters()
     }
 
-    /// Of several masters with slots, only the keys of this one would come along.
+    /// Fails if the source is one of several masters of a Redis Cluster, because only its own keys would be
+    /// copied.
     fn check_masters(&mut self) -> anyhow::Result<()> {
         if !self.is_clustered {
             return Ok(());
@@ -296,7 +304,8 @@ impl Questions {
         Ok(())
     }
 
-    /// Keeps the server from closing the connection because it is idle. If it has done that already, connects again.
+    /// Pings the source, so that it does not close the idle connection. Reconnects if the connection is
+    /// already closed.
     pub(super) fn keep_alive(&mut self) -> anyhow::Result<()> {
         match self.connection.call(&["PING"], self.source.timeout) {
             Err(error) if error.kind() != io::ErrorKind::TimedOut => {
@@ -318,21 +327,22 @@ impl Questions {
         Ok(())
     }
 
-    /// Errors of the server are errors here.
+    /// Sends one command, and turns an error reply into an error.
     pub(super) fn ask<A: AsRef<[u8]>>(&mut self, command: &[A]) -> anyhow::Result<Frame> {
         let answer = self.try_all(&[command.iter().map(AsRef::as_ref).collect()])?.pop();
         self.accepted(command, answer.context("no answer")?)
     }
 
-    /// The same for several commands at once, whose answers are small before the last one.
+    /// Sends commands in one pipeline, and turns an error reply into an error. All replies but the last must
+    /// be small.
     pub(super) fn ask_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         let answers = self.try_all(commands)?;
         commands.iter().zip(answers).map(|(command, answer)| self.accepted(command, answer)).collect()
     }
 
-    /// The same, but an error is an answer.
+    /// Sends commands in one pipeline. Returns their replies, including error replies.
     pub(super) fn try_all<A: AsRef<[u8]>>(&mut self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
-        // A command must not be sent twice, so this comes before it.
+        // A command must not be sent twice, so check the connection beforehand.
         if self.used.elapsed() >= IDLE_MAX {
             self.keep_alive()?;
         }
@@ -369,7 +379,7 @@ impl Questions {
             Some(Frame::Error(text)) if text.starts_with(b"NOPERM") => {
                 bail!("{}", String::from_utf8_lossy(&text))
             }
-            // Before Redis 7.0.
+            // Redis before 7.0 has no functions.
             _ => return Ok(Vec::new()),
         };
         let parts = |library: &Frame| {
@@ -397,13 +407,13 @@ impl Questions {
         Ok(!is_missing && self.accepted(&select, answer).map(|_| true)?)
     }
 
-    /// About how many bytes each of these values has. `None` if the server does not say it.
+    /// The approximate size of each of these values. `None` if the source does not report it.
     pub(super) fn sizes(&mut self, keys: &[Name]) -> anyhow::Result<Vec<Option<u64>>> {
         let questions = keys::about(keys, &["MEMORY USAGE"]);
         let answers = keys::answers(&questions, self.try_all(&questions)?)?;
         let sizes = answers.into_iter().map(|answer| {
             let Frame::Integer(bytes) = answer else {
-                // Otherwise, it does not exist.
+                // Null means that the key does not exist.
                 return (answer == Frame::Null).then_some(0);
             };
             u64::try_from(bytes).ok()
@@ -411,7 +421,7 @@ impl Questions {
         Ok(sizes.collect())
     }
 
-    /// Reads keys and the position of the stream at the same moment.
+    /// Reads keys and the position of the stream atomically.
     pub(super) fn read(&mut self, keys: &[Name]) -> anyhow::Result<Found> {
         let parts: Vec<&[Name]> = match keys {
             [_, _, ..] if self.is_clustered => keys.chunks(1).collect(),
@@ -419,7 +429,7 @@ impl Questions {
         };
         let commands: Vec<_> = parts.iter().flat_map(|keys| at_one_moment(keys)).collect();
         let answers = match (self.ask_all(&commands), keys) {
-            // It limits the work of a transaction.
+            // Quorate limits the work of a transaction, so read each half separately.
             (Err(_), [_, _, ..]) if self.is_quorate => {
                 let (first, second) = keys.split_at(keys.len() / 2);
                 let (first, second) = (self.read(first)?, self.read(second)?);
@@ -440,13 +450,13 @@ impl Questions {
         Ok(found)
     }
 
-    /// Adds what a transaction has answered.
+    /// Adds the reply of one transaction to `found`.
     fn add(&self, keys: &[Name], answers: &Frame, found: &mut Found) -> anyhow::Result<()> {
         let Frame::Array(answers) = answers else { bail!("{} did not read keys", self.source) };
         let [info, time, answers @ ..] = &answers[..] else { bail!("{} did not read keys", self.source) };
         found.offset = Info::parse(info)?.number("master_repl_offset");
         found.now_ms = time_ms(time).with_context(|| format!("{} has no time", self.source))?;
-        // The answers to `SELECT` are between them.
+        // Skip the replies to `SELECT`.
         let values: Vec<Frame> =
             answers.iter().filter(|answer| !matches!(answer, Frame::Simple(_))).cloned().collect();
         found
@@ -465,7 +475,7 @@ fn at_one_moment(keys: &[Name]) -> Vec<Words> {
     commands
 }
 
-/// The answer to `TIME`.
+/// Converts the reply to `TIME` into milliseconds.
 pub(super) fn time_ms(answer: &Frame) -> Option<u64> {
     let Frame::Array(parts) = answer else { return None };
     let [seconds, micros] = &parts[..] else { return None };
@@ -510,7 +520,7 @@ mod tests {
         assert_eq!((source.to_string(), source.database), ("rediss://old:6379".to_owned(), 3));
     }
 
-    /// It accepts connections, as a stopped process does.
+    /// The listener accepts connections but never answers, like a suspended process.
     #[test]
     fn a_silent_server_is_left_in_time() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,5 +1,6 @@
-//! The connection over which a run changes the old server: nothing else lets it accept or refuse writes. It is opened once. If it ends, so does the run,
-//! because the next one ends the connections of those before it.
+//! The connection over which a run *closes* the source (makes it refuse writes) and *opens* it again. No
+//! other connection changes the source. A run never reconnects: if this connection ends, so does the run.
+//! That fences superseded runs, because each run first kills the connections of earlier runs.
 
 mod cluster;
 
@@ -17,31 +18,31 @@ use crate::complain;
 use crate::server_connection::{Info, ServerConnection};
 use cluster::Exit;
 
-/// Clients wait for so long at most, and get errors after that.
+/// The longest pause of clients. After the pause, their writes get errors.
 pub(super) const PAUSE: Duration = Duration::from_secs(20);
-/// For how long they wait if the old server cannot refuse all writes.
+/// The pause of clients if the source cannot refuse all writes.
 const LONG_PAUSE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// It refuses writes while it has fewer replicas.
+/// A `min-replicas-to-write` that the source never reaches, so that it refuses writes.
 const REPLICAS_NEVER: &str = "99";
-/// With 0, the number of replicas would not count.
+/// The value for `min-replicas-max-lag`. With 0, the source would ignore `min-replicas-to-write`.
 const LAG: &str = "10";
-/// From this version of Redis on, that concerns scripts, too.
+/// From this version of Redis on, `min-replicas-to-write` also refuses the writes of scripts.
 const VERSION_OF_REFUSED_SCRIPTS: u32 = 7;
-/// An idle connection can be ended.
+/// The time between pings, because the source may close an idle connection.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
-/// A server that does not answer a write for so long lets it wait.
+/// A source that does not answer a write within this time counts as paused.
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// A key that does not exist.
 const MISSING: &str = "quorate:import:missing";
-/// Replicas of replicas, and so on.
+/// How many levels of chained replicas are searched.
 const DEPTH_MAX: usize = 4;
 
-/// What an old server needs to accept writes again. The cluster keeps it.
+/// The settings with which the source accepts writes again. The cluster stores them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) min_replicas_to_write: String,
     pub(super) min_replicas_max_lag: String,
-    /// The same for its replicas.
+    /// The original settings of the source's replicas.
     #[serde(default)]
     pub(super) replicas: Vec<OfReplica>,
 }
@@ -54,18 +55,19 @@ pub(super) struct OfReplica {
     priority: String,
 }
 
-/// How an old server can be closed.
+/// How the source is kept from accepting writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Closing {
-    /// It refuses writes because of a setting, also after a restart.
+    /// A setting makes the source refuse writes, also after a restart.
     Refuses,
-    /// All writes wait until it ends, because it has no such setting, or lets scripts write all the same.
+    /// All writes are paused until the source stops, because it has no such setting, or lets scripts write
+    /// despite it.
     Waits,
-    /// People have stopped the applications.
+    /// The operator has stopped the applications.
     IsStopped,
 }
 
-/// See the module.
+/// The control connection to the source, or to one of its replicas.
 pub(super) struct SourceControl {
     source: Source,
     wait: Duration,
@@ -74,7 +76,7 @@ pub(super) struct SourceControl {
     pub(super) closing: Closing,
     /// A managed service may refuse `CONFIG`.
     has_settings: bool,
-    /// If it belongs to a cluster of Quorate.
+    /// Set if the source is a Quorate cluster.
     exit: Option<Exit>,
 }
 
@@ -83,7 +85,7 @@ fn lock(connection: &Mutex<Option<ServerConnection>>) -> MutexGuard<'_, Option<S
 }
 
 impl SourceControl {
-    /// `name` begins with what all runs of this cluster share.
+    /// Connects, and names the connection. `name` begins with the prefix that all runs of this cluster share.
     pub(super) fn connect(
         source: &Source,
         wait: Duration,
@@ -117,7 +119,7 @@ impl SourceControl {
         Ok(old)
     }
 
-    /// Keeps the connection while nothing is asked.
+    /// Starts a thread that pings the source, so that the idle connection stays open.
     fn stay(&self) {
         let (connection, wait) = (Arc::downgrade(&self.connection), self.wait);
         thread::spawn(move || {
@@ -135,11 +137,11 @@ impl SourceControl {
         });
     }
 
-    /// An error of the server is an error here.
+    /// Sends one command, and turns an error reply into an error.
     pub(super) fn ask(&self, command: &[&str]) -> anyhow::Result<Frame> {
         let answer = self.call(command)?;
         let Frame::Error(why) = &answer else { return Ok(answer) };
-        // The rest is perhaps a password.
+        // The later arguments may contain a password.
         let command = command.iter().take(3).copied().collect::<Vec<_>>().join(" ");
         bail!("{} refuses {command}: {}", self.source, String::from_utf8_lossy(why))
     }
@@ -181,15 +183,15 @@ impl SourceControl {
             let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
             let is_other = field("name=").is_some_and(|it| it.starts_with(prefix) && it != name);
             if let (true, Some(id)) = (is_other, field("id=")) {
-                // It may have ended just now.
+                // The connection may have just ended by itself.
                 self.ask(&["CLIENT", "KILL", "ID", id])?;
             }
         }
         Ok(())
     }
 
-    /// Fails if applications cannot write there: perhaps another cluster has taken its place. A separate connection asks, because this one
-    /// must not wait.
+    /// Fails if the source does not accept writes, for example because another cluster has taken over. The
+    /// probe uses a separate connection, because the control connection must not be paused.
     pub(super) fn check_open(&self) -> anyhow::Result<()> {
         let Source { address, login, tls, .. } = &self.source;
         let mut probe = ServerConnection::open_to(address, login.as_ref(), tls.as_ref(), self.wait)
@@ -222,7 +224,8 @@ impl SourceControl {
         })
     }
 
-    /// What [`Self::open`] needs later. `must_answer`: all replicas must be there, because Sentinels could promote them.
+    /// Reads the settings that [`Self::open`] restores later. With `must_answer`, every replica must be
+    /// reachable, because Sentinels could promote it.
     pub(super) fn settings(&self, must_answer: bool) -> anyhow::Result<Settings> {
         if !self.has_settings {
             return Ok(Settings::default());
@@ -268,7 +271,7 @@ impl SourceControl {
         Ok((OfReplica { host, port, settings, priority }, replicas(&replica.info("replication")?)))
     }
 
-    /// From now on, it accepts no writes, also after a restart if that can be stored.
+    /// Makes the source stop accepting writes, also after a restart if its settings can be stored.
     pub(super) fn close(&self, pause: Duration) -> anyhow::Result<()> {
         if let Some(exit) = &self.exit {
             return exit.set(self, true);
@@ -294,7 +297,8 @@ impl SourceControl {
         self.ask(&["CONFIG", "SET", "min-replicas-to-write", REPLICAS_NEVER]).map(drop)
     }
 
-    /// One of them could take its place. They get no pause, because then they would apply nothing.
+    /// Makes the replicas refuse writes, because one of them could be promoted. Replicas are not paused,
+    /// because a paused replica applies nothing.
     pub(super) fn close_replicas(&self, settings: &Settings) -> anyhow::Result<()> {
         if self.closing == Closing::IsStopped {
             return Ok(());
@@ -303,7 +307,7 @@ impl SourceControl {
             let replica = self.replica(&Address { host: host.clone(), port: *port })?;
             replica.refuse_writes()?;
             if self.closing == Closing::Waits {
-                // Its scripts could write.
+                // Scripts could still write after a promotion, so forbid the promotion.
                 replica.ask(&["CONFIG", "SET", "replica-priority", "0"])?;
             }
             replica.rewrite()?;
@@ -311,7 +315,7 @@ impl SourceControl {
         Ok(())
     }
 
-    /// Fails if it may have accepted writes since it was closed.
+    /// Fails if the source may have accepted writes since it was closed.
     pub(super) fn check_closed(&self) -> anyhow::Result<()> {
         if let Some(exit) = &self.exit {
             return exit.check_closed(self);
@@ -329,7 +333,8 @@ impl SourceControl {
         Ok(())
     }
 
-    /// The writes that wait get an error now, unless they must wait until the server ends.
+    /// Ends the pause, so that waiting writes get an error. Does nothing if only the pause keeps the source
+    /// from writing.
     pub(super) fn end_pause(&self) -> anyhow::Result<()> {
         if self.closing == Closing::Refuses && self.exit.is_none() { self.unpause() } else { Ok(()) }
     }
@@ -338,7 +343,7 @@ impl SourceControl {
         self.ask(&["CLIENT", "UNPAUSE"]).map(drop)
     }
 
-    /// It accepts writes again, and so would its replicas.
+    /// Makes the source accept writes again, and restores the settings of its replicas.
     pub(super) fn open(&self, settings: &Settings) -> anyhow::Result<()> {
         if let Some(exit) = &self.exit {
             return exit.set(self, false);
@@ -349,9 +354,9 @@ impl SourceControl {
         if self.has_settings && !settings.min_replicas_to_write.is_empty() {
             self.restore(settings)?;
         }
-        // If it refuses this, it has not paused anything either.
+        // A source that refuses this command has not been paused either.
         self.call(&["CLIENT", "UNPAUSE"])?;
-        // Another server is perhaps the master since then, and has the others as replicas.
+        // After a failover, the source may have closed replicas that `settings` does not list.
         let own = Settings { replicas: Vec::new(), ..settings.clone() };
         for address in replicas(&self.info("replication")?) {
             let is_known =
@@ -390,13 +395,13 @@ impl SourceControl {
 
     fn rewrite(&self) -> anyhow::Result<()> {
         match self.ask(&["CONFIG", "REWRITE"]) {
-            // Then there is none with other settings.
+            // Without a configuration file, no outdated settings are stored either.
             Err(error) if error.to_string().contains("without a config file") => Ok(()),
             done => done.map(drop),
         }
     }
 
-    /// It is no replica any more, but still refuses writes.
+    /// Promotes the source to master. It still refuses writes.
     pub(super) fn promote(&self) -> anyhow::Result<()> {
         match self.info("replication")?.text("role") {
             "slave" => self.ask(&["REPLICAOF", "NO", "ONE"]).map(drop),
@@ -404,18 +409,18 @@ impl SourceControl {
         }
     }
 
-    /// It refuses writes because of a switch of which no settings are known.
+    /// Whether the source still has the setting with which a cutover closes it.
     pub(super) fn is_left_closed(&self) -> bool {
         self.has_settings && self.setting("min-replicas-to-write").is_ok_and(|value| value == REPLICAS_NEVER)
     }
 }
 
-/// Whether this error says that it accepts no writes.
+/// Whether this error means that the source accepts no writes.
 fn is_closed(why: &[u8]) -> bool {
     ["NOREPLICAS", "READONLY", "MISCONF"].iter().any(|class| why.starts_with(class.as_bytes()))
 }
 
-/// The addresses of its replicas. This program has none.
+/// The addresses of the source's replicas. The import is not among them, because it announces no port.
 fn replicas(info: &Info) -> Vec<Address> {
     let field = |text: &str, name: &str| {
         text.split(',').find_map(|part| part.strip_prefix(name).map(str::to_owned)).unwrap_or_default()
@@ -428,7 +433,8 @@ fn replicas(info: &Info) -> Vec<Address> {
     all.filter_map(address).collect()
 }
 
-/// A warning if the old server accepts writes only while it has replicas, because it counts an import as one of them.
+/// A warning if the source requires replicas for writes (`min-replicas-to-write`), because it counts the
+/// import as a replica.
 pub(super) fn counted_as_replica(old: &mut Questions) -> Option<String> {
     let needed = old.setting("min-replicas-to-write").ok()?;
     if ["0", REPLICAS_NEVER].contains(&&*needed) || old.setting("min-replicas-max-lag").ok()? == "0" {
@@ -441,7 +447,7 @@ pub(super) fn counted_as_replica(old: &mut Questions) -> Option<String> {
     ))
 }
 
-/// To pause the writes of a replica does not pause those of its master.
+/// Fails if the source is a replica, because pausing a replica does not pause the writes of its master.
 pub(super) fn check_role(source: &Source, info: &Info) -> anyhow::Result<()> {
     if info.text("role") != "slave" {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `quorate import --status`: how far a move has come, and whether someone must do something.
+//! `quorate import --status`: shows the progress of a migration, and whether the operator must act.
 
 use quorate_basis::wording::utc;
 use quorate_cutover::Phase;

@@ -1,4 +1,5 @@
-//! `IMPORT MOVE`: asks the cluster for a step of a move. Only the log decides whether it is legal.
+//! `IMPORT MOVE`: asks the cluster to take a step of a migration. Only the log decides whether the step is
+//! legal.
 
 use std::fs;
 use std::sync::Arc;
@@ -17,40 +18,41 @@ use super::source::text;
 use super::writer::Writer;
 use crate::Target;
 
-/// Otherwise, a run that only waits would look like one that has ended.
+/// The time between keepalives. Without them, a run that only waits would look like a run that has ended.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(4);
 
 const _: () = assert!(3 * KEEPALIVE_EVERY.as_millis() < RUN_IDLE_MS_MAX as u128);
 
-/// Why a step has failed. `is_open`: it may have run all the same, or still will.
+/// Why a step has failed. `is_open` means that the outcome is unknown: the step may have taken effect, or may
+/// still do so.
 #[derive(Debug)]
 pub(crate) struct Trouble {
     pub(crate) why: anyhow::Error,
     pub(crate) is_open: bool,
 }
 
-/// Nothing has happened then.
+/// An ordinary error means that the step has had no effect.
 impl<E: Into<anyhow::Error>> From<E> for Trouble {
     fn from(error: E) -> Self {
         Self { why: error.into(), is_open: false }
     }
 }
 
-/// A move, and for how long its run has said nothing.
+/// A migration, and how long its run has been silent.
 pub(crate) struct Known {
     pub(crate) it: Migration,
     pub(crate) idle_ms: u64,
-    /// The users that it has copied. Only the answer to `LOOK` has them.
+    /// The users that the migration has copied. Only the reply to `LOOK` has them.
     pub(crate) users: UserVersions,
 }
 
 impl Known {
-    /// Whether its last run has not ended.
+    /// Whether the last run of the migration is still alive.
     pub(crate) fn lives(&self) -> bool {
         let mut words = self.it.by.split(' ').skip(1);
         let (process, host) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         let is_here = host == host_name();
-        // One that has ended can stay in the list until its parent has noticed it.
+        // A process that has ended stays in `/proc` until its parent has reaped it.
         let is_zombie = |state: String| state.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z"));
         let has_ended = process == std::process::id().to_string()
             || fs::read_to_string(format!("/proc/{process}/stat")).map_or(true, is_zombie);
@@ -69,7 +71,7 @@ pub(crate) fn name_of_run(command: &str) -> String {
 }
 
 impl Writer {
-    /// Takes a step in one group, and returns all its moves as they are then.
+    /// Takes a step in one group, and returns all migrations of that group after the step.
     pub(crate) fn step(&self, group: usize, words: &[&str]) -> Result<Vec<Known>, Trouble> {
         let answer = self.send_step(group, words).map_err(|why| Trouble { why, is_open: true })?;
         if let Frame::Error(why) = &answer {
@@ -83,7 +85,7 @@ impl Writer {
 }
 
 impl Writer {
-    /// The old server has begun to use these databases, too.
+    /// Adds databases that the source has begun to use to the migration.
     pub(super) fn add_databases(&self, databases: u16) -> anyhow::Result<()> {
         let (now, run) = self.position().context("there is no import")?;
         let runner = Runner { run, source: &now.source, replaces: false, aborts: false };
@@ -104,7 +106,7 @@ impl Writer {
     }
 }
 
-/// Whether this answer to a step has a move of this run.
+/// Whether this reply to a step has a migration that belongs to this run.
 pub(super) fn has_run(answer: &Frame, run: &str) -> bool {
     let Frame::Array(moves) = answer else { return false };
     moves.iter().filter_map(known).any(|known| known.it.run.to_string() == run)
@@ -126,7 +128,7 @@ fn known(fields: &Frame) -> Option<Known> {
     Some(Known { it, idle_ms, users: users.collect::<Option<_>>()? })
 }
 
-/// The words that let a session write for a run.
+/// The arguments of `IMPORT MOVE` that let a session write for a run.
 pub(super) fn join(number: u64, after: u64, run: u64, by: &str, source: &str) -> [String; 6] {
     [
         "JOIN".to_owned(),
@@ -138,7 +140,7 @@ pub(super) fn join(number: u64, after: u64, run: u64, by: &str, source: &str) ->
     ]
 }
 
-/// Tells the cluster that the run lives, until it is dropped.
+/// Tells the cluster periodically that the run is alive, until this value is dropped.
 pub(crate) struct Keepalive {
     has_ended: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -170,7 +172,7 @@ impl Drop for Keepalive {
     }
 }
 
-/// The words that lead a move on to its next phase.
+/// The arguments of `IMPORT MOVE` that change the phase of a migration.
 pub(crate) fn change<'a>(
     [number, run]: [&'a str; 2],
     from: Phase,

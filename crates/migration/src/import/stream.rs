@@ -1,4 +1,4 @@
-//! The writes of the old server, as it sends them to its replicas, and what a cluster runs instead.
+//! Parses the replication stream of the source, and rewrites its commands for the cluster.
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
@@ -15,16 +15,16 @@ const SKIPPED: [&str; 5] = ["ping", "replconf", "publish", "spublish", "select"]
 pub(super) struct Unit {
     /// Commands with the databases in which they run.
     pub(super) commands: Vec<(u8, Vec<Bytes>)>,
-    /// The position of the stream behind it, and the database that is selected there.
+    /// The position of the stream after this unit. `database` is selected at that position.
     pub(super) end: u64,
     pub(super) database: u8,
 }
 
-/// Takes the stream apart.
+/// Splits the replication stream into commands and transactions.
 pub(super) struct Stream {
     decoder: CommandDecoder,
     pub(super) buffer: BytesMut,
-    /// The position behind the buffer.
+    /// The position after the last byte of the buffer.
     pub(super) received: u64,
     database: u8,
     /// The commands since `MULTI`.
@@ -33,7 +33,7 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn new(position: u64, database: u8) -> Self {
-        // The old server has accepted them.
+        // The limits are generous, because the source has already accepted these commands.
         let limits = CommandLimits {
             protocol_bulk_bytes_max: 1 << 30,
             command_bytes_max: 1 << 30,
@@ -102,7 +102,7 @@ pub(super) fn names_of(database: u8, words: &[Bytes]) -> Option<Vec<Name>> {
         let place = arguments.iter().rposition(|word| word.eq_ignore_ascii_case(option.as_bytes()))?;
         arguments.get(place + 1)
     };
-    // Some name another database, or a key behind an option.
+    // Some commands name another database, or have a key after an option.
     match spec.name {
         "move" | "copy" => {
             let other = if spec.name == "move" { arguments.get(1) } else { after("db") };
@@ -119,14 +119,15 @@ pub(super) fn names_of(database: u8, words: &[Bytes]) -> Option<Vec<Name>> {
     Some(names)
 }
 
-/// The databases that this command exchanges.
+/// The two databases that this command swaps, if it is `SWAPDB`.
 pub(super) fn swapped(words: &[Bytes]) -> Option<[u8; 2]> {
     let [name, first, second] = words else { return None };
     let number = |word: &Bytes| std::str::from_utf8(word).ok()?.parse().ok();
     if name.eq_ignore_ascii_case(b"swapdb") { Some([number(first)?, number(second)?]) } else { None }
 }
 
-/// The same command with an absolute deadline: lifetimes count from the moment at which the old server has run it.
+/// Rewrites a relative TTL as an absolute deadline. The TTL counts from when the source ran the command, for
+/// which `arrived_ms` stands, and not from when the cluster applies it.
 pub(super) fn with_deadline(words: Vec<Bytes>, arrived_ms: u64) -> Vec<Bytes> {
     let word = |text: &'static str| Bytes::from_static(text.as_bytes());
     let at = |time: &Bytes, unit_ms: i64| {

@@ -1,4 +1,4 @@
-//! Runs changes of the old server together with the record of their position.
+//! Applies changes of the source in one transaction with the record of their position.
 
 use std::time::Instant;
 
@@ -13,16 +13,16 @@ use super::route::Route;
 /// Runs a command in another database.
 const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.pcall(unpack(ARGV, 2))";
 
-/// Another import goes on in the place of this one, or has ended it.
+/// The error when another import has superseded this import, or has ended it.
 pub(super) const OVERTAKEN: &str = "another import has taken over";
 
-/// A command, after its database.
+/// A database number and a command.
 type Step = (u8, Vec<Bytes>);
 
 /// What a transaction has done.
 pub(super) enum Done {
     Ran(Vec<Frame>),
-    /// It was refused as a whole.
+    /// The transaction was refused as a whole.
     Refused(String),
 }
 
@@ -30,7 +30,7 @@ pub(super) enum Done {
 #[derive(Clone)]
 pub(super) struct Stored {
     text: String,
-    /// It was read since the last transaction, and the next one fails if it changes.
+    /// The record is under `WATCH`, so the next transaction fails if the record changes.
     is_watched: bool,
 }
 
@@ -46,9 +46,11 @@ impl Stored {
 }
 
 impl Follower<'_> {
-    /// Runs commands and stores the new record, if no other import has changed it. Returns an answer for each command.
+    /// Runs commands and stores the next record, unless another import has changed the record. Returns a
+    /// reply for each command.
     ///
-    /// Of several groups, each runs its part in turn. So the whole is never refused: a command that is not possible gets an error.
+    /// In a sharded cluster, the groups run their parts one after another. The result is then never
+    /// `Refused`: a command that cannot run gets an error reply.
     pub(super) fn transaction(&mut self, commands: &[Step], next: Record) -> anyhow::Result<Done> {
         let groups = self.writer.count();
         self.written = Instant::now();
@@ -81,7 +83,7 @@ impl Follower<'_> {
         Ok(done)
     }
 
-    /// Runs these in one group, in several transactions if they are too much for one.
+    /// Runs these commands in one group, and splits them if they exceed the budget of one transaction.
     fn in_parts(&mut self, group: usize, commands: &[&Step], next: &Record) -> anyhow::Result<Vec<Frame>> {
         let why = match self.in_group(group, commands, next)? {
             Done::Ran(answers) => return Ok(answers),
@@ -93,7 +95,7 @@ impl Follower<'_> {
                 .in_parts(group, &[], next)
                 .map(|_| vec![Frame::Error(format!("ERR {}", why.trim_start_matches("ERR ")).into())]),
             _ => {
-                // If this process ends in between, the next one reads the keys of both halves again.
+                // If this process ends between the halves, the next run copies the keys of both halves again.
                 let between = Record { ahead: next.ahead.max(next.to), ..self.record.clone() };
                 let (first, second) = commands.split_at(commands.len() / 2);
                 Ok([self.in_parts(group, first, &between)?, self.in_parts(group, second, next)?].concat())
@@ -145,7 +147,8 @@ impl Follower<'_> {
                 }
                 return Ok(Done::Refused(text));
             }
-            // The connection has moved to another server, or the record has changed.
+            // `EXEC` was aborted, because the connection has moved to another server or the record has
+            // changed.
             self.stored[group].check(answers.last())?;
         }
     }

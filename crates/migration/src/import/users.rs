@@ -1,4 +1,5 @@
-//! Copies the users of a running server, with their permissions and the hashes of their passwords. [`UserScope`] decides which of them.
+//! Copies the users of the source, with their permissions and password hashes. [`UserScope`] decides which
+//! users are copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,11 @@ use crate::{LOGIN, complain, print};
 /// This user cannot be deleted.
 const DEFAULT: &str = "default";
 
-/// The users of the old server.
+/// The users of the source.
 pub(super) struct SourceUsers {
-    /// The rules of those that can be copied.
+    /// The rules of each user that can be copied.
     rules: BTreeMap<String, String>,
-    /// The others, each with the reason.
+    /// The users that are not copied, each with the reason.
     staying: BTreeMap<String, &'static str>,
 }
 
@@ -35,7 +36,8 @@ impl SourceUsers {
             let Some((name, rules)) = line.strip_prefix("user ").and_then(|rest| rest.split_once(' ')) else {
                 bail!("no answer to ACL LIST: {line}");
             };
-            // Valkey 9.1 lists this rule for a user who may use every database. In a cluster, each user may.
+            // Valkey 9.1 lists `alldbs` for a user who may use every database. In a cluster, every user may
+            // do so.
             let rules = rules.split(' ').filter(|rule| *rule != "alldbs").collect::<Vec<_>>().join(" ");
             match reason_to_stay(name, &rules, own_user()) {
                 Some(why) => drop(users.staying.insert(name.to_owned(), why)),
@@ -55,7 +57,8 @@ fn own_user() -> &'static str {
     LOGIN.get().map_or(DEFAULT, |login| &login.user)
 }
 
-/// Copies the users at the start of a run. Returns which of them the switch must copy once more, or `None` if the move has no users.
+/// Copies the users at the start of a run. Returns which users the cutover must copy once more, or `None` if
+/// the migration includes no users.
 ///
 /// Without `--users`, a run only follows the changes to those users that an earlier run has copied.
 pub(super) fn copy_users(live: &Live<'_>, writer: &Writer) -> anyhow::Result<Option<UserScope>> {
@@ -88,7 +91,7 @@ pub(super) fn update_users(source: &Source, writer: &Writer, scope: UserScope) -
     write_users(writer, &SourceUsers::read(source)?, copied_users(writer)?, scope).map(drop)
 }
 
-/// For each group, the users that the move has copied into it.
+/// For each group, the users that the migration has copied into it.
 fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
     let (now, run) = writer.position().context("there is no import")?;
     let of_group = |group| {
@@ -120,7 +123,8 @@ fn write_users(
                     if refused.insert(name.clone()) {
                         complain(&format!("the user {name} does not come along: {why}"));
                     }
-                    // Its earlier copy has an outdated password or outdated permissions.
+                    // Delete the earlier copy of the user, which has an outdated password or outdated
+                    // permissions.
                     if !copied.contains_key(&name) || name == DEFAULT {
                         continue;
                     }
@@ -152,7 +156,8 @@ fn send_user(
     if answer == Frame::Null { bail!("{OVERTAKEN}") } else { Ok(Ok(())) }
 }
 
-/// Writes the users into a cluster whose log cannot tell them from other changes of users yet. Returns the users that it has refused.
+/// Writes the users with `ACL SETUSER`, for a cluster whose format level cannot fence such writes. Returns
+/// the users that the cluster has refused.
 fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet<String>> {
     complain(
         "the upgrade of the cluster is not finished, so users that change on the old server from now on do not follow, and a command that is suspended \
@@ -160,7 +165,7 @@ fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet
     );
     let mut refused = BTreeSet::new();
     for (name, rules) in &old.rules {
-        // This fails if another run has come between, so at most one user can be written too late.
+        // This fails if another run has superseded this run, so at most one user can be written too late.
         copied_users(writer)?;
         let command: Vec<&str> =
             ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' ')).collect();
@@ -172,7 +177,8 @@ fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet
     Ok(refused)
 }
 
-/// Names the users that only the cluster has. They can be left over from a rehearsal, and nothing deletes them.
+/// Warns about users that only the cluster has. They can be left over from a rehearsal, and nothing deletes
+/// them.
 fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
     // The user of the import may lack the permission for this.
     let Some(Frame::Array(names)) = writer.send_to(0, &[vec!["ACL", "USERS"]])?.pop() else { return Ok(()) };
@@ -191,7 +197,8 @@ fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Why the user of the cluster must not become like that of the old server. `own`: the user of this program.
+/// Why the cluster's user must not be replaced by the source's user of this name. `own` is the user of the
+/// import.
 fn reason_to_stay(name: &str, rules: &str, own: &str) -> Option<&'static str> {
     let is_open = rules.split(' ').any(|rule| rule == "nopass");
     match name {

@@ -1,4 +1,5 @@
-//! Whether two payloads of `DUMP` contain the same value. Each server has encodings and an order of its own.
+//! Decides whether two `DUMP` payloads contain the same value. Each server has its own encodings and its own
+//! order of elements.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,10 @@ use crate::keys::PIECE_BYTES;
 /// A command, or an element and what belongs to it.
 type Words = Vec<Vec<u8>>;
 
-/// How payloads of streams begin.
+/// The type bytes with which the payload of a stream begins.
 const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
 
-/// Questions to ask at once.
+/// The most commands that are sent at once.
 const QUESTIONS_MAX: usize = 1_000;
 
 pub(super) fn are_equal(one: &[u8], other: &[u8], now_ms: u64) -> bool {
@@ -22,15 +23,15 @@ pub(super) fn are_equal(one: &[u8], other: &[u8], now_ms: u64) -> bool {
         || content(one, now_ms).is_some_and(|content_of_one| Some(content_of_one) == content(other, now_ms))
 }
 
-/// Whether it is a stream that has groups of consumers.
+/// Whether the payload is a stream with consumer groups.
 pub(super) fn has_groups(payload: &[u8]) -> bool {
     payload.first().is_some_and(|kind| STREAMS.contains(kind))
         && dump::commands(b"", payload, PIECE_BYTES)
             .is_some_and(|all| all.iter().any(|words| words[0] == b"XGROUP"))
 }
 
-/// The elements of a value after its type, without what a server does not tell its replicas: consumers that have no entries, how often and when
-/// entries were delivered, and fields that have expired.
+/// The type and the elements of a value, in a comparable form. It omits what a server does not replicate:
+/// consumers without entries, the count and time of deliveries, and expired fields.
 fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
     let commands = dump::commands(b"", payload, PIECE_BYTES)?;
     let has_expired = |due_ms: &[u8]| parse_integer(due_ms).is_some_and(|due_ms| due_ms as u64 <= now_ms);
@@ -58,13 +59,14 @@ fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
     Some(content)
 }
 
-/// Questions about a value that is too large for one answer, and what a server answers that has the same. `None` if it is malformed.
+/// For a value that is too large for one reply: batches of read commands, with the replies that a server with
+/// this value gives. `None` if the payload is malformed.
 pub(super) fn parts(key: &[u8], payload: &[u8]) -> Option<impl Iterator<Item = (Vec<Words>, Vec<Frame>)>> {
     let mut commands = dump::commands(key, payload, PIECE_BYTES)?.into_iter().peekable();
     let (key, mut length) = (key.to_vec(), None);
     Some(std::iter::from_fn(move || {
         if commands.peek().is_none() {
-            // Nor may there be others.
+            // Finally check the length, so that the server has no additional elements.
             let (name, count): (&str, usize) = length.take()?;
             return Some((vec![vec![name.into(), key.clone()]], vec![Frame::Integer(count as i64)]));
         }
@@ -83,7 +85,8 @@ pub(super) fn parts(key: &[u8], payload: &[u8]) -> Option<impl Iterator<Item = (
     }))
 }
 
-/// The question about the elements in this command. `length`: the command that counts all, and their number so far.
+/// The read command for the elements that `command` writes, and its expected reply. `length` accumulates the
+/// number of elements, with the name of the command that counts them.
 fn part(command: &Words, length: &mut Option<(&'static str, usize)>) -> Option<(Words, Frame)> {
     let [name, key, elements @ ..] = &command[..] else { return None };
     let bulk = |text: &Vec<u8>| Frame::bulk(text.clone());

@@ -18,7 +18,7 @@ use crate::Target;
 use crate::cluster::Cluster;
 use crate::keys::{Name, Pieces, Scan, Words, select};
 
-/// For how long no server of the cluster may answer while an import loads a file, or only follows.
+/// How long a command is retried if no server answers, while an import loads a file or only follows.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The connections to each group of the cluster. Groups are counted from 0 here.
@@ -26,27 +26,28 @@ pub(super) struct Writer {
     runtime: Runtime,
     targets: Vec<Target>,
     patience: Duration,
-    /// For the steps of a move. They open a new session when theirs has ended, because each step names its run.
+    /// The connections for the steps of a migration. They may open a new session when theirs has ended,
+    /// because each step names its run.
     groups: Vec<Cluster>,
-    /// For everything else, after [`Self::enrol`]. They never open a second session.
+    /// The connections for data, after [`Self::enrol`]. They never open a second session.
     enrolled: RefCell<Vec<Cluster>>,
-    /// See [`Self::settle`].
+    /// The database that holds the record of the import.
     home: Cell<u8>,
-    /// All connections have this database.
+    /// The database that is selected on all connections.
     selected: Cell<u8>,
-    /// The move as the cluster had it last, and the run that writes here.
+    /// The migration as the cluster last reported it, and the number of this run.
     now: RefCell<Option<(Migration, u64)>>,
 }
 
-/// A search for all keys that the cluster has in a database.
+/// A scan of one database across all groups.
 pub(super) struct ClusterScan {
-    /// The groups that are left. The search is in the last one.
+    /// The groups that are left. The last of them is being scanned.
     groups: Vec<usize>,
     scan: Scan,
 }
 
 impl Writer {
-    /// `patience`: how long to try if no server answers.
+    /// Connects to all groups. `patience` is how long a command is retried if no server answers.
     pub(super) fn open(groups: &[Target], patience: Duration) -> anyhow::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build().context("the runtime")?;
         let (guard, targets) = (runtime.enter(), groups.to_vec());
@@ -57,8 +58,9 @@ impl Writer {
         Ok(Self { runtime, targets, patience, groups, enrolled, home, selected, now })
     }
 
-    /// Opens a session in each group that writes for this run, and sends all data in these sessions from now on. The switch, an abort and the next run
-    /// close them. After that, nothing of this run can change keys, functions or scripts, not even in a database that accepts writes again.
+    /// Opens a session for this run in each group. All later data is sent in these sessions. The cutover, an
+    /// abort and the next run close the sessions. After that, this run is fenced: it cannot change keys,
+    /// functions or scripts, not even in a database that accepts writes again.
     pub(super) fn enrol(&self, membership: &Membership) -> anyhow::Result<()> {
         let join = |target| join_run(target, self.patience, Some(membership), self.home().into());
         let groups = self.targets.iter().map(|target| self.runtime.block_on(join(target)));
@@ -76,7 +78,7 @@ impl Writer {
         self.enrolled.borrow().get(group).unwrap_or(&self.groups[group]).clone()
     }
 
-    /// Sends a step of a move to one group. Returns the answer, also an error.
+    /// Sends a step of a migration to one group. Returns the reply, even an error reply.
     pub(super) fn send_step(&self, group: usize, words: &[&str]) -> anyhow::Result<Frame> {
         let command = [[&["IMPORT", "MOVE"], words].concat()];
         let mut answers = self.in_group(group, self.runtime.block_on(self.groups[group].send(&command)))?;
@@ -114,7 +116,7 @@ impl Writer {
         self.home.get()
     }
 
-    /// From now on, this database has the record.
+    /// Sets the database that holds the record, and selects it.
     pub(super) fn settle(&self, home: u8) -> anyhow::Result<()> {
         if self.home.replace(home) == home { Ok(()) } else { self.select(home) }
     }
@@ -127,7 +129,7 @@ impl Writer {
         *database == self.home() && name == RECORD.as_bytes()
     }
 
-    /// The record of all groups together. `None` if one has no record.
+    /// The combined record of all groups. `None` if a group has no record.
     pub(super) fn record(&self) -> anyhow::Result<Option<Record>> {
         let read = |group| {
             let text = self.runtime.block_on(self.data(group).ask(&["GET", RECORD]))?;
@@ -137,7 +139,8 @@ impl Writer {
         Ok(records.into_iter().reduce(|all, next| all?.and(&next?)).flatten())
     }
 
-    /// Sends commands together to one group. They must leave the database as it is. Returns their answers, also errors.
+    /// Sends commands in one pipeline to one group. They must end with the same database selected as before.
+    /// Returns their replies, including error replies.
     pub(super) fn send_to<A: AsRef<[u8]>>(
         &self,
         group: usize,
@@ -146,7 +149,8 @@ impl Writer {
         self.in_group(group, self.runtime.block_on(self.data(group).send(commands)))
     }
 
-    /// The same, each to the groups that it concerns. Of several answers, an error counts, or else the first.
+    /// Sends each command to the groups that it concerns. If several groups reply, an error is returned in
+    /// preference to the first reply.
     pub(super) fn send<A: AsRef<[u8]>>(&self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         if self.count() == 1 {
             return self.send_to(0, commands);
@@ -182,7 +186,7 @@ impl Writer {
         all.into_iter().collect::<Option<_>>().context("a command has keys of several groups")
     }
 
-    /// The same for commands that select another database.
+    /// Sends commands that select another database, and then selects the home database again.
     pub(super) fn send_elsewhere(&self, commands: &[Words]) -> anyhow::Result<Vec<Frame>> {
         let mut answers = self.send(&[commands, &[select(self.home())]].concat())?;
         answers.truncate(commands.len());
@@ -197,7 +201,7 @@ impl Writer {
         }
     }
 
-    /// The next names of a search. `None` at the end.
+    /// The next key names of a scan, or `None` at its end.
     pub(super) fn names(
         &self,
         ClusterScan { groups, scan }: &mut ClusterScan,
@@ -223,7 +227,7 @@ impl Writer {
         Ok(built)
     }
 
-    /// An error of the cluster is an error here.
+    /// Sends one command, and turns an error reply into an error.
     pub(super) fn ask(&self, command: &[&str]) -> anyhow::Result<Frame> {
         match self.send(&[command.to_vec()])?.pop() {
             Some(Frame::Error(text)) => {

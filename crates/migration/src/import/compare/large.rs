@@ -1,4 +1,4 @@
-//! Compares a large value in parts, while others use both servers: `DUMP` would block each of them for seconds.
+//! Compares a large value in parts. Both sides are in use, and `DUMP` would block each side for seconds.
 
 use anyhow::{Context as _, bail};
 use quorate_resp::Frame;
@@ -12,7 +12,7 @@ use crate::keys::Name;
 const PART_BYTES: u64 = 256 << 10;
 const ELEMENTS_MAX: u64 = 1_000;
 
-/// The same key on both sides.
+/// One key that is compared between the source and the cluster.
 pub(super) struct Large<'a> {
     pub(super) old: &'a mut Questions,
     pub(super) writer: &'a Writer,
@@ -24,12 +24,12 @@ pub(super) struct Large<'a> {
 /// What the comparison has found.
 pub(super) struct Compared {
     pub(super) is_same: bool,
-    /// It is a stream with groups of consumers.
+    /// The value is a stream with consumer groups.
     pub(super) has_groups: bool,
 }
 
 impl<'a> Large<'a> {
-    /// Compares a key of about this size. The result counts if the key has not changed meanwhile.
+    /// Compares a key of about this size. The result is valid only if the key has not changed meanwhile.
     pub(super) fn compare(
         old: &'a mut Questions,
         writer: &'a Writer,
@@ -54,7 +54,7 @@ impl<'a> Large<'a> {
             "zset" => "ZCARD",
             "hash" => "HLEN",
             "stream" => "XLEN",
-            // It belongs to a module, or has just disappeared.
+            // The key belongs to a module, or has just disappeared.
             _ => return Ok(compared),
         };
         let answer = self.ask_old(&[length])?;
@@ -78,7 +78,7 @@ impl<'a> Large<'a> {
         Ok(compared)
     }
 
-    /// The command, then the key, and then the rest. The two words of `XINFO GROUPS` belong together.
+    /// Inserts the key after the command name. The name `XINFO GROUPS` has two words.
     fn command(&self, words: &[&str]) -> Vec<Vec<u8>> {
         let (name, rest) = words.split_at(if words[0] == "XINFO" { 2 } else { 1 });
         let word = |word: &&str| word.as_bytes().to_vec();
@@ -90,7 +90,8 @@ impl<'a> Large<'a> {
         self.old.ask(&command)
     }
 
-    /// An error of the cluster is another answer than that of the old server.
+    /// Asks the cluster. An error reply is returned like any other, and then differs from the reply of the
+    /// source.
     fn ask_new(&self, words: &[&str]) -> anyhow::Result<Frame> {
         self.writer.send(&[self.command(words)])?.pop().context("the cluster has not answered")
     }
@@ -105,7 +106,7 @@ impl<'a> Large<'a> {
         Ok(has_same_deadline(due_ms(&ttl, now_ms), due_ms(&self.ask_new(&["PEXPIRETIME"])?, 0)))
     }
 
-    /// Compares places of a list, or bytes of a string.
+    /// Compares a list or a string, range by range.
     fn has_same_ranges(&mut self, command: &str, length: u64, count: u64) -> anyhow::Result<bool> {
         for from in (0..length).step_by(count as usize) {
             let words = [command, &from.to_string(), &(from + count - 1).to_string()];
@@ -132,7 +133,8 @@ impl<'a> Large<'a> {
         }
     }
 
-    /// Compares a set, a sorted set or a hash. Both sides have as many elements, so it is enough if the cluster has those of the old server.
+    /// Compares a set, a sorted set or a hash. Both sides have the same number of elements, so it is enough
+    /// that the cluster has all elements of the source.
     fn has_same_elements(&mut self, kind: &str) -> anyhow::Result<bool> {
         let (scan, question, width) = match kind {
             "set" => ("SSCAN", "SMISMEMBER", 1),
@@ -169,12 +171,12 @@ impl<'a> Large<'a> {
     }
 }
 
-/// Each server writes scores in its own way.
+/// Parses a score, because each server formats scores differently.
 fn number(score: &Frame) -> Option<f64> {
     std::str::from_utf8(score.as_text()?).ok()?.parse().ok()
 }
 
-/// The names of the groups of a stream, their last ids, and how many entries are not confirmed.
+/// For each consumer group of a stream: its name, its last delivered id, and its number of pending entries.
 fn groups(answer: &Frame) -> Vec<[String; 3]> {
     let Frame::Array(groups) = answer else { return Vec::new() };
     let mut groups: Vec<_> = groups

@@ -88,7 +88,7 @@ fn sentinels_go_to_another_server_and_back() {
     assert!(refused.contains("Redis Sentinels on 127.0.0.1 watch the old server"), "{refused}");
     let mut others = Questions::open(&new.source).unwrap();
     refuse_without(&mut others).unwrap();
-    // Their connections may have no names.
+    // The connections of Sentinels may have no names.
     let mut subscriber = Questions::open(&new.source).unwrap();
     subscriber.ask(&["SUBSCRIBE", CHANNEL]).unwrap();
     let refused = refuse_without(&mut others).unwrap_err().to_string();

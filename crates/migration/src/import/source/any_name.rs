@@ -1,5 +1,5 @@
-//! Trusts a server whose certificate is for another name, or for none, if one of the known authorities has signed it. A server can also have the
-//! certificate of such an authority, if it has signed its own.
+//! `--source-any-name`: trusts a server whose certificate is for another name, or for no name, if a trusted
+//! authority has signed it. A self-signed certificate is accepted if it is itself one of the authorities.
 
 use std::io;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
-/// See the module.
+/// Verifies the signature of a certificate, but not its name.
 #[derive(Debug)]
 struct AnyName {
     authorities: RootCertStore,
-    /// The same as they are in the file.
+    /// The authorities as they are in the file, to recognise a self-signed certificate.
     certificates: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The same settings for servers with any name. `authorities` is the content of a PEM file.
+/// A copy of `config` that accepts certificates for any name. `authorities` is the content of a PEM file.
 pub(super) fn with_any_name(config: &ClientConfig, authorities: &[u8]) -> ClientConfig {
-    // The settings were made with the same ones, so they are valid.
+    // `config` was built from the same certificates, so they are valid.
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(authorities).flatten().collect();
     let mut authorities = RootCertStore::empty();
     authorities.add_parsable_certificates(certificates.iter().cloned());

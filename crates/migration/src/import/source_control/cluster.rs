@@ -1,22 +1,24 @@
-//! The old server belongs to a cluster of Quorate. Its log says whether all of its servers accept writes, and which run may change that.
+//! Closes and opens a source that is itself a Quorate cluster. The log of the source decides whether its
+//! servers accept writes, and which run may change that.
 
 use anyhow::{Context as _, bail};
 use quorate_resp::Frame;
 
 use super::{Closing, SourceControl};
 
-/// No run has this number, so a step with it only asks.
+/// No run has this number, so a step with it only reads the state.
 const NO_RUN: u64 = u64::MAX;
 
-/// See the module.
+/// This run's claim on the source cluster, which `IMPORT MOVE EXIT` checks.
 pub(super) struct Exit {
-    /// The run that had the word before this one took its place in the new cluster.
+    /// The run that controlled the source before this run joined the migration.
     after: u64,
     run: u64,
 }
 
 impl SourceControl {
-    /// Must come before this run takes the place of another one in the new cluster.
+    /// Reads which run controls the source. Must be called before this run joins the migration in the
+    /// destination cluster.
     pub(in crate::import) fn meet_cluster(&mut self) -> anyhow::Result<()> {
         let (after, _) = step(self, [NO_RUN; 2], None)
             .context("the old cluster needs this version of Quorate, and `quorate upgrade finish`")?;
@@ -27,7 +29,7 @@ impl SourceControl {
 }
 
 impl Exit {
-    /// From now on, steps of earlier runs change nothing there.
+    /// Takes control of the source. Later steps of earlier runs change nothing there.
     pub(super) fn claim(&self, old: &SourceControl) -> anyhow::Result<()> {
         self.check(step(old, [self.after, self.run], None)?).map(drop)
     }
@@ -43,7 +45,7 @@ impl Exit {
         Ok(())
     }
 
-    /// Returns whether the old cluster is closed.
+    /// Fails if another run controls the source. Otherwise returns whether the source is closed.
     fn check(&self, (run, is_closed): (u64, bool)) -> anyhow::Result<bool> {
         if run != self.run {
             bail!("another command has come between in the old cluster. Run the same command again");
@@ -52,7 +54,7 @@ impl Exit {
     }
 }
 
-/// Returns the run that has the word then, and whether the cluster is closed.
+/// Sends `IMPORT MOVE EXIT`. Returns the run that then controls the source, and whether the source is closed.
 fn step(old: &SourceControl, runs: [u64; 2], state: Option<&str>) -> anyhow::Result<(u64, bool)> {
     let [after, run] = runs.map(|run| run.to_string());
     let words: Vec<&str> = ["IMPORT", "MOVE", "EXIT", &after, &run].into_iter().chain(state).collect();
