@@ -1,4 +1,4 @@
-//! The categories of commands, by which users get permissions. They are those of Redis.
+//! The ACL categories of commands, by which users get permissions. The categories are those of Redis.
 
 use crate::commands::is_word;
 
@@ -6,7 +6,8 @@ use crate::commands::is_word;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Categories(u32);
 
-/// In the order of their bits. Rules for Redis may name categories that have no commands here.
+/// The names of the categories, in the order of their bits. Rules written for Redis may name categories that
+/// have no commands here.
 const NAMES: [&str; 21] = [
     "keyspace",
     "read",

@@ -1,4 +1,8 @@
-//! The values of hashes, sets, sorted sets, lists and streams. Clones share their memory.
+//! The values of hashes, sets, sorted sets, lists and streams.
+//!
+//! A collection keeps its items as pairs of byte strings in a B+ tree. A *place* is the index of an item in
+//! that tree, counted from 0. Each access to the items is charged to the budget of the running command. If
+//! the budget is exhausted, lookups find nothing and changes are skipped.
 
 mod bulk_changes;
 mod compact;
@@ -32,20 +36,20 @@ pub use streams::Id;
 pub enum Kind {
     /// Fields with values.
     Hash = 1,
-    /// Different members.
+    /// Distinct members.
     Set = 2,
-    /// Different members with scores.
+    /// Distinct members with scores.
     SortedSet = 3,
     /// Elements in an order that the clients determine.
     List = 4,
-    /// Entries in the order of their ids, and groups of consumers.
+    /// Entries in the order of their ids, and consumer groups.
     Stream = 5,
 }
 
 impl Kind {
     const ALL: [Self; 5] = [Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
 
-    /// The name in `TYPE`.
+    /// The name that `TYPE` returns.
     pub fn name(self) -> &'static str {
         match self {
             Self::Hash => "hash",
@@ -63,25 +67,33 @@ impl Kind {
     }
 }
 
-/// Bytes of a whole collection. A snapshot keeps it in memory while it is written.
+/// The most bytes that a collection may have. A snapshot keeps the whole collection in memory while writing
+/// it.
 pub const COLLECTION_BYTES_MAX: u64 = 256 << 20;
-/// The same for a stream with the entries that its groups have not confirmed. Consumers can still read a stream that is full.
+/// The most bytes of a stream together with the pending entries of its consumer groups. This limit is higher,
+/// so that consumers can still read a full stream.
 pub const DELIVERED_BYTES_MAX: u64 = 2 * COLLECTION_BYTES_MAX;
-/// A snapshot with a larger collection is malformed. No command comes near it.
+/// A snapshot with a larger collection is malformed. No command comes near this size.
 pub const LOADED_BYTES_MAX: u64 = 2 * DELIVERED_BYTES_MAX;
-/// Before a name stands its hash. So the order is arbitrary, and the hash can be the cursor of a scan.
+/// Bytes of the hash that precedes each field or member in the tree. The order of the names is therefore
+/// arbitrary, and the hash can be the cursor of a scan.
 const HASH_BYTES: usize = 4;
-/// Before a member of a sorted set stands its score, in a form whose bytes have the order of the numbers.
+/// Bytes of the score that precedes each member of a sorted set, encoded so that the bytes sort like the
+/// numbers.
 const SCORE_BYTES: usize = 8;
-/// A sorted set with more members or bytes has a second tree, which finds their scores.
+/// A sorted set with more members or bytes has a second tree, which finds the score of a member.
+///
+/// **Part of the log format:** `pay_for_order` charges only sorted sets within these limits.
 const SMALL_SET_MAX: usize = 128;
 const SMALL_SET_BYTES_MAX: usize = 4 << 10;
-/// See the module documentation.
+/// The value of a hash, set, sorted set, list or stream. Clones share their memory.
 #[derive(Clone, Debug)]
 pub struct Collection {
     kind: Kind,
     /// The secret seed of the cluster, so that clients cannot choose names with equal hashes.
     seed: u64,
+    /// The items. All types but lists are sorted by key.
+    ///
     /// | type | key | value |
     /// |---|---|---|
     /// | hash | hash, field | value |
@@ -89,22 +101,21 @@ pub struct Collection {
     /// | sorted set | score, member | |
     /// | list | | element |
     /// | stream | id | fields and values |
-    ///
-    /// All but lists are sorted by key.
     pairs: Tree,
-    /// In a large sorted set: for each member (after its hash) its score.
+    /// The second tree of a large sorted set. It maps each member, preceded by its hash, to its score.
     scores: Option<Box<Tree>>,
-    /// What a snapshot contains besides the pairs. In a stream: everything but its entries. In a hash: when its fields expire.
+    /// The second tree of a stream (everything but the entries) or of a hash (the deadlines of the fields). A
+    /// snapshot stores this tree after the pairs.
     more: Option<Box<Tree>>,
     digest: u64,
 }
 
-/// See [`Collection::names`].
+/// The iterator of [`Collection::names`], over fields or members.
 pub(crate) enum Names<'a> {
-    /// Each name stands after its hash.
+    /// The pairs of a tree, in which each name is preceded by its hash.
     Tree(Paid<'a>),
     Small(std::vec::IntoIter<Pair<'a>>),
-    /// The fields of a packed hash, and how many they are.
+    /// The fields of a packed hash, and how many remain.
     Packed(Pairs<'a>, usize),
 }
 
@@ -116,7 +127,7 @@ impl<'a> Iterator for Names<'a> {
             Self::Tree(pairs) => pairs.next().map(|(key, value)| (&key[HASH_BYTES..], value)),
             Self::Small(pairs) => {
                 let (member, score) = pairs.next()?;
-                // As much as in a second tree, which only some servers may have.
+                // Charges as much as reading a second tree would, because other servers may have one.
                 pay_for_next(HASH_BYTES + member.len() + score.len()).then_some((member, score))
             }
             Self::Packed(pairs, left) => {
@@ -140,7 +151,7 @@ impl ExactSizeIterator for Names<'_> {}
 
 fn digest_of(key: &[u8], value: &[u8]) -> u64 {
     let lengths = (key.len() as u64) << 32 | value.len() as u64;
-    // Only hashes and streams have both parts, and a call is expensive even for no bytes.
+    // Only hashes and streams have both a key and a value, and a CRC call is slow even for no bytes.
     let append = |sum, part: &[u8]| if part.is_empty() { sum } else { crc32c::crc32c_append(sum, part) };
     mix(u64::from(append(append(0, key), value)) ^ mix(lengths))
 }
@@ -156,14 +167,14 @@ fn with_hash(seed: u64, name: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The digest of a collection whose items have this one.
+/// The digest of a whole collection, from the digest of its items.
 fn whole_digest(kind: Kind, length: usize, items: u64) -> u64 {
     mix(items ^ mix(kind as u64) ^ (length as u64).rotate_left(32))
 }
 
-/// The score as bytes that are sorted like numbers. Not for NaN.
+/// Encodes a score as bytes that sort like the numbers. The score must not be NaN.
 fn score_to_bytes(score: f64) -> [u8; SCORE_BYTES] {
-    // Both zeros are equal.
+    // Adding 0.0 turns -0.0 into 0.0, so that both zeros have equal bytes.
     let bits = (score + 0.0).to_bits();
     let ordered = if bits >> 63 == 0 { bits | 1 << 63 } else { !bits };
     ordered.to_be_bytes()
@@ -175,7 +186,7 @@ pub(crate) fn score_from_bytes(bytes: &[u8]) -> f64 {
 }
 
 impl Collection {
-    /// What an empty collection counts in [`Collection::overhead_bytes`].
+    /// The accounted memory of an empty collection, see [`Collection::overhead_bytes`].
     pub(crate) const EMPTY_BYTES: usize = 160;
 
     pub(crate) fn new(kind: Kind, seed: u64) -> Self {
@@ -185,7 +196,7 @@ impl Collection {
         Self { kind, seed, pairs: Tree::default(), scores: None, more: None, digest: 0 }
     }
 
-    /// Its type.
+    /// The type of the collection.
     pub fn kind(&self) -> Kind {
         self.kind
     }
@@ -195,12 +206,13 @@ impl Collection {
         self.pairs.len()
     }
 
-    /// Whether there is nothing in it. Such a collection does not exist as a key. A stream always has a state.
+    /// Whether the collection has no content, so that its key must not exist. A stream is never empty in this
+    /// sense, because it always has a state.
     pub fn is_empty(&self) -> bool {
         self.len() == 0 && self.kind != Kind::Stream
     }
 
-    /// Memory besides [`Collection::bytes`], by a formula that is the same on all servers.
+    /// Accounted memory besides [`Collection::bytes`]. The formula gives an equal result on all servers.
     #[inline]
     pub(crate) fn overhead_bytes(&self) -> usize {
         let scores = match &self.scores {
@@ -225,7 +237,7 @@ impl Collection {
         }
     }
 
-    /// The tree in which the names stand after their hashes.
+    /// The tree whose keys are the fields or members, each preceded by its hash.
     fn names_tree(&self) -> &Tree {
         self.scores.as_deref().unwrap_or(&self.pairs)
     }
@@ -234,7 +246,7 @@ impl Collection {
         whole_digest(self.kind, self.len(), self.digest)
     }
 
-    /// The content of a snapshot. `None` if it is malformed.
+    /// Builds a collection from its bytes in a snapshot. `None` if the bytes are malformed.
     pub(crate) fn load(kind: Kind, seed: u64, bytes: &[u8]) -> Option<Self> {
         if kind == Kind::Stream {
             return Self::load_stream(seed, bytes);
@@ -273,7 +285,8 @@ impl Collection {
         self.pairs.between(places).map(|(key, _)| key.split_at(SCORE_BYTES))
     }
 
-    /// The same in the order that the second tree would have, each member after its hash.
+    /// The members of a sorted set without a second tree, in the order that the second tree would have. Each
+    /// item is the member preceded by its hash, the member alone, and the score.
     fn small_set_by_hash(&self) -> Vec<(Vec<u8>, &[u8], &[u8])> {
         let members = self.small_set().map(|(score, member)| (with_hash(self.seed, member), member, score));
         let mut sorted: Vec<_> = members.collect();
@@ -281,7 +294,8 @@ impl Collection {
         sorted
     }
 
-    /// Whether a sorted set may have no second tree. It keeps one that it has until it is half as large.
+    /// Whether a sorted set is small enough to do without a second tree. An existing second tree stays until
+    /// the set has shrunk to half of the limits.
     fn is_small_set(&self) -> bool {
         self.len() <= SMALL_SET_MAX && self.pairs.bytes() <= SMALL_SET_BYTES_MAX
     }
@@ -294,7 +308,8 @@ impl Collection {
         if self.len() <= SMALL_SET_MAX / 2 && self.pairs.bytes() <= SMALL_SET_BYTES_MAX / 2 {
             self.scores = None;
         } else if self.scores.is_none() && !self.is_small_set() {
-            // A start does this for millions of members. A copy of each would need more memory than both trees.
+            // Loading a snapshot does this for millions of members. Copies of the members would need more
+            // memory than both trees.
             let hasher = Hasher::new(self.seed);
             let keys = self.pairs.between(0..self.len()).map(|(key, _)| key);
             let mut sorted: Vec<_> = keys.map(|key| (hash_of(hasher, &key[SCORE_BYTES..]), key)).collect();
@@ -309,13 +324,13 @@ impl Collection {
         }
     }
 
-    /// A hash or a set with these fields or members. `None` if one is there twice.
+    /// A hash or a set with these fields or members. `None` if a name occurs twice.
     pub(crate) fn of_names(kind: Kind, seed: u64, names: &[(Vec<u8>, Vec<u8>)]) -> Option<Self> {
         let pairs = names.iter().map(|(name, value)| (with_hash(seed, name), &value[..]));
         Self::of_pairs(Self::new(kind, seed), pairs.collect())
     }
 
-    /// A sorted set with these members. `None` if one is there twice.
+    /// A sorted set with these members. `None` if a member occurs twice.
     pub(crate) fn of_scored(seed: u64, members: &[(Vec<u8>, f64)]) -> Option<Self> {
         let mut names: Vec<&[u8]> = members.iter().map(|(member, _)| &member[..]).collect();
         names.sort_unstable();
@@ -335,7 +350,7 @@ impl Collection {
         Some(empty)
     }
 
-    /// The pairs at these places. Reading one costs something.
+    /// The pairs at these places. Each pair that is read is charged.
     fn between(&self, places: Range<usize>) -> Paid<'_> {
         Paid::new(self.pairs.between(places))
     }
@@ -401,8 +416,8 @@ impl Collection {
         true
     }
 
-    /// All fields with values, members, or members with scores as bytes, at these places of an order that is the same on all
-    /// servers.
+    /// The items at these places: fields with values, members, or members with scores as bytes. The order is
+    /// that of the hashes, and is equal on all servers.
     pub(crate) fn names(&self, places: Range<usize>) -> Names<'_> {
         self.pay_for_order();
         if self.kind == Kind::SortedSet && self.scores.is_none() {
@@ -416,15 +431,20 @@ impl Collection {
         Names::Tree(Paid::new(self.names_tree().between(places)))
     }
 
-    /// A small sorted set may have to sort its members by their hashes. Whether it has depends on its past, which not all servers know.
+    /// Charges for sorting a small sorted set by the hashes of its members. A server needs to sort only if
+    /// the set has no second tree. That depends on how large the set once was, which a server that loaded a
+    /// snapshot does not know, so every server charges.
     fn pay_for_order(&self) {
         if self.kind == Kind::SortedSet && self.is_small_set() {
             pay_for(self.len() as u64 * SMALL_SET_NS, self.bytes());
         }
     }
 
-    /// A part of [`Collection::names`] with at least `count` names, unless it is the last part, and the cursor of the next part. The
-    /// cursor is 0 at the beginning and at the end, otherwise the next hash plus 1. So changes between two calls do not matter.
+    /// One step of a scan. Returns the next cursor, and a range of places in [`Collection::names`] with at
+    /// least `count` names, unless the scan ends.
+    ///
+    /// The cursor is 0 at the beginning and at the end, and otherwise the next hash plus 1. A cursor
+    /// therefore stays valid if the collection changes between two calls.
     pub(crate) fn scan(&self, cursor: u64, count: usize) -> (u64, Range<usize>) {
         pay_for(FOUND_NS, 0);
         self.pay_for_order();
@@ -465,7 +485,7 @@ impl Collection {
         score.map(score_from_bytes)
     }
 
-    /// Adds a member, or changes its score. Returns the old one.
+    /// Adds a member, or changes its score. Returns the old score.
     pub(crate) fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
         if !pay_for(CHANGED_SCORE_NS, member.len()) {
             return None;

@@ -27,7 +27,8 @@ pub struct Call {
     pub database: u8,
     /// The row of the command table.
     pub spec: &'static Spec,
-    /// The arguments without names: for each its length (4 bytes) and its bytes.
+    /// The arguments without the name of the command or subcommand: for each its length (4 bytes) and its
+    /// bytes.
     arguments: Bytes,
 }
 
@@ -47,22 +48,22 @@ pub struct WatchedKey {
     pub database: u8,
     /// The key.
     pub key: Bytes,
-    /// Its version; 0 = it did not exist.
+    /// The version of the key at the time of `WATCH`; 0 = the key did not exist.
     pub version: u64,
-    /// The number of the last write command at that time.
+    /// The number of the last write command at the time of `WATCH`.
     pub observed: u64,
 }
 
-/// The bytes are not a command. The text says why.
+/// The error for bytes that are not a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(
-    /// The problem, for the log.
+    /// A description of the problem, for the server's log file.
     pub &'static str,
 );
 
 const SINGLE: u8 = 1;
 const TRANSACTION: u8 = 2;
-/// Bytes of memory that small commands share.
+/// Bytes of one buffer that small commands share, see `Call::new_in`.
 const ROOM_BYTES: usize = 64 << 10;
 /// Bytes of a call besides its arguments.
 const CALL_OVERHEAD_BYTES: usize = 1 + 2 + 4;
@@ -81,7 +82,7 @@ impl Command {
         Ok(Self::Single(Call::new(0, spec, arguments)))
     }
 
-    /// All commands in it.
+    /// The single command, or all commands of the transaction.
     pub fn calls(&self) -> &[Call] {
         match self {
             Self::Single(call) => std::slice::from_ref(call),
@@ -89,27 +90,27 @@ impl Command {
         }
     }
 
-    /// Whether it must go through the log.
+    /// Whether the command must go through the log.
     pub fn is_write(&self) -> bool {
         self.calls().iter().any(|call| call.spec.is_write())
     }
 
-    /// Whether it runs a script.
+    /// Whether the command runs a script.
     pub fn runs_script(&self) -> bool {
         self.calls().iter().any(|call| call.spec.runs_script())
     }
 
-    /// Whether it can take much longer than others of its size.
+    /// Whether the command can take much longer than other commands of its size.
     pub fn can_be_long(&self) -> bool {
         self.calls().iter().any(|call| call.spec.can_be_long())
     }
 
-    /// Whether it can make the data larger.
+    /// Whether the command can make the data larger.
     pub fn grows(&self) -> bool {
         self.calls().iter().any(|call| call.spec.has(Flags::GROWS))
     }
 
-    /// Its size in the log, in bytes.
+    /// The size of the command in the log, in bytes.
     pub fn bytes(&self) -> usize {
         let calls: usize = self.calls().iter().map(|call| CALL_OVERHEAD_BYTES + call.arguments.len()).sum();
         let watched = match self {
@@ -121,7 +122,7 @@ impl Command {
         1 + calls + watched
     }
 
-    /// Appends it as it is stored in the log. All numbers are little-endian.
+    /// Appends the command in its log encoding. All numbers are little-endian.
     ///
     /// | first byte | then |
     /// |---|---|
@@ -151,8 +152,7 @@ impl Command {
 
     /// Reads a command and removes it from the front of `bytes`. Copies nothing.
     ///
-    /// # Errors
-    /// If it is malformed, or a newer version has written it.
+    /// # Errors If the command is malformed, or a newer version has written it.
     pub fn decode(bytes: &mut Bytes) -> Result<Self, Malformed> {
         match bytes.try_get_u8().map_err(|_| ENDS)? {
             SINGLE => Ok(Self::Single(Call::decode(bytes)?)),
@@ -189,19 +189,21 @@ impl Command {
 }
 
 impl Call {
-    /// The first level of the log that can contain it.
+    /// The lowest format level whose log can contain this command.
     pub fn level(&self) -> u16 {
         self.spec.level_of(self.arguments().len())
     }
 
-    /// A command with its arguments (without names), whose number the caller has checked.
+    /// A command with its arguments, which exclude the name of the command or subcommand. The caller has
+    /// checked the number of arguments.
     pub fn new(database: u8, spec: &'static Spec, arguments: &[impl AsRef<[u8]>]) -> Self {
         let mut room = BytesMut::with_capacity(encoded_bytes(arguments));
         Self::new_in(&mut room, database, spec, arguments)
     }
 
-    /// The same, with memory that many commands share. They come and go together, and one allocation for each would
-    /// cost more than the rest.
+    /// Like [`Call::new`], but stores the arguments in `room`, a buffer that many commands share. Such
+    /// commands are created and dropped together, and one allocation for each would cost more than the rest
+    /// of their handling.
     pub fn new_in(
         room: &mut BytesMut,
         database: u8,
@@ -226,7 +228,7 @@ impl Call {
         Self { database, spec, arguments: out.split().freeze() }
     }
 
-    /// Bytes of its arguments.
+    /// Bytes of the encoded arguments.
     pub fn bytes(&self) -> usize {
         self.arguments.len()
     }
@@ -237,7 +239,7 @@ impl Call {
         Some(&rest[..u32::from_le_bytes(*length) as usize])
     }
 
-    /// The arguments without names.
+    /// The arguments without the name of the command or subcommand.
     pub fn arguments(&self) -> SmallVec<[&[u8]; 6]> {
         let mut rest = &self.arguments[..];
         let mut arguments = SmallVec::new();

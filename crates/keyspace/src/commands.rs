@@ -1,6 +1,11 @@
-//! The command table. Each file in this folder has the rows and functions of one family.
+//! The command table. Each file in `commands/` has the rows and functions of one family of commands.
 //!
-//! The number of a command is part of the log format. `tests/command_numbers.txt` protects it.
+//! The number of a command is part of the log format. `tests/command_numbers.txt` protects the numbers.
+//!
+//! **The costs in these files are part of the log format, too**, such as the constants that end in `_NS` or
+//! `_WORK`. A cost decides whether a command exceeds its budget, and every server must decide alike, also
+//! when it replays the log. This holds for reads as well, because a script or a transaction in the log can
+//! contain them. Change a cost or a reply only for a new format level.
 
 mod bitfield;
 mod bits;
@@ -81,7 +86,7 @@ pub(crate) const EVAL_RO: u16 = 232;
 pub(crate) const EVALSHA_RO: u16 = 233;
 pub(crate) const FCALL_RO: u16 = 238;
 
-/// Longer names do not exist.
+/// No command has a longer name.
 const NAME_BYTES_MAX: usize = 32;
 
 /// Finds commands by their names in upper or lower case. It has a fixed seed, and nothing depends on its order.
@@ -89,7 +94,7 @@ const NAME_BYTES_MAX: usize = 32;
 pub struct ByName<T>(HashMap<&'static [u8], T, FixedState>);
 
 impl<T: Copy> ByName<T> {
-    /// With these names in lower case.
+    /// A table of these commands. The names must be in lower case.
     pub fn new(all: impl Iterator<Item = (&'static str, T)>) -> Self {
         Self(all.map(|(name, command)| (name.as_bytes(), command)).collect())
     }
@@ -163,7 +168,8 @@ fn range(start: i64, last: i64, length: usize) -> Range<usize> {
     if start < 0 && last < 0 && start > last { 0..0 } else { clamped_range(start, last, length) }
 }
 
-/// The same for `BITPOS`, where a range before the beginning is the first element.
+/// Converts a range like [`range`], but for `BITPOS`: a range that lies before the beginning selects the
+/// first element.
 fn clamped_range(start: i64, last: i64, length: usize) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let from_end = |place: i64| if place < 0 { place.saturating_add(length).max(0) } else { place };
@@ -184,7 +190,7 @@ mod tests {
         assert!(all().all(|spec| by_number(spec.number) == Some(spec)));
     }
 
-    /// Even if the arguments make no sense.
+    /// Finding the keys must not panic, even if the arguments make no sense.
     #[test]
     fn keys_are_looked_for_with_any_number_of_arguments() {
         for spec in all() {

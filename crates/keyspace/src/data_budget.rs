@@ -1,45 +1,61 @@
-//! The second count of work and memory. Commands estimate their own work ([`Context::charge`](crate::Context)), and one of them will forget
-//! something. So everything through which they reach data pays here, too, and no command can avoid it: keys, collections and values pay
-//! themselves, into the fuse of the command that runs on this thread. If it has blown, iterators end and lookups find nothing, so that the
-//! command returns soon. What it has changed is undone, and its reply is an error.
+//! The budget for work and memory under which every command runs.
 //!
-//! **A price is a formula over the log entry and the replicated state.** It must not depend on what this server really copies, allocates or
-//! compiles, nor on the shape of a tree: that differs while one of the servers writes a snapshot, and then their data would differ.
+//! Commands estimate their own work ([`Context::charge`](crate::Context)), but an estimate can miss
+//! something. So keys, collections and values charge the *data budget* of the running command themselves, and
+//! no command can avoid that. The budget is in a thread-local variable.
+//!
+//! Once the budget is exhausted (`is_blown`), iterators end and lookups find nothing, so that the command
+//! returns soon. Its changes are undone, and its reply is an error.
+//!
+//! **A cost is a formula over the log entry and the replicated state.** It must not depend on what this
+//! server really copies, allocates or compiles, nor on the shape of a tree. Those differ between servers, for
+//! example while one server writes a snapshot. A command would then fail on some servers only, and their data
+//! would diverge.
+//!
+//! **The limits for writes are part of the log format**, because they decide whether a log entry takes
+//! effect. Change them only for a new format level. `OF_READS` and `QUICK_NS_MIN` apply only outside of the
+//! log.
 
 use std::cell::Cell;
 
 use crate::view::{WORK_MAX, WORK_NS};
 
-/// The work of one command or transaction. What people really send needs up to two thirds of this (`tests/everyday`).
+/// The most work of one command or transaction. The largest commands in real use need up to two thirds of
+/// this (`tests/everyday`).
 const WORK_NS_MAX: u64 = 600_000_000;
-/// The same in logs below [`LEVEL_OF_REAL_WORK`](crate::view::LEVEL_OF_REAL_WORK): as much as commands may estimate for themselves.
+/// The most work at format levels below [`LEVEL_OF_REAL_WORK`](crate::view::LEVEL_OF_REAL_WORK): as much as
+/// commands may estimate for themselves.
 const OLD_WORK_NS_MAX: u64 = WORK_MAX * WORK_NS;
 /// A read outside of the log may do this many times as much work, because it runs on a thread of its own.
 const OF_READS: u64 = 2;
-/// Bytes that one command or transaction may ask for besides those that it leaves in the data: copies, replies, and what undoing it needs.
+/// The most bytes that one command or transaction may use besides those that stay in the data: for copies,
+/// replies and undo records.
 const BYTES_MAX: u64 = 256 << 20;
-/// The main thread does this much work for a read in any case, before another one continues.
+/// The main thread does at least this much work for a read before another thread takes over.
 const QUICK_NS_MIN: u64 = 2_000_000;
 
 thread_local! {
-    /// What the command that runs on this thread has paid. Nothing of it is left for the next one, so it is no state.
+    /// The charges of the command that runs on this thread. They are reset for each command, so they are not
+    /// state.
     static PAID: Count = const { Count::endless() };
 }
 
-/// The rest goes below zero when the fuse blows. So each payment is one subtraction and one comparison.
+/// The remaining budget. It is exhausted when `work_ns_left` is negative, so each charge is one subtraction
+/// and one comparison.
 struct Count {
     work_ns_left: Cell<i64>,
     work_ns_max: Cell<i64>,
     bytes_left: Cell<i64>,
     bytes_max: Cell<i64>,
-    /// How often something was paid, and when that blows the fuse.
+    /// For tests: the number of charges, and the number after which the budget counts as exhausted.
     #[cfg(test)]
     payments: [Cell<u64>; 2],
 }
 
-/// More than anything that a command can pay for, …
+/// The value for "no limit": more than any command can be charged.
 const ENDLESS: i64 = 1 << 62;
-/// … and more than a fuse with a limit has. Millions of such payments fit into the numbers.
+/// A single charge is capped at this value, which exceeds every real limit. Millions of such charges fit into
+/// the counters.
 const PAYMENT_MAX: u64 = 1 << 40;
 
 impl Count {
@@ -67,14 +83,14 @@ impl Count {
         let left = self.bytes_left.get().wrapping_sub((bytes as u64).min(PAYMENT_MAX) as i64);
         self.bytes_left.set(left);
         if left < 0 {
-            // Without memory, no work is possible either.
+            // Running out of memory exhausts the work, too, so that `is_blown` needs only one comparison.
             self.work_ns_left.set(self.work_ns_left.get().min(-1));
         }
         self.note_payment();
         !self.is_blown()
     }
 
-    /// Tests let the fuse blow at each payment.
+    /// Counts a charge, so that tests can exhaust the budget at any chosen charge.
     #[inline]
     fn note_payment(&self) {
         #[cfg(test)]
@@ -92,14 +108,14 @@ impl Count {
         self.work_ns_left.get() < 0
     }
 
-    /// Work and bytes.
+    /// The nanoseconds and bytes that were charged.
     #[inline]
     fn paid(&self) -> [u64; 2] {
         let paid = |max: &Cell<i64>, left: &Cell<i64>| max.get().wrapping_sub(left.get()) as u64;
         [paid(&self.work_ns_max, &self.work_ns_left), paid(&self.bytes_max, &self.bytes_left)]
     }
 
-    /// Begins to count, with this many nanoseconds and bytes.
+    /// Starts a budget of this many nanoseconds and bytes.
     #[inline]
     fn set(&self, [work_ns, bytes]: [i64; 2]) {
         self.work_ns_left.set(work_ns);
@@ -108,7 +124,7 @@ impl Count {
         self.bytes_max.set(bytes);
     }
 
-    /// Keeps the sums that were paid.
+    /// Lifts the limits, but keeps the sums of the charges.
     #[inline]
     fn seal(&self) {
         let [work_ns, bytes] = self.paid();
@@ -119,42 +135,44 @@ impl Count {
     }
 }
 
-/// Pays for work before it is done. Returns whether there was enough. Nothing is paid outside of a command.
+/// Charges for work before it is done. Returns whether the budget sufficed. Outside of a command, there is no
+/// limit.
 #[inline]
 pub(crate) fn pay_ns(work_ns: u64) -> bool {
     PAID.with(|paid| paid.pay_ns(work_ns))
 }
 
-/// The same for memory.
+/// Charges for memory before it is used. Returns whether the budget sufficed.
 #[inline]
 pub(crate) fn pay_bytes(bytes: usize) -> bool {
     PAID.with(|paid| paid.pay_bytes(bytes))
 }
 
-/// The work that the command on this thread has paid for.
+/// The work that was charged to the command on this thread.
 #[inline]
 pub(crate) fn paid_ns() -> u64 {
     PAID.with(|paid| paid.paid()[0])
 }
 
-/// The work that it can still pay for.
+/// The work that is left for the command on this thread.
 pub(crate) fn left_ns() -> u64 {
     PAID.with(|paid| paid.work_ns_left.get().max(0) as u64)
 }
 
-/// Whether the command that runs on this thread must end.
+/// Whether the budget of the command on this thread is exhausted, so that the command must end.
 #[inline]
 pub(crate) fn is_blown() -> bool {
     PAID.with(Count::is_blown)
 }
 
-/// From now on, the command runs to its end, because what it has changed cannot be undone.
+/// Lifts the limits for the rest of the command. The command must run to its end, because its changes cannot
+/// be undone.
 #[inline]
 pub(crate) fn seal() {
     PAID.with(Count::seal);
 }
 
-/// See the module documentation.
+/// The limits for the work and memory of a command, and what the last command was charged.
 #[derive(Debug)]
 pub(crate) struct DataBudget {
     work_ns_max: i64,
@@ -164,7 +182,7 @@ pub(crate) struct DataBudget {
     is_blown: Cell<bool>,
 }
 
-/// While this exists, the thread pays into a fuse.
+/// While this guard exists, the charges on this thread go to a [`DataBudget`].
 pub(crate) struct Lit<'a>(&'a DataBudget);
 
 impl DataBudget {
@@ -181,12 +199,13 @@ impl DataBudget {
         Self::of(OF_READS * WORK_NS_MAX, BYTES_MAX)
     }
 
-    /// For the log of an older level, in which every command has run to its end.
+    /// No limit, for the lower format levels at which every command ran to its end.
     pub(crate) fn endless() -> Self {
         Self::of(ENDLESS as u64, ENDLESS as u64)
     }
 
-    /// For a read that another thread does if it needs more work than this.
+    /// Lowers the limit to `work_max` units plus `QUICK_NS_MIN`, for a read that moves to another thread if
+    /// it needs more.
     pub(crate) fn within(self, work_max: u64) -> Self {
         let quick_ns = work_max.saturating_mul(WORK_NS).saturating_add(QUICK_NS_MIN);
         Self { work_ns_max: self.work_ns_max.min(quick_ns.min(ENDLESS as u64) as i64), ..self }
@@ -197,15 +216,15 @@ impl DataBudget {
         Self { work_ns_max, bytes_max, paid: Cell::default(), is_blown: Cell::new(false) }
     }
 
-    /// Begins a command.
+    /// Activates the budget for one command, until the guard is dropped.
     #[inline]
     pub(crate) fn light(&self) -> Lit<'_> {
         PAID.with(|paid| paid.set([self.work_ns_max, self.bytes_max]));
         Lit(self)
     }
 
-    /// Pays for work, in the units of [`WORK_MAX`], and for memory, before they are used. Returns whether there was enough. If not, the
-    /// command ends, and has changed nothing.
+    /// Charges for work, in the units of [`WORK_MAX`], and for memory, before they are used. Returns whether
+    /// the budget sufficed. If not, the command ends and changes nothing.
     #[inline]
     #[allow(clippy::unused_self, reason = "only a command has a fuse")]
     pub(crate) fn pay(&self, work: u64, bytes: u64) -> bool {
@@ -222,12 +241,13 @@ impl DataBudget {
         left_ns() / WORK_NS
     }
 
-    /// The most work that a command can do, in the units of [`WORK_MAX`], even if nothing is refused.
+    /// The most work that a command can do, in the units of [`WORK_MAX`]. Finite even for a budget without a
+    /// limit.
     pub(crate) fn work_max(&self) -> u64 {
         (self.work_ns_max as u64 / WORK_NS).min(WORK_NS_MAX / WORK_NS)
     }
 
-    /// The work, in the units of [`WORK_MAX`], and the bytes that a command has paid for.
+    /// The work, in the units of [`WORK_MAX`], and the bytes that the last command was charged.
     pub(crate) fn paid(&self) -> (u64, u64) {
         let [work_ns, bytes] = self.paid.get();
         (work_ns / WORK_NS, bytes)

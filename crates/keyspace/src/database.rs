@@ -1,4 +1,5 @@
-//! One database: keys in shards that are copied only while a snapshot still shares them.
+//! One database. Its keys are spread over key tables, and a write copies a key table only while a snapshot
+//! shares it.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::sizes::Sizes;
 use crate::slot::Slot;
 use crate::value::{Meta, mix};
 
-/// Gives each key its hash, which determines its shard. All servers use the same secret seed, so that `SCAN`
-/// can continue on another server, and clients cannot choose keys with equal hashes.
+/// Gives each key its hash, which determines its key table. All servers use the same secret seed, so that
+/// `SCAN` can continue on another server, and clients cannot choose keys with equal hashes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hasher(SipHasher13);
 
@@ -35,12 +36,13 @@ pub(crate) struct Hashed<'a> {
     pub(crate) hash: u64,
 }
 
-/// From the middle of the hash, because the shards use the bits at both ends.
+/// The key table of a hash. Uses the middle bits, because the key tables themselves use the bits at both
+/// ends.
 pub(crate) fn key_table_of(hash: u64) -> usize {
     (hash >> 32) as usize % KEY_TABLES
 }
 
-/// See the module documentation.
+/// The keys of one database, with their deadlines and the sums of their sizes and digests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
     /// Empty until the first write, so that unused databases need no memory.
@@ -59,14 +61,14 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// A copy for reading, which shares all shards.
+    /// A copy for reading, which shares all key tables.
     pub(crate) fn frozen(&self) -> Self {
         let Self { keys, sizes, digest, emptied, .. } = *self;
         let key_tables = self.key_tables.clone();
         Self { key_tables, keys, sizes, digest, emptied, ..Self::default() }
     }
 
-    /// A key that may have expired.
+    /// Finds a key, even if it has expired.
     #[inline]
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
         self.key_tables.get(key_table_of(hash))?.find(hash, |record| record.key == key)
@@ -78,7 +80,7 @@ impl Database {
 
     pub(crate) fn key_table_mut(&mut self, number: usize) -> &mut KeyTable {
         if self.key_tables.is_empty() {
-            // All share one empty shard until they are written.
+            // All key tables share one empty table until they are written.
             self.key_tables = vec![Arc::default(); KEY_TABLES];
         }
         Arc::make_mut(&mut self.key_tables[number])
@@ -90,8 +92,8 @@ impl Database {
         self.digest = self.digest.wrapping_add(removed_digest(number, removed));
     }
 
-    /// Changes a key. For `edit`, a key that has expired is missing; it also gets the new version. Returns whether an expired key has made
-    /// room, or `None` if there is no key now.
+    /// Changes a key. `edit` gets the new version, and sees an expired key as missing. Returns whether an
+    /// expired key was replaced, or `None` if the key does not exist afterwards.
     #[inline]
     pub(crate) fn change(
         &mut self,
@@ -117,7 +119,7 @@ impl Database {
     /// Removes a key, even if it has expired. Returns its version and deadline, and the bytes of its value.
     pub(crate) fn remove(&mut self, hasher: Hasher, key: &[u8]) -> Option<(Meta, usize)> {
         let hash = hasher.hash(key);
-        // Removing a missing key must not copy a shard that a snapshot shares.
+        // Removing a missing key must not copy a key table that a snapshot shares.
         let old = self.find(hash, key)?;
         let (account, meta, bytes) = (Account::of(hash, old), old.meta, old.len());
         let number = key_table_of(hash);
@@ -159,8 +161,8 @@ impl Database {
         replace(&mut self.field_deadlines, hash, [before.field_deadline_ms, after.field_deadline_ms]);
     }
 
-    /// Removes fields that have expired from the hash where one has expired first. Returns the key and how many, or `None` if there is no
-    /// such field.
+    /// Removes expired fields from the hash with the earliest deadline. Returns the key and the number of
+    /// removed fields, or `None` if no field has expired.
     pub(crate) fn remove_expired_fields(
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
@@ -192,7 +194,7 @@ impl Database {
     }
 }
 
-/// In place of one deadline, another one stands there. 0 is none.
+/// Replaces the deadline of a key in this index. 0 means no deadline.
 #[inline(always)]
 fn replace(deadlines: &mut Deadlines, hash: u64, [before, after]: [u64; 2]) {
     if before != after {

@@ -1,20 +1,23 @@
-//! When the keys of a database expire, in that order. A `BTreeSet` alone would need up to twice the memory, depending on the order in which
-//! the keys come.
+//! The deadlines of the keys of a database, in the order of time.
+//!
+//! The deadlines are stored in short sorted vectors, called runs. A plain `BTreeSet` would need up to twice
+//! the memory, depending on the order in which the keys arrive.
 
 use std::collections::BTreeMap;
 
 /// A run with more deadlines is split.
 const RUN_MAX: usize = 64;
-/// A run has room for at most this many more.
+/// A run has spare capacity for at most this many deadlines.
 const SPARE_MAX: usize = 8;
 
 /// The replicated time in milliseconds, and the hash of the key.
 pub(crate) type Due = (u64, u64);
 
-/// See the module documentation.
+/// A sorted set of deadlines, each with the hash of its key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
-    /// Sorted runs. None is empty. The key of each is not above its first deadline, and above all of the run before it.
+    /// Sorted runs, none of them empty. The key of a run is at most its first deadline, and above all
+    /// deadlines of the previous run.
     runs: BTreeMap<Due, Vec<Due>>,
     count: usize,
 }
@@ -38,7 +41,7 @@ impl Deadlines {
         self.runs.last_key_value()?.1.last().copied()
     }
 
-    /// All from this one on.
+    /// All deadlines from `first` on.
     pub(crate) fn from(&self, first: Due) -> impl Iterator<Item = Due> {
         let start = self.runs.range(..=first).next_back().map_or(first, |(start, _)| *start);
         self.runs.range(start..).flat_map(|(_, run)| run).copied().skip_while(move |due| *due < first)

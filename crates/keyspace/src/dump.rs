@@ -1,8 +1,9 @@
-//! The form in which Redis passes single values on (`DUMP` and `RESTORE`): a type, the content, a version (2 bytes) and a checksum
-//! (8 bytes). So tools can copy keys between Redis and Quorate.
+//! The format of Redis for single values (`DUMP` and `RESTORE`), with which tools can copy keys between Redis
+//! and Quorate. A payload consists of a type, the content, a version (2 bytes) and a checksum (8 bytes).
 //!
-//! [`dump()`] writes the plain forms, which Redis has read since version 5; a stream needs Redis 7, and a hash whose fields expire 7.4, unless
-//! it is for another [`Dialect`]. `RESTORE` also reads the compact forms that Redis writes.
+//! [`dump()`] writes the plain encodings, which Redis has read since version 5. A stream needs Redis 7, and a
+//! hash with field TTLs needs Redis 7.4, unless the payload is written for another [`Dialect`]. `RESTORE`
+//! also reads the compact encodings that Redis writes.
 
 mod load;
 mod packed;
@@ -29,10 +30,12 @@ const VERSIONS: [u16; 3] = [9, 10, 12];
 /// Version and checksum.
 pub const FOOTER_BYTES: usize = 2 + 8;
 
-/// The servers that read a payload. They differ in streams, and in hashes whose fields expire.
+/// Which servers must be able to read a payload. The dialects differ in streams, and in hashes with field
+/// TTLs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// All since Redis 5.0. When fields expire, and how many entries a stream has had, is left out: see [`details`].
+    /// Every server since Redis 5.0. The payload omits the TTLs of fields and the counters of streams, which
+    /// [`details`] adds.
     Common,
     /// Redis since version 7.0, or 7.4 if fields expire.
     #[default]
@@ -44,7 +47,8 @@ pub enum Dialect {
 /// The polynomial of the checksum, with the lowest bit first.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// What a byte contributes if 0 to 7 others follow it, so that eight bytes need one step.
+/// Lookup tables for the checksum: what a byte contributes if 0 to 7 bytes follow it. Eight bytes then need
+/// one step.
 static CHECKSUMS: [[u64; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
     let mut place = 0;
@@ -67,7 +71,7 @@ fn checksum(bytes: &[u8]) -> u64 {
     checksum_after(0, bytes)
 }
 
-/// The checksum of these bytes and of others before them, whose checksum is known.
+/// Continues a checksum: `before` is the checksum of everything before these bytes.
 pub fn checksum_after(before: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     let sum = words.iter().fold(before, |sum: u64, word| {
@@ -78,7 +82,7 @@ pub fn checksum_after(before: u64, bytes: &[u8]) -> u64 {
     rest.iter().fold(sum, |sum, byte| CHECKSUMS[0][usize::from(sum as u8 ^ byte)] ^ sum >> 8)
 }
 
-/// A length: two bits say how many bytes it has.
+/// Appends a length. Its first two bits say how many bytes it has.
 pub fn put_length(out: &mut Vec<u8>, length: u64) {
     match length {
         0..0x40 => out.push(length as u8),
@@ -94,7 +98,7 @@ pub fn put_length(out: &mut Vec<u8>, length: u64) {
     }
 }
 
-/// A text after its length.
+/// Appends a text, preceded by its length.
 pub fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     put_length(out, text.len() as u64);
     out.extend_from_slice(text);
@@ -105,7 +109,7 @@ pub fn dump(value: Record<'_>, seed: u64) -> Vec<u8> {
     dump_for(Dialect::Redis, value, seed)
 }
 
-/// The same for other servers.
+/// The payload of `DUMP` in this dialect. `seed` is that of the keyspace.
 pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + value.len() / 8 + 32);
     let version = match value.collection(seed) {
@@ -120,7 +124,7 @@ pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     out
 }
 
-/// What [`dump()`] has returned, for other servers. `None` if it is the same for all.
+/// Converts a payload of [`dump()`] to another dialect. `None` if the payload is equal in all dialects.
 pub fn converted(payload: &[u8], dialect: Dialect) -> Option<Vec<u8>> {
     if !matches!(payload.first(), Some(&(STREAM | EXPIRING_HASH))) {
         return None;
@@ -139,7 +143,8 @@ pub fn seal(payload: &mut Vec<u8>, version: u16) {
     payload.extend_from_slice(&checksum.to_le_bytes());
 }
 
-/// A text in the form of a payload, which can be a number or compressed. `None` if it is malformed.
+/// Decodes a text in the encoding of payloads, which can be a number or compressed. `None` if it is
+/// malformed.
 pub fn text(bytes: &[u8]) -> Option<Vec<u8>> {
     load::Reader::new(bytes).text()
 }
@@ -161,7 +166,7 @@ pub fn version(dialect: Dialect, value: Record<'_>, seed: u64) -> u16 {
     }
 }
 
-/// Returns the version.
+/// Appends the type and the content of a collection. Returns the version that the payload needs.
 fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect) -> u16 {
     let (all, length) = (0..collection.len(), collection.len() as u64);
     match collection.kind() {
@@ -190,7 +195,7 @@ fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect) 
             out.extend_from_slice(&first_ms.to_le_bytes());
             put_length(out, length);
             collection.names(all).for_each(|(field, value)| {
-                // 0 for a field that stays.
+                // 0 for a field without a TTL.
                 put_length(out, collection.deadline(field).map_or(0, |ms| ms - first_ms + 1));
                 put_text(out, field);
                 put_text(out, value);
@@ -435,7 +440,7 @@ mod tests {
         assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
-    /// With a correct checksum, as someone can send it.
+    /// The payload with a correct checksum, as a client could send it.
     fn resealed(mut payload: Vec<u8>) -> Vec<u8> {
         let end = payload.len() - 8;
         let sum = checksum(&payload[..end]);

@@ -1,4 +1,7 @@
-//! What a command can change.
+//! [`Edit`]: the interface through which a write command changes the keyspace.
+//!
+//! **The costs and thresholds in this file and in `edit/` are part of the log format**, because they decide
+//! whether a command exceeds its budget. Change them only for a new format level.
 
 mod collections;
 mod scripts;
@@ -27,11 +30,11 @@ pub(crate) use collections::ITEM_WORK;
 /// What happens to the deadline of a key that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// It stays.
+    /// The key keeps its deadline.
     Keep,
     /// The key no longer expires.
     Never,
-    /// It expires at this replicated time in milliseconds.
+    /// The key expires at this replicated time in milliseconds.
     At(u64),
 }
 
@@ -40,19 +43,21 @@ pub enum Deadline {
 pub struct Edit<'a> {
     /// `None` while only the arguments are checked.
     state: Option<&'a mut Keyspace>,
-    /// See [`Context`].
+    /// The limits, the time and the budget of the command.
     pub context: &'a Context,
     /// The number of the current database.
     pub database: u8,
-    /// What subscribers are told about the next change (nothing if it is empty), and the [`Spec::group`] of the command.
+    /// The name of the key event for the next change (no event if it is empty), and the [`Spec::group`] of
+    /// the command.
     pub(crate) event: &'static str,
     group: &'static str,
     is_transaction: bool,
-    /// Present in a transaction, and if a command has done much before its first change.
+    /// The undo records. Present in a transaction, and if a command has done much work before its first
+    /// change.
     undo: Option<Vec<Undo>>,
     has_changed: bool,
     has_old_scripts: bool,
-    /// How many messages there were before it, and the last change.
+    /// The number of messages and the end of the history before the first change, for undoing.
     messages: usize,
     before: Mark,
 }
@@ -60,16 +65,17 @@ pub struct Edit<'a> {
 /// The work of changing a part of a large value: the checksum of a chunk. See [`Context::charge`].
 pub(crate) const CHANGE_WORK: u64 = 25;
 
-/// Memory of an emptied database besides its keys, and of a change that can be undone.
+/// The memory charged for an emptied database besides its keys, and for an undo record.
 const EMPTIED_BYTES: usize = KEY_TABLES * size_of::<usize>();
 const UNDO_BYTES: usize = 64;
 /// The list of the chunks of a long string is smaller than the string by this factor.
 const CHUNK_LIST_PART: usize = 1_024;
 /// Memory of a message besides its texts.
 const MESSAGE_BYTES: usize = 96;
-/// Zeros that may stand before a changed part without being counted.
+/// A write at an offset up to this value is not charged for the zeros that fill a gap before it.
 const SMALL_GAP: usize = 256;
-/// A command that has paid more than this before its first change, or has counted more work itself, can be undone.
+/// A command gets undo records if, before its first change, it was charged more nanoseconds or has estimated
+/// more work than this. Any other command runs to its end without a limit.
 const SEALED_NS_MAX: u64 = 200_000;
 const SEALED_WORK_MAX: u64 = 5_000;
 
@@ -135,13 +141,16 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// This command runs next.
+    /// Prepares for the next command, which runs in this database.
     pub(crate) fn begin(&mut self, spec: &Spec, database: u8) {
         (self.database, self.event, self.group) = (database, spec.event, spec.group);
     }
 
-    /// Pays for a change, and prepares the first one: either it can be undone, or nothing ends the command any more. What can follow
-    /// then is limited, because such a command has few arguments and has examined little.
+    /// Charges for a change. Before the first change of a command, also decides how the command can end:
+    ///
+    /// - A command that has already done much work gets undo records, so that its budget can still end it.
+    /// - Any other command is *sealed*: it runs to its end without a limit. Its remaining work is small,
+    ///   because such a command has few arguments and has examined little data.
     #[inline]
     fn prepare(&mut self, work_ns: u64, bytes: usize) -> Result<(), CommandError> {
         if self.undo.is_some() {
@@ -184,7 +193,8 @@ impl<'a> Edit<'a> {
         self.set_computed(key, bytes, deadline)
     }
 
-    /// The same for bytes that no client has sent.
+    /// Sets a key to a string that the server has computed. Such a string has the size limit of strings that
+    /// change in place.
     pub(crate) fn set_computed(
         &mut self,
         key: &[u8],
@@ -210,7 +220,7 @@ impl<'a> Edit<'a> {
     pub fn write_at(&mut self, key: &[u8], offset: usize, bytes: &[u8]) -> Result<(), CommandError> {
         self.check_string(offset.saturating_add(bytes.len()))?;
         self.charge_change(key)?;
-        // The checksum of a chunk, and a copy of it, are the most that small changes need.
+        // A small change needs at most the checksum and a copy of one chunk.
         paid(pay_for(CHUNK_NS, bytes.len()))?;
         if offset > SMALL_GAP {
             // Zeros that fill a gap count as if they had been sent.
@@ -261,7 +271,7 @@ impl<'a> Edit<'a> {
         self.remove_as(key, "del")
     }
 
-    /// The same, but subscribers are told another name.
+    /// Removes a key like [`Edit::remove`], but with another name for the key event.
     pub(crate) fn remove_as(&mut self, key: &[u8], event: &'static str) -> Result<bool, CommandError> {
         self.view().touch(key)?;
         self.prepare(CHANGED_KEY_NS + 2 * key.len() as u64, key.len())?;
@@ -270,7 +280,7 @@ impl<'a> Edit<'a> {
         let state = self.state()?;
         let now_ms = state.now_ms();
         let Some((meta, bytes)) = state.remove(database, key) else { return Ok(false) };
-        // Its memory is freed.
+        // Charges for freeing the memory of the value.
         pay_to_read(bytes);
         let existed = !is_expired(meta, now_ms);
         let (events, event) = if existed { (Events::GENERIC, event) } else { (Events::EXPIRED, "expired") };
@@ -305,14 +315,14 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Tells subscribers that this has happened to a key.
+    /// Publishes a key event of the class `events`.
     pub(crate) fn happens(&mut self, key: &[u8], events: Events, event: &str) -> Result<(), CommandError> {
         let database = self.database;
         self.state()?.news().happens(events, event, database, key);
         Ok(())
     }
 
-    /// Tells subscribers about a change that has no other trace.
+    /// Publishes an additional key event in the class of the running command.
     pub(crate) fn changes(&mut self, key: &[u8], event: &str) -> Result<(), CommandError> {
         let (database, group) = (self.database, self.group);
         self.state()?.news().happens_in(group, event, database, key);
@@ -333,12 +343,12 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// `edit` also gets the new version.
+    /// Changes a key through `edit`, which also gets the new version.
     fn change(&mut self, key: &[u8], edit: impl FnOnce(&mut Slot<'_>, u64)) -> Result<(), CommandError> {
         self.change_for(0, self.view().state()?.hashed(key), edit)
     }
 
-    /// The same if `edit` works for this time.
+    /// Changes a key like `change`, and charges `work_ns` more for the work of `edit`.
     #[inline]
     fn change_for(
         &mut self,
@@ -368,7 +378,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn check_stored(&self, reply: Reply, bytes_max: Option<u64>) -> CommandResult {
         let Some(bytes_max) = bytes_max else { return Ok(reply) };
         let (state, limits) = (self.view().state()?, self.context.limits);
-        // A larger one is not stored.
+        // A reply that is larger than the largest value is not stored.
         let stored = Some(reply.value_bytes() as u64).filter(|bytes| *bytes <= limits.value_bytes_max);
         let used = state.used_by(self.context) + stored.unwrap_or(0);
         if used <= bytes_max {
@@ -377,12 +387,12 @@ impl<'a> Edit<'a> {
         Err(CommandError::OutOfMemory { used: used + limits.other_bytes, limit: limits.memory_bytes_max })
     }
 
-    /// See [`Keyspace::check_memory`].
+    /// Fails if the memory limit is exceeded or a disk is full.
     pub(crate) fn check_memory(&self) -> Result<(), CommandError> {
         self.view().state()?.check_memory(self.context)
     }
 
-    /// Fails if a key that stands behind an option is too long.
+    /// Fails if a key is too long. For keys that follow an option, such as `STORE`.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
         let (bytes, limit) = (key.len() as u64, self.context.limits.key_bytes_max);
         if bytes > limit { Err(CommandError::KeyTooLarge { bytes, limit }) } else { Ok(()) }
@@ -393,7 +403,7 @@ impl<'a> Edit<'a> {
         check_bytes(bytes, self.context.limits.value_bytes_max)
     }
 
-    /// The same for a string that is changed in place.
+    /// Fails if a string that is changed in place may not have this size.
     fn check_string(&self, bytes: usize) -> Result<(), CommandError> {
         check_bytes(bytes, self.context.string_bytes_max())
     }
@@ -417,8 +427,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Counts the work of changing a part of a value in a transaction. Because the old value is kept, the first
-    /// changes copy what they change.
+    /// Estimates the work of changing a part of a value in a transaction. The old value is kept for undoing,
+    /// so the first change of a key has to copy data.
     fn charge_change(&self, key: &[u8]) -> Result<(), CommandError> {
         let (true, Some(state)) = (self.is_transaction, &self.state) else { return Ok(()) };
         self.context.charge(CHANGE_WORK)?;
@@ -433,7 +443,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn end(&mut self, is_successful: bool) {
         match self.undo {
             None if is_successful || self.has_changed => {}
-            // Subscribers may have been told already.
+            // The command may have queued messages for subscribers already.
             None => self.forget_messages(),
             Some(_) if is_successful => self.finish(),
             Some(_) => self.reverse(),
@@ -441,7 +451,7 @@ impl<'a> Edit<'a> {
     }
 
     fn reverse(&mut self) {
-        // Nothing may end this early.
+        // The budget must not interrupt the undoing.
         seal();
         let changes = self.undo.take().unwrap_or_default();
         let state = self.state.as_deref_mut().expect("a transaction runs on a state");

@@ -1,5 +1,6 @@
-//! The errors with which commands fail. Every server derives them from the same state, so they are part of
-//! the replicated state when a session stores them: by their codes, never by their texts.
+//! The errors with which commands fail. Every server derives the same error from the same state. An error
+//! becomes part of the replicated state when a session stores it, and is stored by its code, never by its
+//! text.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,40 +14,40 @@ pub enum CommandError {
     Plain(ErrorText),
     /// The key is too long.
     KeyTooLarge {
-        /// Its size in bytes.
+        /// The size of the key in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
     /// The value is too long, or would become so.
     ValueTooLarge {
-        /// Its size in bytes.
+        /// The size of the value in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
     /// A hash, set, sorted set or list would become too large.
     CollectionTooLarge {
-        /// Its size in bytes.
+        /// The size of the collection in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
     /// The text of a script is too long.
     ScriptTooLarge {
-        /// Its size in bytes.
+        /// The size of the script in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
     /// The loaded scripts would need too much memory.
     TooManyScripts {
-        /// Their size in bytes.
+        /// The size of all loaded scripts in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
     },
-    /// The lifetime is not positive, or too long for a 64-bit time.
+    /// The TTL is not positive, or too long for a 64-bit time.
     InvalidExpireTime {
         /// The number of the command.
         command: u16,
@@ -61,26 +62,26 @@ pub enum CommandError {
         /// The number of the command.
         command: u16,
     },
-    /// The changes after a position are not all known any more.
+    /// The history no longer has all changes after the id that the reader of a feed has given.
     ChangesLost {
-        /// The current position, …
+        /// The first part of the id of the latest change.
         ms: u64,
-        /// … and the second part of its id.
+        /// The second part of the id of the latest change.
         seq: u64,
     },
-    /// There is no such place on the map.
+    /// The coordinates are outside of the map.
     InvalidPlace {
-        /// The bits of its longitude, …
+        /// The longitude, as the bits of an `f64`.
         longitude: u64,
-        /// … and of its latitude.
+        /// The latitude, as the bits of an `f64`.
         latitude: u64,
     },
-    /// A value comes from a server that is too new.
+    /// A `RESTORE` payload comes from a server that is too new.
     DumpVersion {
         /// The version of its format.
         version: u64,
     },
-    /// The command needs a place from which to search.
+    /// The command needs a center from which to search.
     NoCenter {
         /// The number of the command.
         command: u16,
@@ -90,9 +91,9 @@ pub enum CommandError {
         /// The number of the command.
         command: u16,
     },
-    /// Another group of servers has the key.
+    /// In a sharded cluster, another group has the key.
     OtherGroup {
-        /// Its number.
+        /// The number of that group.
         group: u8,
     },
     /// The data uses more memory than allowed.
@@ -125,7 +126,7 @@ macro_rules! error_texts {
     };
 }
 
-// The codes are part of the format. Never change one, and never use it again.
+// The codes are part of the format. Never change a code, and never reuse one.
 error_texts! {
     20 Syntax "ERR syntax error"
     21 NotAnInteger "ERR value is not an integer or out of range"
@@ -306,7 +307,7 @@ impl CommandError {
         }
     }
 
-    /// Whether nothing of a transaction or script may stay in which this happens.
+    /// Whether this error aborts and undoes the whole transaction or script in which it happens.
     pub(crate) fn undoes(self) -> bool {
         use ErrorText::{CrossSlot, ScriptBytes, ScriptSeesOneGroup, ScriptSteps, TooMuchWork};
         matches!(
@@ -425,7 +426,8 @@ impl fmt::Display for CommandError {
 /// Bytes of an argument that an error text repeats.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// What an error text repeats of an argument. A script can make the same error many times.
+/// The part of an argument that an error text quotes. It is limited, because a script can cause the same
+/// error many times.
 pub(crate) fn shown<'a>(context: &Context, argument: &'a [u8]) -> Cow<'a, str> {
     let length_max = if context.has_level(LEVEL_OF_REAL_WORK) { SHOWN_BYTES_MAX } else { usize::MAX };
     String::from_utf8_lossy(&argument[..argument.len().min(length_max)])

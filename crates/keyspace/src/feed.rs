@@ -19,15 +19,15 @@ use crate::reply::Reply;
 use crate::spec::Access;
 use crate::view::View;
 
-/// A larger value is not part of its change. Its reader has to ask for it.
+/// A larger value is not included in its change. The reader has to read the key itself.
 pub const CHANGE_VALUE_BYTES_MAX: usize = 1 << 20;
-/// A reader gets no more changes at once, …
+/// The most changes that a reader gets at once.
 const CHANGES_AT_ONCE: usize = 50_000;
-/// … and about as many bytes. The rest comes with its next command.
+/// About the most bytes that a reader gets at once. Its next command gets the rest.
 const REPLY_BYTES_MAX: usize = 8 << 20;
 /// Changes that are examined with one unit of work.
 const CHANGES_PER_WORK: usize = 8;
-/// Examining them.
+/// The cost of examining `CHANGES_PER_WORK` changes.
 const CHANGES_NS: u64 = 100;
 
 /// The name `__changes@0__:user:*` stands for all keys of database 0 that begin with `user:`, and without the star for one key.
@@ -40,7 +40,7 @@ pub struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    /// `None` if this is the name of a key.
+    /// Parses the name of a feed. `None` if the name is that of an ordinary key.
     pub fn of(name: &'a [u8]) -> Option<Self> {
         let rest = name.strip_prefix(b"__changes@")?;
         let end = rest.iter().position(|byte| !byte.is_ascii_digit())?;
@@ -52,12 +52,12 @@ impl<'a> Feed<'a> {
         Some(Self { database, key: prefix.unwrap_or(key), has_all: prefix.is_some() })
     }
 
-    /// The number of its database, its key or prefix, and whether it has all keys with that prefix.
+    /// The number of the database, the key or prefix, and whether it is a prefix.
     pub(crate) fn parts(self) -> (u8, &'a [u8], bool) {
         (self.database, self.key, self.has_all)
     }
 
-    /// The keys that its reader can read.
+    /// The keys for which a reader of this feed needs permission.
     pub fn access(self) -> (&'a [u8], Access) {
         (self.key, Access { begins: self.has_all, ..Access::READ })
     }
@@ -68,14 +68,14 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// What a command reads of one feed: the changes after this one.
+/// What a command reads of one feed: the changes after the id `after`.
 struct Reading<'a> {
     feed: Feed<'a>,
     after: Id,
     entries: Vec<Reply>,
 }
 
-/// Which of several feeds have a change. With few of them, asking each is faster.
+/// Finds the feeds that a change concerns. Not used for a few feeds, because asking each feed is faster.
 struct Index<'a> {
     keys: BTreeMap<(u8, &'a [u8]), Vec<usize>>,
     prefixes: Prefixes<Vec<usize>>,
@@ -104,8 +104,9 @@ impl<'a> Index<'a> {
     }
 }
 
-/// The changes of these feeds after the given ids, or only the current position (`+`). `None` for a feed without any. All of them are read in
-/// one pass, so a client can follow thousands of keys.
+/// The changes of these feeds after the given ids, or for `+` only the current position. `None` for a feed
+/// without changes. All feeds are read in one pass over the history, so a client can follow thousands of
+/// keys.
 pub(crate) fn read_feeds<'a>(
     view: &View<'_>,
     feeds: impl Iterator<Item = (Feed<'a>, Id)>,
@@ -167,7 +168,8 @@ fn texts(texts: &[&[u8]]) -> Reply {
     Reply::Array(texts.iter().map(|text| Reply::bytes(text)).collect())
 }
 
-/// What clients are told about a change. The key has a type unless a later change follows, and a value unless that is too large.
+/// The fields that describe a change to clients. They include the type of the key unless a later change of
+/// the key follows, and the value unless it is too large.
 fn fields(state: &Keyspace, change: &Change<'_>) -> Vec<Vec<u8>> {
     let mut fields = vec![b"event".to_vec(), change.event.to_vec()];
     let Some(key) = change.key else { return fields };
@@ -186,7 +188,7 @@ fn fields(state: &Keyspace, change: &Change<'_>) -> Vec<Vec<u8>> {
             }
             match value.kind() {
                 _ if value.len() > CHANGE_VALUE_BYTES_MAX => {}
-                // As text, because many clients expect nothing else.
+                // In base64, because many clients expect only text.
                 Some(_) => add("dump", BASE64.encode(dump(value, state.seed())).into_bytes()),
                 None => add("value", value.to_bytes().into_owned()),
             }

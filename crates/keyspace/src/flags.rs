@@ -1,4 +1,4 @@
-//! How a command behaves, whatever its function does.
+//! The flags in the row of a command, which say how the servers treat the command.
 
 /// A set of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,57 +7,59 @@ pub struct Flags(u32);
 impl Flags {
     /// No flags.
     pub const NONE: Self = Self(0);
-    /// It can make the data larger, so it is refused when memory or disk space is low.
+    /// The command can make the data larger, so it is refused when memory or disk space is low.
     pub const GROWS: Self = Self(1);
-    /// It takes constant or logarithmic time.
+    /// The command takes constant or logarithmic time.
     pub const FAST: Self = Self(1 << 1);
-    /// Its work depends only on its arguments, although Redis calls it slow.
+    /// The work of the command depends only on its arguments, although Redis calls it slow.
     pub const SHORT: Self = Self(1 << 2);
-    /// Its reply contains the versions of its keys, for the client's next transaction.
+    /// The reply contains the versions of the command's keys, for the client's next transaction.
     pub const WATCHES: Self = Self(1 << 3);
-    /// One of its keys can be the name of a [`Feed`](crate::feed::Feed).
+    /// A key of the command can be the name of a [`Feed`](crate::feed::Feed).
     pub const READS_FEEDS: Self = Self(1 << 4);
-    /// The time for which its client waits is the first argument instead of the last one.
+    /// The timeout of this blocking command is its first argument instead of the last.
     pub const TIMEOUT_FIRST: Self = Self(1 << 5);
-    /// It may run twice, so it needs no number of a session. A proxy sends it between the commands of its client, which own all numbers.
+    /// The command may run twice, so it needs no sequence number in a session. A proxy sends it between the
+    /// commands of its client, which own all sequence numbers.
     pub const UNNUMBERED: Self = Self(1 << 31);
-    /// It runs a script or a function.
+    /// The command runs a script or a function.
     pub const RUNS_SCRIPT: Self = Self(1 << 6);
-    /// Its first argument is the text of a script, which can say that it changes nothing.
+    /// The first argument is the text of a script, which can declare that it changes nothing.
     pub const HAS_SCRIPT: Self = Self(1 << 7);
-    /// Scripts cannot run it.
+    /// Scripts cannot run the command.
     pub const NOT_IN_SCRIPTS: Self = Self(1 << 8);
-    /// The log of the server says who has sent it.
+    /// The server's log file records who has sent the command.
     pub const AUDITED: Self = Self(1 << 9);
-    /// Only administrators need it.
+    /// Only administrators need the command.
     pub const ADMIN: Self = Self(1 << 10);
-    /// It needs no login.
+    /// The command needs no login.
     pub const NO_LOGIN: Self = Self(1 << 11);
-    /// Redis runs it while it loads its data, …
+    /// Redis runs the command even while it loads its data.
     pub const LOADING: Self = Self(1 << 12);
-    /// … or while its data is old.
+    /// Redis runs the command even on a replica whose data is stale.
     pub const STALE: Self = Self(1 << 13);
-    /// It cannot be part of a transaction: it asks the cluster, or would have an effect even if the rest is aborted.
+    /// The command cannot be part of a transaction: it asks the cluster, or would have an effect even if the
+    /// transaction is aborted.
     pub const NOT_IN_MULTI: Self = Self(1 << 14);
-    /// Between `MULTI` and `EXEC`, it runs at once.
+    /// Between `MULTI` and `EXEC`, the command runs at once instead of being queued.
     pub const IN_MULTI_AT_ONCE: Self = Self(1 << 15);
-    /// A subscriber can use it with RESP2, where messages look like answers.
+    /// A subscriber can use the command with RESP2, in which messages look like replies.
     pub const FOR_SUBSCRIBERS: Self = Self(1 << 16);
-    /// Its arguments are channels from which the client wants to receive, …
+    /// The arguments are channels from which the client wants to receive messages.
     pub const RECEIVES: Self = Self(1 << 17);
-    /// … or patterns of their names.
+    /// The arguments are patterns for the names of channels.
     pub const HAS_PATTERNS: Self = Self(1 << 18);
-    /// Its arguments contain another command.
+    /// The arguments contain another command.
     pub const TAKES_COMMAND: Self = Self(1 << 19);
-    /// The leader answers it.
+    /// The leader answers the command.
     pub const BY_LEADER: Self = Self(1 << 20);
-    /// It is no command, but the first word of several.
+    /// The row is not a command, but the first word of several subcommands.
     pub const CONTAINER: Self = Self(1 << 21);
-    /// It needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
+    /// The command needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
     pub const NOT_PAUSED: Self = Self(1 << 22);
-    /// It names no key, and reads or deletes all keys of the current database.
+    /// The command names no key, and reads or deletes all keys of the current database.
     pub const WHOLE_DATABASE: Self = Self(1 << 23);
-    /// It deletes the keys of all databases.
+    /// The command deletes the keys of all databases.
     pub const ALL_DATABASES: Self = Self(1 << 24);
 
     /// The flags of both sets.

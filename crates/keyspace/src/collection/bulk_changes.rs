@@ -1,4 +1,11 @@
-//! Changes of many items at once. Building a collection again is quicker than changing most of its items one by one.
+//! Changes of many items at once. Rebuilding a collection is faster than changing most of its items one by
+//! one.
+//!
+//! **This looks like tuning, but is part of the log format.** The two ways have different costs, and the cost
+//! decides whether a command exceeds its budget. For example, `remove_places` chooses its way by comparing
+//! `CHANGED_SCORE_NS` with `KEPT_ITEM_NS`. After a change of that threshold or of a charge, a server that
+//! replays the log could refuse a write that was accepted, and its data would diverge. Make such a change
+//! only for a new format level.
 
 use std::ops::Range;
 
@@ -7,11 +14,13 @@ use crate::costs::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS};
 use crate::data_budget::pay_ns;
 use crate::tree::Tree;
 
-/// A larger collection is not built a second time.
+/// `fill_leaves` does not rebuild a larger collection. This limit alone is plain tuning: `fill_leaves`
+/// charges nothing, and changes only the shape of the trees.
 const REFILLED_BYTES_MAX: usize = 64 << 10;
 
 impl Collection {
-    /// After a command has added most items one by one. That leaves a third of each leaf empty, and many collections never change again.
+    /// Rebuilds the trees with full leaves, after a command has added most items one by one. Single
+    /// insertions leave a third of each leaf empty, and many collections never change again.
     pub(crate) fn fill_leaves(&mut self) {
         if matches!(self.kind, Kind::Hash | Kind::Set | Kind::SortedSet)
             && self.pairs.bytes() <= REFILLED_BYTES_MAX
@@ -22,15 +31,15 @@ impl Collection {
         }
     }
 
-    /// Adds different members to an empty set.
+    /// Adds distinct members to an empty set.
     pub(crate) fn fill(&mut self, members: &[&[u8]]) {
         let pairs = members.iter().map(|member| (with_hash(self.seed, member), &b""[..])).collect();
         self.fill_pairs(pairs);
     }
 
-    /// Adds different members to an empty sorted set.
+    /// Adds distinct members to an empty sorted set.
     pub(crate) fn fill_scored(&mut self, members: &[(Vec<u8>, f64)]) {
-        // The second tree needs another order.
+        // Charges for sorting the members again, by hash, for the second tree.
         pay_ns(members.len() as u64 * SORTED_KEY_NS);
         let pair =
             |(member, score): &(Vec<u8>, f64)| ([&score_to_bytes(*score), &member[..]].concat(), &b""[..]);
@@ -43,7 +52,8 @@ impl Collection {
         *self = filled.expect("the items are different");
     }
 
-    /// Removes the members at these places from a sorted set.
+    /// Removes the members at these places from a sorted set, one by one or by rebuilding the set, whichever
+    /// costs less.
     pub(crate) fn remove_places(&mut self, places: Range<usize>) {
         assert!(self.kind == Kind::SortedSet, "only a sorted set has an order of its own");
         let (removed, all) = (places.len() as u64, self.len() as u64);

@@ -1,10 +1,10 @@
-//! Numbers and times as text, with two characters in each byte.
+//! Compact texts: numbers and times are stored with two characters in each byte.
 
 use std::borrow::Cow;
 
 use crate::tree::{put_length, take_length};
 
-/// The characters that can share a byte. Part of the replicated state, so they must never change.
+/// The characters that can share a byte. Part of the replicated state, so the list must never change.
 const CHARACTERS: &[u8; 16] = b"0123456789.-:+TZ";
 
 /// The place of each byte in [`CHARACTERS`], or [`OTHER`].
@@ -23,7 +23,8 @@ fn code(character: u8) -> u8 {
     CODES[usize::from(character)]
 }
 
-/// Writes twice the length of a text, plus 1 if it is compact, and then the text.
+/// Writes a head, and then the text. The head is the length of the text times 2, plus 1 if the text is
+/// compact.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     let is_compact = text.len() > 1 && text.iter().all(|character| code(*character) != OTHER);
     put_length(out, text.len() << 1 | usize::from(is_compact));
@@ -49,10 +50,10 @@ const PAIRS: [[u8; 2]; 256] = {
     pairs
 };
 
-/// What [`put_text`] has written.
+/// A text as [`put_text`] has written it.
 #[derive(Clone, Copy)]
 pub(super) struct Text<'a> {
-    /// Of the text itself.
+    /// The length of the decoded text.
     pub(super) length: usize,
     is_compact: bool,
     bytes: &'a [u8],

@@ -1,17 +1,18 @@
-//! Fields of hashes that expire. Their deadlines are in the second tree of the hash, which exists only if there are any:
+//! Hash fields with a TTL. Their deadlines are in the second tree of the hash, which exists only while a
+//! field has a deadline. An empty key comes first, and marks the start of this tree in a snapshot.
 //!
 //! | key | value |
 //! |---|---|
-//! | | |
-//! | `f`, field | deadline in ms (8) |
-//! | `t`, deadline (8), field | |
+//! | (empty) | |
+//! | `f`, field | deadline in ms (8 bytes) |
+//! | `t`, deadline (8 bytes), field | |
 
 use super::{Collection, Kind, REMOVED_PART, digest_of, with_hash};
 use crate::costs::{KEPT_FIELD_NS, REMOVED_FIELD_NS};
 use crate::data_budget::pay_ns;
 use crate::tree::{Pairs, Tree};
 
-/// The deadlines of fields are lower, as in Redis.
+/// Every deadline of a field is below this value, as in Redis.
 pub(crate) const DEADLINE_MS_MAX: u64 = 1 << 46;
 
 const BY_FIELD: u8 = b'f';
@@ -96,7 +97,7 @@ impl Collection {
             }
             return;
         }
-        // Building both trees again is faster.
+        // Many fields have expired, so rebuilding both trees is faster than removing each field.
         pay_ns(count as u64 * REMOVED_FIELD_NS + self.len() as u64 * KEPT_FIELD_NS);
         let mut deadlines = std::mem::take(&mut self.more).unwrap_or_default();
         let times = deadlines.between(first..first + count).map(|(key, _)| key.to_vec());
@@ -112,7 +113,7 @@ impl Collection {
         }
     }
 
-    /// The tree without these keys, which no longer count for the digest.
+    /// Returns a copy of the tree without these keys, and subtracts the removed pairs from the digest.
     fn without(&mut self, tree: &Tree, removed: &mut [Vec<u8>]) -> Tree {
         removed.sort_unstable();
         let mut removed = removed.iter().peekable();
@@ -136,7 +137,7 @@ impl Collection {
                     let deadline_ms = value.try_into().ok().map(u64::from_be_bytes)?;
                     self.set_deadline(field, Some(deadline_ms));
                 }
-                // These follow from the others.
+                // The empty key and the keys by time are derived from the keys by field.
                 None | Some((&BY_TIME, _)) => {}
                 Some(_) => return None,
             }

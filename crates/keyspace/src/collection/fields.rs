@@ -1,5 +1,8 @@
-//! Changes of a packed hash that do not open it. Opening computes the hash of each field, which would double the time of an `HSET`. Results
-//! and prices are those of [`Collection::set`](super::Collection::set) and [`Collection::remove`](super::Collection::remove).
+//! Changes a packed hash directly in its block, without unpacking it. Unpacking computes the hash of each
+//! field, which would double the time of an `HSET`.
+//!
+//! Results and costs must equal those of [`Collection::set`](super::Collection::set) and
+//! [`Collection::remove`](super::Collection::remove).
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -20,7 +23,8 @@ struct Fields<'a> {
 }
 
 impl Packed<'_> {
-    /// The block of a hash after these fields have got these values, and how many are new. `None` if it could become too large.
+    /// Sets these fields. Returns the resulting block, and how many fields were added. `None` if the hash
+    /// could become too large to stay packed.
     pub(crate) fn with_fields(self, seed: u64, pairs: &Args<'_>) -> Option<(Vec<u8>, usize)> {
         let pairs = pairs.as_chunks().0;
         let added: usize =
@@ -31,7 +35,8 @@ impl Packed<'_> {
         Some((fields.block.into_owned(), count))
     }
 
-    /// The block of a hash without these fields, and how many it had. `None` if it could become empty.
+    /// Removes these fields. Returns the resulting block, and how many of the fields existed. `None` if the
+    /// hash could become empty.
     pub(crate) fn without_fields(self, seed: u64, names: &Args<'_>) -> Option<(Vec<u8>, usize)> {
         (names.len() < self.len()).then_some(())?;
         let mut fields = Fields { block: Cow::Borrowed(self.block), seed };
@@ -54,7 +59,7 @@ impl Fields<'_> {
         self.places().find(|((other, _), _)| *other == field).map(|((_, value), place)| (value, place))
     }
 
-    /// The byte at which a new field belongs. `key` is the field after its hash.
+    /// The offset in the block at which a new field belongs. `key` is the field preceded by its hash.
     fn start_of_new(&self, key: &[u8]) -> usize {
         let hasher = Hasher::new(self.seed);
         let starts: SmallVec<[_; ITEMS_MAX]> =
@@ -92,7 +97,8 @@ impl Fields<'_> {
         true
     }
 
-    /// The block in which the field at this place has another value, or none.
+    /// A copy of the block in which the field at `place` has the value `new`, or is removed if `new` is
+    /// `None`.
     fn changed(&self, place: Range<usize>, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<u8> {
         let before = Packed { kind: Kind::Hash, block: &self.block };
         let bytes = |value: Option<&[u8]>| value.map_or(0, |value| pair_bytes(key.len(), value.len()));

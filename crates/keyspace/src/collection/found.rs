@@ -1,4 +1,4 @@
-//! A collection that a command reads.
+//! Read access to a collection, whether it is packed or not.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -8,7 +8,8 @@ use super::{Collection, HASH_BYTES, Kind, Names, Packed};
 use crate::costs::{FOUND_NS, pay_for};
 use crate::data_budget::pay_ns;
 
-/// A collection that may be packed. The methods that stand here read the block. Those of [`Collection`] open it first.
+/// A collection that a command has found, and that may be packed. The methods of this type read the packed
+/// block directly. The methods of [`Collection`], reached through `Deref`, open (unpack) the block first.
 pub(crate) enum Found<'a> {
     Open(Cow<'a, Collection>),
     Packed { packed: Packed<'a>, seed: u64, opened: OnceCell<Collection> },
@@ -33,7 +34,8 @@ impl<'a> Found<'a> {
         Self::Packed { packed, seed, opened: OnceCell::new() }
     }
 
-    /// For commands that opened a packed collection when their prices were fixed, and now read its block.
+    /// Charges for opening a packed collection. Some commands read the block directly, but opened it when
+    /// their costs were fixed, and those costs must not change.
     pub(crate) fn pay_to_open(&self) {
         if let Self::Packed { packed, .. } = self {
             pay_ns(packed.opening_ns());
@@ -51,7 +53,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Their bytes, like [`Collection::bytes_between`].
+    /// The bytes of all fields and values, like [`Collection::bytes_between`].
     pub(crate) fn field_bytes(&self) -> usize {
         self.fields().map(|(field, value)| HASH_BYTES + field.len() + value.len()).sum()
     }

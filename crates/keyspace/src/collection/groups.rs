@@ -1,4 +1,5 @@
-//! Groups of consumers of a stream, and the entries that they have not confirmed, in the second tree of the stream:
+//! The consumer groups of a stream, and their pending entries (delivered, but not acknowledged). They are
+//! stored in the second tree of the stream:
 //!
 //! | key | value |
 //! |---|---|
@@ -17,17 +18,17 @@ const GROUP: u8 = b'g';
 const NUMBER: u8 = b'n';
 const PENDING: u8 = b'p';
 
-/// A group of consumers. Each entry is delivered to one of them.
+/// A consumer group. Each entry of the stream is delivered to one of its consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     number: u32,
     /// The last entry that was delivered.
     pub last: Id,
-    /// How many entries were before it, with itself, if this is known.
+    /// How many entries the stream has had up to and including `last`, if this is known.
     pub read: Option<u64>,
     /// How many consumers were created.
     created: u32,
-    /// Entries that were delivered, but not confirmed.
+    /// How many entries were delivered, but not acknowledged.
     pub pending: u64,
 }
 
@@ -35,25 +36,25 @@ pub struct Group {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumer {
     number: u32,
-    /// When it last asked for entries.
+    /// When the consumer last asked for entries.
     pub seen_ms: u64,
-    /// When it last got some.
+    /// When the consumer last received entries.
     pub active_ms: Option<u64>,
-    /// Entries that it has not confirmed.
+    /// How many entries the consumer has not acknowledged.
     pub pending: u64,
 }
 
-/// An entry that was delivered, but not confirmed.
+/// An entry that was delivered, but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     consumer: u32,
-    /// When it was delivered last.
+    /// When the entry was last delivered.
     pub delivered_ms: u64,
-    /// How often.
+    /// How many times the entry was delivered.
     pub times: u64,
 }
 
-/// Numbers that can be unknown are stored plus 1.
+/// Encodes an optional number: 0 if it is unknown, and otherwise the number plus 1.
 fn plus_one(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
@@ -100,7 +101,8 @@ impl Collection {
         self.take(&[&[GROUP], name].concat());
     }
 
-    /// How many entries a group has not got yet, if it can be known. `is_corrected`: as Redis 7.4.2.
+    /// How many entries were not yet delivered to a group, if that can be known. With `is_corrected`, the
+    /// result is that of Redis 7.4.2.
     pub(crate) fn lag(&self, group: &Group, is_corrected: bool) -> Option<i64> {
         let State { added, deleted, .. } = self.state();
         if is_corrected {
@@ -110,16 +112,16 @@ impl Collection {
             }
             let read = group.read.filter(|_| !self.has_deleted_from(group.last));
             let read = read.or_else(|| self.counted_up_to(group.last));
-            // A client can have set the numbers.
+            // The subtraction can wrap, because a client can set both counters.
             return read.map(|read| added.wrapping_sub(read).cast_signed());
         }
         let read = group.read.filter(|_| !self.has_gaps(group.last));
         let read = if added == 0 { Some(0) } else { read.or_else(|| self.entries_up_to(group.last)) };
-        // A client can have set the numbers.
+        // The subtraction can wrap, because a client can set both counters.
         read.map(|read| added.wrapping_sub(read).cast_signed())
     }
 
-    /// An entry is delivered to a group for the first time.
+    /// Updates a group when the entry with this id is delivered to it for the first time.
     pub(crate) fn advance(&self, group: &mut Group, id: Id, is_corrected: bool) {
         if is_corrected {
             let has_first = self.id_at(0).is_some_and(|first| group.last >= first);
@@ -149,7 +151,7 @@ impl Collection {
         Some((value, Consumer { number, seen_ms, active_ms: active_ms.checked_sub(1), pending }))
     }
 
-    /// The consumer that has got this entry, with its name.
+    /// The consumer to which this entry was delivered, with its name.
     pub(crate) fn owner(&self, group: &Group, pending: &Pending) -> Option<(&[u8], Consumer)> {
         self.numbered(group, pending.consumer)
     }
@@ -184,7 +186,7 @@ impl Collection {
         new
     }
 
-    /// Removes a consumer and what it has not confirmed.
+    /// Removes a consumer and its pending entries. Returns how many entries were pending.
     pub(crate) fn remove_consumer(&mut self, group: &mut Group, name: &[u8]) -> u64 {
         let Some(consumer) = self.consumer(group, name) else { return 0 };
         let pending = self.pending(group, Id::default());
@@ -196,7 +198,7 @@ impl Collection {
         own.len() as u64
     }
 
-    // --- entries that are not confirmed ---
+    // --- pending entries ---
 
     pub(crate) fn pending_entry(&self, group: &Group, id: Id) -> Option<Pending> {
         self.known(&of_group(PENDING, group, &id.encode())).map(pending_from)
@@ -238,12 +240,12 @@ impl Collection {
 }
 
 impl Consumer {
-    /// An entry that this consumer gets now.
+    /// The record of a pending entry that is delivered to this consumer.
     pub(crate) fn gets(&self, delivered_ms: u64, times: u64) -> Pending {
         Pending { consumer: self.number, delivered_ms, times }
     }
 
-    /// Whether this entry was delivered to it.
+    /// Whether this entry was delivered to this consumer.
     pub(crate) fn has(&self, pending: &Pending) -> bool {
         pending.consumer == self.number
     }

@@ -1,4 +1,5 @@
-//! Lists: pairs with an empty key, whose digest depends on their order.
+//! Lists. Each element is a pair with an empty key. The digest of a list depends on the order of the
+//! elements.
 
 use std::ops::Range;
 
@@ -6,13 +7,19 @@ use super::{Collection, Kind, digest_of};
 use crate::costs::{CHANGED_ITEM_NS, FOUND_NS, pay_for};
 use crate::tree::Tree;
 
-/// The digest of a list multiplies with this number for each place, so that it depends on the order.
+/// The digest of an element is multiplied by this number once for each element before it, so that the digest
+/// of a list depends on the order.
 const PLACE_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 /// `PLACE_FACTOR * PLACE_FACTOR_INVERSE == 1`.
 const PLACE_FACTOR_INVERSE: u64 = inverse(PLACE_FACTOR);
-/// If more elements than this are removed from the middle of a list, it is built again.
+/// If more elements than this are removed from the middle of a list, the list is rebuilt.
+///
+/// **Part of the log format:** the two ways have different costs.
 const REMOVED_SINGLY_MAX: usize = 8;
-/// Building a list again takes about as long as removing this part of its elements from the ends.
+/// Rebuilding a list takes about as long as removing one in this many of its elements from the ends. Trimming
+/// a stream and removing expired hash fields use this threshold, too.
+///
+/// **Part of the log format:** the two ways have different costs.
 pub(super) const REMOVED_PART: usize = 16;
 
 /// The inverse of an odd number. Each step doubles the number of correct bits.
@@ -68,7 +75,7 @@ impl Collection {
     #[inline]
     fn digest_before(&self, place: usize) -> u64 {
         if place == 0 || place == self.len() {
-            // Nearly all changes are at an end. The price is that of an empty sum below.
+            // Nearly all changes are at an end. The cost equals that of an empty `sum` below.
             pay_for(FOUND_NS, 0);
             return if place == 0 { 0 } else { self.digest };
         }
@@ -129,7 +136,7 @@ impl Collection {
         }
     }
 
-    /// The work of [`Collection::keep`].
+    /// The estimated work of [`Collection::keep`].
     pub(crate) fn work_to_keep(&self, kept: &Range<usize>) -> u64 {
         let work =
             if self.are_few_outside(kept) { (self.len() - kept.len()) * REMOVED_PART } else { kept.len() };

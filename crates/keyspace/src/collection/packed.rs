@@ -1,5 +1,6 @@
-//! Small collections as one block of bytes, in which they need about as much memory as in Redis. A command that changes one opens the
-//! block, and packs it again; only [hashes](super::fields) change without that.
+//! Packed collections: a small collection is stored as one block of bytes, and then needs about as much
+//! memory as in Redis. A command that changes the collection *opens* (unpacks) the block, and packs it again.
+//! Only [hashes](super::fields) can change without being opened.
 //!
 //! | part | bytes |
 //! |---|---|
@@ -8,8 +9,13 @@
 //! | digest | 8 |
 //! | items | |
 //!
-//! The items are the pairs of the collection. Fields stand there without their hashes, which follow from the seed of the cluster. So do the
-//! members of a set that has few, as [`compact`](super::compact) texts. Before each member of a sorted set stands its score.
+//! The items are the pairs of the collection. Fields are stored without their hashes, which follow from the
+//! seed of the cluster. A set or sorted set with few members stores them as [`compact`](super::compact)
+//! texts, also without hashes. Each member of a sorted set is preceded by its score.
+//!
+//! **The limits and the encoding are part of the log format.** The length of a block is accounted memory,
+//! which decides whether a write is refused, and opening a block has a cost. Change them only for a new
+//! format level.
 
 use std::borrow::Cow;
 
@@ -21,16 +27,16 @@ use crate::costs::OPENED_ITEM_NS;
 use crate::database::Hasher;
 use crate::tree::{Pairs, Tree, put, put_length, take_length};
 
-/// A collection with more items or bytes is not packed. These limits and the length of a block are part of the replicated state, because
-/// they count for the memory limit.
+/// A collection with more items or bytes is not packed.
 pub(super) const ITEMS_MAX: usize = 128;
 pub(super) const BYTES_MAX: usize = 2_048;
-/// The lengths of longer members of a sorted set would need different numbers of bytes in its two trees.
+/// A sorted set with a longer member is not packed. The length of such a member would need different numbers
+/// of bytes in the two trees, which `Packed::overhead_bytes` does not allow for.
 const SCORED_BYTES_MAX: usize = 119;
-/// Writing more members as compact texts would take too long.
+/// A set with more members does not store them as compact texts, because encoding would take too long.
 const COMPACT_MAX: usize = 32;
 pub(super) const HEAD_BYTES: usize = 11;
-/// The numbers that a float can hold without gaps.
+/// 2^53: a float can hold every integer up to this value.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// A block that [`Collection::pack`] has written.
@@ -56,7 +62,7 @@ pub(super) fn head(length: usize, bytes: usize, digest: u64) -> [u8; HEAD_BYTES]
     head
 }
 
-/// A whole number needs few bytes. 0 stands before the bytes of any other score.
+/// Writes a score. An integer needs only a few bytes. Any other score is a zero byte followed by its 8 bytes.
 fn put_score(out: &mut Vec<u8>, score: &[u8]) {
     let number = score_from_bytes(score);
     if number.abs() < WHOLE_MAX && number.trunc() == number {
@@ -83,8 +89,8 @@ fn take_score(bytes: &mut &[u8]) -> Option<[u8; SCORE_BYTES]> {
 }
 
 impl Collection {
-    /// The content as a block. `None` if it is too large. This depends only on the content, so it is the same on all
-    /// servers.
+    /// Packs the collection into a block. `None` if the collection is too large, or has a second tree for
+    /// deadlines or stream state. The result depends only on the content, so it is equal on all servers.
     #[inline]
     pub(crate) fn pack(&self) -> Option<Vec<u8>> {
         let (length, bytes) = (self.len(), self.pairs.bytes());
@@ -119,17 +125,18 @@ impl<'a> Packed<'a> {
         usize::from(self.block[0])
     }
 
-    /// See [`Collection::bytes`].
+    /// The value of [`Collection::bytes`] for the opened collection.
     pub(crate) fn bytes(self) -> usize {
         usize::from(u16::from_le_bytes([self.block[1], self.block[2]]))
     }
 
-    /// The length of the block in logs below [`LEVEL_OF_REAL_MEMORY`](crate::LEVEL_OF_REAL_MEMORY), which count the hashes of fields.
+    /// The accounted length of the block at format levels below
+    /// [`LEVEL_OF_REAL_MEMORY`](crate::LEVEL_OF_REAL_MEMORY), which include the hashes of fields.
     pub(crate) fn counted_bytes(self) -> usize {
         if self.kind == Kind::Hash { HEAD_BYTES + self.bytes() } else { self.block.len() }
     }
 
-    /// See [`Collection::overhead_bytes`].
+    /// The value of [`Collection::overhead_bytes`] for the opened collection.
     pub(crate) fn overhead_bytes(self) -> usize {
         // The second tree has a hash and a score for each member, the first one only the score.
         let scores = if self.kind == Kind::SortedSet { self.bytes() + self.len() * HASH_BYTES } else { 0 };
@@ -210,7 +217,8 @@ impl<'a> Packed<'a> {
         Some(())
     }
 
-    /// The score of a member of a sorted set. That of a set means nothing.
+    /// The score of a member, or `None` if there is no such member. For a plain set, the number means
+    /// nothing.
     pub(super) fn score(self, member: &[u8]) -> Option<f64> {
         if self.has_pairs() {
             let name_at = if self.kind == Kind::SortedSet { SCORE_BYTES } else { HASH_BYTES };
@@ -222,7 +230,7 @@ impl<'a> Packed<'a> {
         let mut rest = self.items();
         for _ in 0..self.len() {
             let score = if self.kind == Kind::SortedSet { take_score(&mut rest)? } else { [0; SCORE_BYTES] };
-            // Equal texts are written in the same way.
+            // Equal texts have equal encodings, so the members need not be decoded.
             if rest.starts_with(&wanted) {
                 return Some(score_from_bytes(&score));
             }

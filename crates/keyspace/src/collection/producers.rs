@@ -1,15 +1,17 @@
-//! What producers have sent to a stream, so that an entry that is sent twice is stored once (`XADD … IDMP`).
+//! Idempotent producers (`XADD … IDMP`): a stream remembers the ids that producers have given to their
+//! entries, so that an entry that is sent twice is stored once.
 //!
-//! This is in the second tree of the stream:
+//! The records are in the second tree of the stream:
 //!
 //! | key | value |
 //! |---|---|
-//! | `i`, producer, the id that it gave | number, id of the entry, when |
+//! | `i`, producer, the id that the producer gave | number, id of the entry, time of arrival |
 //! | `m` | [`Producers`] |
-//! | `o`, producer, number (8) | the id that it gave |
-//! | `t`, number (8) | producer |
+//! | `o`, producer, number (8 bytes) | the id that the producer gave |
+//! | `t`, number (8 bytes) | producer |
 //!
-//! The numbers count what all producers have sent. The name of a producer stands after its length.
+//! One sequence of numbers counts the entries of all producers. The name of a producer is preceded by its
+//! length.
 
 use super::streams::{Bytes, decode_numbers, encode_numbers, take_bytes};
 use super::{Collection, Id};
@@ -20,21 +22,22 @@ const PRODUCERS: u8 = b'm';
 const BY_PRODUCER: u8 = b'o';
 const BY_TIME: u8 = b't';
 
-/// Expired ids that each new one removes, at most.
+/// Each new id removes at most this many expired ids. **Part of the log format:** the remaining ids are
+/// replicated state.
 const REMOVED_AT_ONCE: usize = 4;
 
-/// The settings, and some counts.
+/// The settings and counters of a stream for its idempotent producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Producers {
     /// For how long an id is remembered.
     pub(crate) seconds: u64,
-    /// How many ids of each producer.
+    /// How many ids are remembered for each producer.
     pub(crate) ids_max: u64,
     /// How many producers have ids that are remembered.
     pub(crate) tracked: u64,
-    /// How many ids were new, …
+    /// How many entries arrived with an unknown id, and were added.
     pub(crate) added: u64,
-    /// … and how many were not.
+    /// How many entries arrived with a remembered id, and were dropped as duplicates.
     pub(crate) duplicates: u64,
 }
 
@@ -51,7 +54,7 @@ fn of_producer(kind: u8, producer: &[u8], rest: &[u8]) -> Bytes {
 }
 
 impl Collection {
-    /// `None` if no producer has given an id, and no one has changed the settings.
+    /// The settings and counters. `None` if no producer has given an id, and the settings were never changed.
     pub(crate) fn producers(&self) -> Option<Producers> {
         let [seconds, ids_max, tracked, added, duplicates] = decode_numbers(self.known(&[PRODUCERS])?);
         Some(Producers { seconds, ids_max, tracked, added, duplicates })
@@ -75,20 +78,20 @@ impl Collection {
         (now_ms < sent_ms + lifetime_ms).then_some(Id { ms, seq })
     }
 
-    /// A producer has sent an entry again.
+    /// Counts an entry that a producer has sent again.
     pub(crate) fn note_duplicate(&mut self) {
         let producers = self.producers().unwrap_or_default();
         self.set_producers(&Producers { duplicates: producers.duplicates + 1, ..producers });
     }
 
-    /// A producer has sent this entry.
+    /// Remembers that a producer has sent the entry `id` under its own id `given`.
     pub(crate) fn remember(&mut self, producer: &[u8], given: &[u8], id: Id, now_ms: u64) {
         for _ in 0..REMOVED_AT_ONCE {
             if !self.forget_expired(now_ms) {
                 break;
             }
         }
-        // It can have expired.
+        // An expired record with this id may still exist.
         self.forget(producer, given);
         let settings = self.producers().unwrap_or_default();
         let own = self.places_of(&of_producer(BY_PRODUCER, producer, &[]));
@@ -106,7 +109,7 @@ impl Collection {
         self.put(&[&[BY_TIME], &number.to_be_bytes()[..]].concat(), producer);
     }
 
-    /// Forgets the oldest id if its time has passed. Returns whether it has.
+    /// Forgets the oldest id if it has expired. Returns whether an id was forgotten.
     fn forget_expired(&mut self, now_ms: u64) -> bool {
         let oldest = self.more().get(self.places_of(&[BY_TIME]).start).filter(|(key, _)| key[0] == BY_TIME);
         let Some((key, producer)) = oldest else { return false };
@@ -133,7 +136,8 @@ impl Collection {
         }
     }
 
-    /// Changes for how long ids are remembered, and how many. This forgets all of them, unless the settings are the same.
+    /// Changes for how long ids are remembered, and how many. If a setting changes, all remembered ids are
+    /// forgotten.
     pub(crate) fn configure_producers(&mut self, seconds: Option<u64>, ids_max: Option<u64>) {
         let old = self.producers().unwrap_or_default();
         let mut new = old;

@@ -10,8 +10,12 @@
 //! | `c`, `g`, `n`, `p` | see [`groups`](super::groups) |
 //! | `i`, `m`, `o`, `t` | see [`producers`](super::producers) |
 //!
-//! Entries with the same names of fields contain only the number of these names, and the time in their ids counts from
-//! [`State::origin_ms`], so that it is short. Texts are [`compact`](super::compact).
+//! A *shape* is a list of field names that the stream stores once. An entry with these field names contains
+//! only the number of the shape. The time in the id of an entry is stored relative to [`State::origin_ms`],
+//! so that it is short. Texts are [`compact`](super::compact).
+//!
+//! **The encoding and its limits are part of the log format:** the digest, the accounted memory and snapshots
+//! all depend on the encoded bytes.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -24,13 +28,14 @@ use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, FIELD_NS, FOUND_NS, Paid, 
 use crate::data_budget::pay_ns;
 use crate::tree::{Pairs, Tree, put_length, take_length};
 
-/// Lists of field names that a stream remembers. Other entries contain their names.
+/// The most shapes of one stream. An entry without a shape contains its own field names.
 const SHAPES_MAX: usize = 16;
-/// Bytes of such a list.
+/// The most bytes of one shape.
 const SHAPE_BYTES_MAX: usize = 1_000;
-/// In place of a shape: the entry contains its names.
+/// In place of the number of a shape: the entry contains its own field names.
 const NO_SHAPE: u8 = 0;
-/// Each number of a shape has this bit. Without it, the texts were once not compact.
+/// This bit is set in the first byte of every entry. It marks the texts as compact, which an earlier encoding
+/// did not.
 const COMPACT: u8 = 0x80;
 
 const SHAPE: u8 = b's';
@@ -65,7 +70,8 @@ impl Id {
         }
     }
 
-    /// Both numbers, each with its length first. So the bytes have the order of the ids, and most ids need few.
+    /// Encodes both numbers, each preceded by its length. The bytes then sort like the ids, and most ids are
+    /// short.
     pub(super) fn encode(self) -> Bytes {
         let mut bytes = Bytes::new();
         for number in [self.ms, self.seq] {
@@ -107,7 +113,7 @@ pub(crate) struct State {
     pub deleted: Id,
     /// How many groups were created.
     pub(super) groups: u64,
-    /// No entry has an earlier time.
+    /// The times of the entries are stored relative to this time. No entry is earlier.
     pub origin_ms: u64,
 }
 
@@ -155,7 +161,8 @@ impl Collection {
         new
     }
 
-    /// The content of a snapshot: the entries, then the second tree, whose first key is empty.
+    /// Builds a stream from its bytes in a snapshot: the entries, and then the second tree, whose first key
+    /// is empty.
     pub(super) fn load_stream(seed: u64, bytes: &[u8]) -> Option<Self> {
         let mut pairs = Pairs(bytes);
         let mut entries = 0;
@@ -207,17 +214,17 @@ impl Collection {
         more.remove(at);
     }
 
-    /// What the second tree says about this key.
+    /// The value of this key in the second tree.
     pub(super) fn known(&self, key: &[u8]) -> Option<&[u8]> {
         if pay_for(FOUND_NS, key.len()) { self.more().value(key) } else { None }
     }
 
-    /// The pairs of the second tree at these places. Reading one costs something.
+    /// The pairs of the second tree at these places. Each pair that is read is charged.
     pub(super) fn more_between(&self, places: Range<usize>) -> Paid<'_> {
         Paid::new(self.more().between(places))
     }
 
-    /// The places of the keys that begin with this.
+    /// The places of the keys in the second tree that begin with this prefix.
     pub(super) fn places_of(&self, prefix: &[u8]) -> Range<usize> {
         let mut after = Bytes::from_slice(prefix);
         while after.last() == Some(&u8::MAX) {
@@ -252,7 +259,8 @@ impl Collection {
         self.put(b"", &encode_numbers(known));
     }
 
-    /// The next entry has this time. Without other entries, those that follow can count from it.
+    /// Announces the time of the next entry. If the stream has no entries, that time becomes
+    /// [`State::origin_ms`].
     pub(crate) fn begin_at(&mut self, origin_ms: u64) {
         if self.pairs.len() == 0 {
             self.set_state(State { origin_ms, ..self.state() });
@@ -283,7 +291,7 @@ impl Collection {
         self.pairs.get(place).map(|(key, _)| id_from(key, self.state().origin_ms))
     }
 
-    /// Entries with their fields and values in turn.
+    /// The entries at these places, each with its fields and values alternating.
     pub(crate) fn entries(&self, places: Range<usize>) -> impl Iterator<Item = (Id, Vec<Cow<'_, [u8]>>)> {
         let (entries, origin_ms) = (self.between(places), self.state().origin_ms);
         let entries = entries.take_while(|(_, value)| pay_for(FOUND_NS, value.len()));
@@ -307,7 +315,8 @@ impl Collection {
         fields
     }
 
-    /// The number of the names of these fields. `None` if the stream cannot remember them.
+    /// Finds or creates the shape of these fields, and returns its number. `None` if the stream has too many
+    /// shapes, or the names are too long.
     fn shape(&mut self, fields: &[&[u8]]) -> Option<u8> {
         let more = self.more();
         let (Ok(first) | Err(first)) = more.find(&[SHAPE]);
@@ -334,7 +343,7 @@ impl Collection {
         self.set_state(State { last: id, added: state.added + 1, ..state });
     }
 
-    /// The same, but the state, which has this origin, does not change.
+    /// Appends an entry without updating the [`State`]. `origin_ms` must be that of the state.
     pub(crate) fn push_entry(&mut self, id: Id, fields: &[&[u8]], origin_ms: u64) {
         let bytes = fields.iter().map(|field| field.len()).sum();
         if !pay_for(CHANGED_ITEM_NS + fields.len() as u64 * FIELD_NS, bytes) {
@@ -424,7 +433,7 @@ mod tests {
 
     use super::*;
 
-    /// The same content, as a snapshot restores it.
+    /// A copy of the stream, as a snapshot restores it.
     fn reloaded(stream: &Collection) -> Collection {
         let mut bytes = Vec::new();
         while !stream.piece_at(bytes.len()).is_empty() {
@@ -477,7 +486,7 @@ mod tests {
             prop_assert!(loaded.groups().eq(stream.groups()));
         }
 
-        /// Malformed content is refused, or is another stream.
+        /// Damaged content is either refused, or loads as a different stream.
         #[test]
         fn damaged_content_does_not_panic(
             steps in proptest::collection::vec((0..14u8, any::<u8>(), any::<u8>()), 1..60),

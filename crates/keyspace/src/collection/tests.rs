@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The same content, as a snapshot restores it.
+/// A copy of the collection, as a snapshot restores it.
 fn reloaded(collection: &Collection) -> Collection {
     let mut bytes = Vec::new();
     while !collection.piece_at(bytes.len()).is_empty() {
@@ -125,7 +125,7 @@ fn a_scan_returns_all_that_stays() {
     loop {
         let (next, places) = hash.scan(cursor, 10);
         let names: Vec<Vec<u8>> = hash.names(places).map(|(name, _)| name.to_vec()).collect();
-        // As a client that deletes what it has seen.
+        // Like a client that deletes each name that the scan has returned.
         names.iter().for_each(|name| assert!(hash.remove(name)));
         found.extend(names);
         cursor = next;

@@ -27,7 +27,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// An integer at a certain place.
+/// The type and location of an integer inside a string.
 #[derive(Clone, Copy)]
 struct Field {
     is_signed: bool,
@@ -74,7 +74,7 @@ impl Field {
         (self.at + self.bits).div_ceil(8)
     }
 
-    /// The bytes that contain it, as one number, and how many bits follow it there.
+    /// The bytes that contain the field, as one number, and how many bits of that number follow the field.
     fn window(self, value: Option<Record<'_>>) -> (u128, usize) {
         let (start, end) = (self.at / 8, self.end_byte());
         let bytes = value.into_iter().flat_map(|value| value.pieces(start, end)).flatten();
@@ -102,7 +102,7 @@ impl Field {
         if number > self.limits().1 { number - (1 << self.bits) } else { number }
     }
 
-    /// Handles a number that does not fit. `None` = nothing must change.
+    /// Applies the overflow rule to a number. `None` if the number does not fit and the rule is `FAIL`.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i128> {
         let (min, max) = self.limits();
         if (min..=max).contains(&number) {

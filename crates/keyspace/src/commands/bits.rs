@@ -41,14 +41,15 @@ pub(super) static COMMANDS: &[Spec] = &[
         ),
 ];
 
-/// The number of a bit in a value that is not too large.
+/// Parses the offset of a bit. Fails if the bit lies beyond the largest allowed value.
 pub(super) fn offset(argument: &[u8], value_bytes_max: u64) -> Result<usize, CommandError> {
     let offset = integer(argument).ok().and_then(|offset| u64::try_from(offset).ok());
     let offset = offset.filter(|offset| offset / 8 < value_bytes_max).ok_or(ErrorText::BitOffset)?;
     Ok(usize::try_from(offset).map_err(|_| ErrorText::BitOffset)?)
 }
 
-/// The largest value of Redis. Bits behind the end of a value are 0, so they can be read up to here.
+/// The size of the largest value in Redis. Bits after the end of a value are 0, so offsets up to this size
+/// can be read.
 pub(super) const READ_BYTES_MAX: u64 = 512 << 20;
 
 fn byte_at(value: Option<Record<'_>>, place: usize) -> u8 {
@@ -143,7 +144,7 @@ fn bitcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(count as i64))
 }
 
-/// How many bytes of a range have this value before the first other one.
+/// How many bytes at the start of a range are equal to `byte`.
 fn equal_bytes(value: Record<'_>, places: Range<usize>, byte: u8) -> usize {
     let mut count = 0;
     for piece in value.pieces(places.start, places.end) {

@@ -1,4 +1,4 @@
-//! Gives entries that were not confirmed to another consumer: `XCLAIM` and `XAUTOCLAIM`.
+//! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
 
 use super::consumer_groups::{admit_delivery, announce, assign, find_group, idle, no_group, release, seen};
 use super::streams::{id, id_reply, interval, write};
@@ -41,7 +41,7 @@ struct Claim {
 /// The result for one entry.
 enum Claimed {
     Own(Reply),
-    /// It was deleted from the stream, and is no longer pending.
+    /// The entry was deleted from the stream, and is no longer pending.
     Gone,
     No,
 }
@@ -119,7 +119,7 @@ fn unknown_option(context: &Context, option: &[u8]) -> Reply {
     Reply::other_error(format!("ERR Unrecognized XCLAIM option '{}'", shown(context, option)))
 }
 
-/// The entries that the consumer has got, and the deleted ones; or that the group is missing.
+/// The claimed entries and the deleted entries, or the error reply if the group is missing.
 type ClaimResult = Result<[Vec<Reply>; 2], Reply>;
 
 fn claimed(
@@ -181,7 +181,7 @@ fn xautoclaim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let Some((stream, group)) = find_group(&view, args[0], args[1])? else {
         return Ok(no_group(edit.context, args[0], args[1], ""));
     };
-    // Which entries it will take is clear before anything changes.
+    // Chooses all entries to claim before anything changes.
     let (mut ids, mut next, mut taken) = (Vec::new(), Id::default(), 0);
     for (id, pending) in stream.pending(&group, start) {
         if taken >= wanted || ids.len() >= wanted.saturating_mul(EXAMINED_PER_COUNT) {

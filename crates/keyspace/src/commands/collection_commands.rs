@@ -1,4 +1,4 @@
-//! What the commands for hashes, sets and sorted sets have in common.
+//! Helpers that the commands for hashes, sets and sorted sets share.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,7 +15,8 @@ use crate::view::{Context, View};
 
 /// Steps of [`matches`] that one unit of work allows.
 pub(super) const STEPS_PER_WORK: usize = 100;
-/// `COUNT` is only a hint. Nothing else runs meanwhile, so one call looks at this many keys or fields at most.
+/// The most keys or fields that one scan call examines, whatever `COUNT` says, because nothing else runs
+/// meanwhile. **Part of the log format:** a script can write depending on the reply.
 pub(super) const SCANNED_MAX: usize = 10_000;
 
 /// The options of `SCAN` and its relatives.
@@ -26,8 +27,9 @@ pub(super) struct ScanOptions<'a> {
 }
 
 impl<'a> ScanOptions<'a> {
-    /// `own` gets the options that are not common to all: the option and what follows it. It returns how many arguments it has
-    /// used, or 0 if the option is unknown.
+    /// Parses the cursor and the options. `own` parses the options of one particular command: it gets an
+    /// option with all following arguments, and returns how many arguments it has used, or 0 if the option is
+    /// unknown.
     pub(super) fn parse(
         cursor: &[u8],
         mut rest: &'a Args<'a>,
@@ -57,7 +59,8 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// `ZSCAN` returns a sorted set with up to this many members at once, in the order of the scores. Some libraries rely on it.
+/// `ZSCAN` returns a sorted set with up to this many members at once, in the order of the scores. Some client
+/// libraries rely on that.
 const ORDERED_MAX: usize = 128;
 
 /// `HSCAN`, `SSCAN` and `ZSCAN`. `item` adds a name and its value to the reply.
@@ -106,7 +109,7 @@ pub(super) fn scan(
             }
             item(&mut items, name, value);
             if is_short {
-                // The value.
+                // `NOVALUES` drops the value.
                 items.pop();
             }
         }
@@ -114,13 +117,13 @@ pub(super) fn scan(
     Ok(Reply::Array(vec![Reply::bytes(next.to_string().as_bytes()), Reply::Array(items)]))
 }
 
-/// How many items a command removes and returns.
+/// Parses the number of items that a command removes and returns.
 pub(super) fn not_negative(count: &[u8]) -> Result<usize, CommandError> {
     let count = integer(count).ok().and_then(|count| usize::try_from(count).ok());
     count.ok_or(ErrorText::NotPositive.into())
 }
 
-/// Divides `numkeys key [key ...]` and what follows.
+/// Splits `numkeys key [key ...] rest` into the keys and the rest.
 pub(super) fn counted_keys<'a>(args: &'a Args<'a>) -> Result<(&'a Args<'a>, &'a Args<'a>), CommandError> {
     let [number, rest @ ..] = args else { return syntax() };
     let number = integer(number).ok().and_then(|number| usize::try_from(number).ok()).unwrap_or(0);
@@ -130,7 +133,8 @@ pub(super) fn counted_keys<'a>(args: &'a Args<'a>) -> Result<(&'a Args<'a>, &'a 
     rest.split_at_checked(number).ok_or(ErrorText::TooManyKeys.into())
 }
 
-/// The names that all these collections have, at most `count_max`. Looks at those of the smallest collection.
+/// The intersection of these collections, with at most `count_max` names. Iterates over the smallest
+/// collection.
 pub(super) fn common<'a>(
     context: &Context,
     collections: &[Option<&'a Collection>],
@@ -163,7 +167,7 @@ pub(super) fn common<'a>(
     Ok(found)
 }
 
-/// Counts the work of reading these parts of a collection.
+/// Adds the work of reading these items to the command's estimate.
 pub(super) fn charge_names(
     context: &Context,
     collection: &Collection,
@@ -173,7 +177,7 @@ pub(super) fn charge_names(
     context.charge_bytes(collection.bytes_between(places))
 }
 
-/// A copy of these bytes as an answer.
+/// A copy of these bytes as a reply.
 pub(super) fn copy(context: &Context, bytes: &[u8]) -> CommandResult {
     context.charge_bytes(bytes.len())?;
     Ok(Reply::bytes(bytes))
@@ -187,7 +191,7 @@ pub(super) fn places(start: i64, last: i64, length: usize) -> Range<usize> {
     if start >= end { 0..0 } else { start as usize..end as usize }
 }
 
-/// `key [count [word]]`: the count, and whether the word is there.
+/// Parses `key [count [word]]`. Returns the count, and whether the word is present.
 pub(super) fn random_options(args: &Args<'_>, word: &str) -> Result<(Option<i64>, bool), CommandError> {
     let [_, count, options @ ..] = args else { return Ok((None, false)) };
     let count = integer(count)?;
@@ -198,7 +202,8 @@ pub(super) fn random_options(args: &Args<'_>, word: &str) -> Result<(Option<i64>
     }
 }
 
-/// Random places below `length`. A positive `count` returns different ones; a negative one may return the same several times.
+/// Random places below `length`. With a positive `count`, the places are distinct. With a negative `count`, a
+/// place can occur several times.
 pub(super) fn random_places(
     context: &Context,
     length: usize,

@@ -12,7 +12,7 @@ use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::{LEVEL_OF_REAL_WORK, View};
 
-/// Sorting a member twice: to find the same one in other sets, and its place among the results.
+/// The cost of sorting a member twice: by name to find it in the other sets, and by score for the result.
 const MAPPED_NS: u64 = 2 * SORTED_KEY_NS;
 
 const KEYS: Keys = Keys::NONE.counted_by(1);
@@ -99,7 +99,7 @@ fn zero_if_nan(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// What follows the keys.
+/// The options after the keys.
 struct Options {
     weights: Vec<f64>,
     aggregate: Aggregate,
@@ -151,7 +151,7 @@ fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Found<'a>>, CommandErr
     })
 }
 
-/// The score that stands behind a member in [`Collection::names`].
+/// The score of a member, from its value in [`Collection::names`].
 fn score_of(set: &Collection, value: &[u8]) -> f64 {
     if set.kind() == Kind::SortedSet { score_from_bytes(value) } else { 1.0 }
 }
@@ -196,12 +196,12 @@ fn combine(
     for (set, weight) in added {
         let Some(set) = set else { continue };
         charge_names(view.context, set, 0..set.len())?;
-        // Of an intersection or a difference, each member is looked up in all other sets.
+        // For an intersection or a difference, each member is looked up in all other sets.
         let lookups = if combination == Combination::Union { 1 } else { sets.len() };
         let count = set.len() as u64;
         view.context.compute(count * MAPPED_NS, count * ITEM_WORK * lookups as u64)?;
         for (member, value) in set.names(0..set.len()) {
-            // Older logs have paid for finding it again.
+            // Lower format levels charge for a second lookup of the member, so they must keep it.
             let is_found = view.context.has_level(LEVEL_OF_REAL_WORK);
             let own = if is_found { score_of(set, value) } else { score(set, member).unwrap_or(1.0) };
             scores.push((member, zero_if_nan(own * weight)));
@@ -240,7 +240,8 @@ fn in_order(mut members: Vec<(Vec<u8>, f64)>) -> Box<Scored> {
     members.into()
 }
 
-/// These members with their scores. Redis adds them up in this order, which matters for infinite ones.
+/// These members with their combined scores. Redis adds the scores of the smallest set first, which matters
+/// for infinite scores.
 fn intersect(members: Vec<&[u8]>, sets: &[Option<&Collection>], options: &Options) -> Box<Scored> {
     let mut sets: Vec<(&Collection, f64)> =
         sets.iter().zip(&options.weights).filter_map(|(set, weight)| Some(((*set)?, *weight))).collect();

@@ -1,4 +1,4 @@
-//! Groups of consumers that share the entries of a stream.
+//! The commands of consumer groups, whose consumers share the entries of a stream.
 
 use super::streams::{Room, count, entries, find, id, id_reply, interval, read, read_options, write};
 use super::{integer, is_word, syntax};
@@ -9,7 +9,7 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
 use crate::view::{Context, View};
 
-/// An entry that is not confirmed takes no more bytes than this.
+/// The most bytes that the record of a pending entry takes.
 const PENDING_BYTES: usize = 64;
 const fn group(
     number: u16,
@@ -76,7 +76,8 @@ pub(super) fn find_group<'a>(
 
 // --- XGROUP ---
 
-/// The id after which the group gets entries, `None` for `$`; the counter; and whether to create the stream.
+/// Parses the arguments of `XGROUP CREATE` and `XGROUP SETID`. Returns the id after which the group gets
+/// entries (`None` for `$`), the value of `ENTRIESREAD`, and whether to create the stream.
 fn position(
     context: &Context,
     args: &Args<'_>,
@@ -191,7 +192,7 @@ pub(super) fn announce(edit: &mut Edit<'_>, key: &[u8], is_new: bool) -> Result<
     if is_new { edit.changes(key, "xgroup-createconsumer") } else { Ok(()) }
 }
 
-/// A consumer asks for entries.
+/// Finds or creates the consumer that asks for entries, and notes the time.
 pub(super) fn seen(stream: &mut Collection, group: &mut Group, name: &[u8], now_ms: u64) -> Consumer {
     match stream.consumer(group, name) {
         Some(mut consumer) => {
@@ -202,7 +203,7 @@ pub(super) fn seen(stream: &mut Collection, group: &mut Group, name: &[u8], now_
     }
 }
 
-/// An entry that was delivered before but no longer exists.
+/// The reply for an entry that was delivered before, but no longer exists.
 fn missing(id: Id) -> Reply {
     Reply::Array(vec![id_reply(id), Reply::NilArray])
 }
@@ -237,7 +238,7 @@ fn xreadgroup(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(if found.is_empty() { Reply::NilArray } else { Reply::Keyed(found) })
 }
 
-/// Entries that the group has not got yet. `None` if there are none.
+/// Delivers entries that the group has not received yet. `None` if there are none.
 fn deliver(
     edit: &mut Edit<'_>,
     key: &[u8],
@@ -264,7 +265,7 @@ fn deliver(
         for id in ids {
             stream.advance(&mut group, id, is_corrected);
             if is_confirmed {
-                // After `XGROUP SETID`, another consumer may have it.
+                // After `XGROUP SETID`, the entry may be pending for another consumer.
                 release(stream, &mut group, Some(&mut consumer), id);
                 assign(stream, &mut group, &mut consumer, id, (now_ms, 1));
             }
@@ -275,7 +276,7 @@ fn deliver(
     Ok(Some(found).filter(|found| !found.is_empty()))
 }
 
-/// What a consumer has got before and not confirmed.
+/// Delivers the pending entries of a consumer again.
 fn deliver_again(
     edit: &mut Edit<'_>,
     key: &[u8],
@@ -346,7 +347,7 @@ pub(super) fn assign(
     consumer.pending += 1;
 }
 
-/// Takes an entry from its consumer, which is perhaps `own`, whose record the caller stores later.
+/// Takes a pending entry from its consumer. If that consumer is `own`, the caller must store `own` later.
 pub(super) fn release(stream: &mut Collection, group: &mut Group, own: Option<&mut Consumer>, id: Id) {
     let Some(pending) = stream.pending_entry(group, id) else { return };
     stream.remove_pending(group, id);
@@ -412,7 +413,7 @@ fn xpending(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Array(found))
 }
 
-/// Milliseconds since then.
+/// Milliseconds since `then_ms`.
 pub(super) fn idle(now_ms: u64, then_ms: u64) -> i64 {
     i64::try_from(now_ms.saturating_sub(then_ms)).unwrap_or(i64::MAX)
 }

@@ -57,7 +57,7 @@ pub(super) fn sum(old: Option<&[u8]>, number: i64, invalid: ErrorText) -> Result
     old.checked_add(number).ok_or(ErrorText::IncrementOverflow.into())
 }
 
-/// The same for decimal numbers.
+/// Adds to a decimal number that is stored as text. `None` counts as 0.
 pub(super) fn decimal_sum(
     context: &Context,
     old: Option<&[u8]>,
@@ -148,7 +148,7 @@ impl Decimal {
     }
 }
 
-/// Without zeros at the end.
+/// Writes the number without trailing zeros.
 impl std::fmt::Display for Decimal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
@@ -162,7 +162,7 @@ impl std::fmt::Display for Decimal {
     }
 }
 
-/// A number of up to 10^38 without places after the point, and with the first 64 bits, as in Redis.
+/// An integer of up to 10^38, rounded to 64 significant bits as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Large(i128);
 
@@ -193,7 +193,7 @@ impl Large {
         Some(Self(if text.starts_with('-') { -value } else { value }).rounded())
     }
 
-    /// The nearest number with 64 bits, or the even one of two.
+    /// Rounds to 64 significant bits. A tie goes to the even number.
     fn rounded(self) -> Self {
         let (size, sign) = (self.0.unsigned_abs(), self.0.signum());
         let dropped = (u128::BITS - size.leading_zeros()).saturating_sub(Self::BITS);

@@ -34,7 +34,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("index1 index2", "Exchanges two databases."),
 ];
 
-/// Both modes are the same: the keys are gone at once, and another thread frees their memory.
+/// `SYNC` and `ASYNC` act alike: the keys are gone at once, and another thread frees their memory.
 fn flush(edit: &mut Edit<'_>, args: &Args<'_>, databases: std::ops::RangeInclusive<u8>) -> CommandResult {
     match args {
         [] => {}
@@ -43,7 +43,7 @@ fn flush(edit: &mut Edit<'_>, args: &Args<'_>, databases: std::ops::RangeInclusi
     }
     databases.clone().try_for_each(|database| edit.check_imported(database))?;
     if databases.start() == databases.end() {
-        // Otherwise, another group's database would seem to be empty now.
+        // Fails if another group has this database. Otherwise the flush would seem to have emptied it.
         edit.view().data()?;
     }
     for database in databases {

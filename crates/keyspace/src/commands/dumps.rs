@@ -1,4 +1,4 @@
-//! Single values in the form of Redis, so that tools can copy them.
+//! `DUMP` and `RESTORE`: single values in the format of Redis, so that tools can copy them.
 
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
@@ -35,7 +35,7 @@ fn dump(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let Some(value) = view.get(args[0])? else { return Ok(Reply::Nil) };
     view.context.charge(value.items() as u64)?;
     view.context.charge_bytes(value.len())?;
-    // The text is copied and has a checksum, before the reply pays for its own copy.
+    // Charges for the copy and the checksum of the payload. The reply charges for its own copy.
     pay_ns(value.len() as u64 / 4);
     Ok(Reply::bytes(&dump::dump(value, view.state()?.seed())))
 }
@@ -88,7 +88,8 @@ fn restore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
-    // The payload can be much longer than the command. So it is read only once, with the data.
+    // The decoded payload can be much longer than the command. So it is decoded only when the command runs on
+    // the data, and not by the check of the arguments.
     let seed = edit.view().state()?.seed();
     edit.context.charge_bytes(payload.len())?;
     if payload.first() != Some(&0) {

@@ -75,7 +75,8 @@ impl Unit {
         units.into_iter().find(|(word, _)| is_word(option, word)).map(|(_, unit)| unit)
     }
 
-    /// The replicated time in milliseconds; `None` if it has more than 63 bits.
+    /// Converts a time in this unit to replicated time in milliseconds. `None` if the result needs more than
+    /// 63 bits.
     pub(super) fn resolve(self, time: i64, now_ms: u64) -> Option<i64> {
         let is_in_seconds = matches!(self, Self::Seconds | Self::UnixSeconds);
         let time_ms = if is_in_seconds { time.checked_mul(1_000)? } else { time };
@@ -108,8 +109,8 @@ pub(super) struct Ttl<'a> {
 }
 
 impl<'a> Ttl<'a> {
-    /// Takes an option and its value from `rest`. `false` if it is not one of these options, or contradicts an
-    /// earlier one. `word` stands for itself.
+    /// Takes an option and its value from `rest`. Returns `false` if the option is not about expiry, or
+    /// contradicts an earlier option. `word` is the option without a value: `KEEPTTL` or `PERSIST`.
     pub(super) fn take(&mut self, option: &[u8], word: &str, rest: &mut &'a Args<'a>) -> bool {
         if is_word(option, word) {
             self.has_word = true;
@@ -127,7 +128,7 @@ impl<'a> Ttl<'a> {
     }
 }
 
-/// When `EXPIRE` takes effect.
+/// The options `NX`, `XX`, `GT` and `LT` of `EXPIRE`.
 #[derive(Default)]
 struct Conditions {
     if_never: bool,
@@ -183,7 +184,7 @@ fn expire(edit: &mut Edit<'_>, args: &Args<'_>, command: u16, unit: Unit) -> Com
     }
     match u64::try_from(due).ok().filter(|due| !edit.is_past(*due)) {
         Some(due) => edit.set_deadline(args[0], due)?,
-        // It has expired already.
+        // The deadline has passed already.
         None => drop(edit.remove(args[0])?),
     }
     Ok(Reply::Integer(1))
@@ -197,7 +198,7 @@ pub(super) fn persist(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(expires.into()))
 }
 
-/// The deadline in milliseconds; a reply if there is none.
+/// The deadline of a key in milliseconds, or the reply for a key that is missing (-2) or has no TTL (-1).
 fn deadline_of(view: &View<'_>, key: &[u8]) -> Result<Result<u64, Reply>, CommandError> {
     Ok(match view.get(key)?.map(|value| value.meta().deadline_ms) {
         None => Err(Reply::Integer(-2)),

@@ -1,4 +1,4 @@
-//! Fields of hashes that expire.
+//! The commands that set, read and remove the TTLs of hash fields, such as `HEXPIRE`.
 
 use super::{integer, is_word};
 use crate::collection::{Collection, DEADLINE_MS_MAX, Kind};
@@ -89,7 +89,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 const MISSING: i64 = -2;
 const NEVER: i64 = -1;
 
-/// What follows `FIELDS` and their number. `not_positive` is the error for a wrong number.
+/// The arguments after `FIELDS numfields`. `not_positive` is the error for an invalid `numfields`.
 pub(super) fn fields_after<'a>(
     args: &'a Args<'a>,
     not_positive: ErrorText,
@@ -117,7 +117,7 @@ fn get(view: &View<'_>, args: &Args<'_>, unit_ms: u64, is_absolute: bool) -> Com
         let Some(hash) = hash.as_ref().filter(|hash| hash.contains(field)) else { return MISSING };
         let Some(deadline_ms) = hash.deadline(field) else { return NEVER };
         let ms = if is_absolute { deadline_ms } else { deadline_ms.saturating_sub(now_ms) };
-        // A rest of a second counts as one.
+        // Rounds up, so a fraction of a second counts as a second.
         ms.div_ceil(unit_ms).cast_signed()
     }))
 }

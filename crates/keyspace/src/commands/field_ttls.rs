@@ -1,4 +1,4 @@
-//! Commands that read, set or delete fields of hashes, and say in the same step when the fields expire.
+//! Commands that read, set or delete hash fields, and change their TTLs in the same step, such as `HSETEX`.
 
 use std::collections::BTreeSet;
 
@@ -47,17 +47,17 @@ pub(super) static COMMANDS: &[Spec] = &[
 /// What happens to the deadlines of the fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldTtl {
-    /// There is no option about it.
+    /// The command has no option about the TTL.
     Default,
     /// `KEEPTTL` or `PERSIST`.
     Word,
-    /// They expire at this time in milliseconds.
+    /// The fields expire at this time in milliseconds.
     Until(u64),
 }
 
-/// What follows the key, in any order.
+/// The arguments after the key, in any order.
 struct Options<'a> {
-    /// For `HSETEX`, each is followed by its value.
+    /// The fields. For `HSETEX`, each field is followed by its value.
     fields: &'a Args<'a>,
     lifetime: FieldTtl,
     /// All fields must exist (`FXX`), or none (`FNX`).
@@ -146,7 +146,7 @@ fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         }
     })?;
     if is_past {
-        // As in Redis, they have existed for a moment.
+        // The deadline has passed. As in Redis, the fields are set first, and then deleted.
         edit.event = "hdel";
         edit.collection(args[0], Kind::Hash, |hash| {
             for field in pairs.iter().step_by(2) {

@@ -1,4 +1,5 @@
-//! Libraries of functions. Their texts are part of the replicated state, as those of scripts are.
+//! The commands for libraries of functions. The texts of libraries are part of the replicated state, like
+//! those of scripts.
 
 use std::sync::Arc;
 
@@ -19,9 +20,9 @@ use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
-/// The work of a library besides its text and what it does.
+/// The fixed work of loading a library, besides compiling and running its text.
 const LIBRARY_WORK: u64 = 100;
-/// Looking at a library, and counting all of them.
+/// The costs of looking at one library, and of counting all libraries.
 const LIBRARY_NS: u64 = 40;
 const STATS_NS: u64 = 8 * ITEM_NS;
 const SYNTAX: &str = "function numkeys [key [key ...]] [arg [arg ...]]";
@@ -109,7 +110,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// Pays for texts that become a part of a reply, with their checksum.
+/// Charges for texts that become part of a reply, including their checksum.
 fn pay_for_texts(context: &Context, bytes: usize) -> Result<(), CommandError> {
     const BYTES_PER_WORK: usize = 25;
     let work = 1 + (bytes / BYTES_PER_WORK) as u64;
@@ -124,13 +125,13 @@ fn other(text: &str) -> CommandResult {
     Ok(Reply::other_error(format!("ERR {text}")))
 }
 
-/// Redis has another error than for scripts if the number of keys is no number.
+/// Splits keys from other arguments. If `numkeys` is not a number, Redis has another error than for scripts.
 fn split_arguments<'a>(context: &Context, args: &'a Args<'a>) -> Result<Given<'a>, CommandError> {
     let is_no_number = |error| error == ErrorText::NotAnInteger.into();
     split(context, args).map_err(|error| if is_no_number(error) { ErrorText::KeyCount.into() } else { error })
 }
 
-/// Reads a library. What it does meanwhile counts as work.
+/// Compiles and runs the text of a library, and charges for that work.
 fn library(context: &Context, text: &[u8]) -> Result<Result<Library, String>, CommandError> {
     let (bytes, limit) = (text.len() as u64, SCRIPT_BYTES_MAX);
     if bytes > limit {

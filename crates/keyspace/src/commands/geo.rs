@@ -1,4 +1,4 @@
-//! Places: sorted sets whose scores are positions on the earth.
+//! The geospatial commands, on sorted sets whose scores encode locations on the earth.
 
 use super::sorted_sets::number;
 use super::zadd::zadd;
@@ -110,10 +110,11 @@ fn degrees(longitude: &[u8], latitude: &[u8]) -> Result<Place, CommandError> {
     Place::new(longitude, latitude).ok_or(wrong)
 }
 
-/// Above this, a text of Redis would show hundreds of digits.
+/// For a larger coordinate, the error text of Redis would show hundreds of digits.
 const SHOWN_DEGREES_MAX: f64 = 1e9;
 
-/// The same error with a short text. A script can make it many times.
+/// Replaces the error about huge coordinates by one with a short text, because a script can cause the error
+/// many times.
 fn shortened(context: &Context, error: CommandError) -> CommandError {
     let CommandError::InvalidPlace { longitude, latitude } = error else { return error };
     let is_short = |bits| f64::from_bits(bits).abs() <= SHOWN_DEGREES_MAX;
@@ -188,12 +189,12 @@ fn of_members(view: &View<'_>, args: &Args<'_>, missing: &Reply, reply: fn(Place
     Ok(Reply::Array(args[1..].iter().map(of_member).collect()))
 }
 
-/// What a command can express.
+/// Which syntax a search command accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Query {
-    /// The center and the area are options.
+    /// The center and the area are given as options, as in `GEOSEARCH`.
     is_search: bool,
-    /// The center is a member, if it is no option.
+    /// The center is the name of a member. Only relevant without `is_search`.
     is_member: bool,
     /// The result can be stored.
     stores: bool,
@@ -223,7 +224,8 @@ struct Options<'a> {
     is_reverse: Option<bool>,
     destination: Option<&'a [u8]>,
     stores_distance: bool,
-    /// See [`Context::is_corrected`](crate::Context::is_corrected).
+    /// Whether the format level has the corrected results, see
+    /// [`Context::is_corrected`](crate::Context::is_corrected).
     is_corrected: bool,
 }
 
@@ -235,7 +237,7 @@ struct Found<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads what follows the key.
+    /// Parses the arguments after the key.
     fn parse(
         set: Option<&Collection>,
         mut rest: &'a Args<'a>,
@@ -274,7 +276,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Reads an option that is no flag. Returns what follows it.
+    /// Parses an option that is not a plain flag. Returns the remaining arguments.
     fn take(
         &mut self,
         set: Option<&Collection>,
@@ -390,7 +392,7 @@ impl<'a> Options<'a> {
         Ok(found)
     }
 
-    /// The score of a member where the result is stored.
+    /// The score that a member gets in the destination key.
     fn score(&self, found: &Found<'_>) -> f64 {
         match self.center {
             _ if !self.stores_distance => found.score,
@@ -413,7 +415,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The options for this sorted set, and what they find. Mistakes are found without the data, too.
+/// Parses the options, and searches the sorted set. Invalid options are detected even without the data.
 fn run<'a, 's>(
     view: &View<'_>,
     (set, rest): (&'s Result<Option<collection::Found<'_>>, CommandError>, &'a Args<'a>),

@@ -90,7 +90,7 @@ fn find<'a>(view: &View<'a>, args: &Args<'_>) -> Result<Option<Found<'a>>, Comma
     view.hash(args[0])
 }
 
-/// Hands out the value of the field that follows the key.
+/// Passes the value of the field `args[1]` in the hash `args[0]` to `then`.
 fn value<R>(
     view: &View<'_>,
     args: &Args<'_>,
@@ -119,7 +119,7 @@ fn set(edit: &mut Edit<'_>, command: u16, args: &Args<'_>) -> Result<usize, Comm
     )
 }
 
-/// Sets the field that follows the key. It keeps its deadline.
+/// Sets the field `args[1]` in the hash `args[0]`. The field keeps its deadline.
 fn set_one(edit: &mut Edit<'_>, args: &Args<'_>, value: &[u8]) -> Result<usize, CommandError> {
     edit.change_opened(
         edit.open(args[0], Kind::Hash)?,
@@ -177,7 +177,7 @@ fn hdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.context.charge(fields.len() as u64 * ITEM_WORK)?;
     let has_any = |hash: Found<'_>| fields.iter().any(|field| hash.contains(field));
     let view = edit.view();
-    // Perhaps they have expired. Logs of all levels count both searches.
+    // The fields may have expired. Every format level charges for both lookups of the key.
     let is_alive = view.hash(args[0])?.inspect(Found::pay_to_open).is_some_and(has_any);
     if !is_alive || !view.collection(args[0], Kind::Hash)?.is_some_and(has_any) {
         return Ok(Reply::Integer(0));

@@ -1,4 +1,4 @@
-//! `HyperLogLog`s: strings that estimate how many different elements they have got.
+//! The `HyperLogLog` commands, on strings that estimate how many distinct elements were added.
 
 use crate::categories::Categories;
 use crate::edit::{Deadline, Edit, ITEM_WORK};
@@ -80,7 +80,7 @@ fn pfadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(changes.into()))
 }
 
-/// Changes single registers.
+/// Adds elements to a dense `HyperLogLog` by changing single registers in place.
 fn add_dense(edit: &mut Edit<'_>, key: &[u8], elements: &Args<'_>) -> CommandResult {
     let mut changes = false;
     for element in elements {

@@ -218,7 +218,8 @@ fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
     Reply::Array(values.into_iter().map(|value| Reply::bytes(value.key())).collect())
 }
 
-/// The keys of a shard that match a pattern, and how many were examined. Counts the work first.
+/// The keys of a key table that match a pattern, and how many keys were examined. Charges for the matching
+/// before doing it.
 fn matching<'a>(
     view: &View<'a>,
     key_table: usize,
@@ -243,8 +244,8 @@ fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(names(found))
 }
 
-/// Returns whole shards, and stops early if that takes long. The cursor is the number of the next shard, so no
-/// server has to remember it, and the scan can continue on another one.
+/// Returns the keys of whole key tables, and stops early if that takes long. The cursor is the number of the
+/// next key table, so no server has to remember the cursor, and the scan can continue on another server.
 fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let mut wanted = None;
     let ScanOptions { cursor, pattern, count } =

@@ -18,9 +18,10 @@ pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1,
         "Returns the longest common subsequence of two values.",
     )];
 
-/// Pairs of characters that one unit of work compares. In older logs, this also limits the table of lengths to 64 MB.
+/// Pairs of characters that one unit of work compares. At lower format levels, this also limits the table of
+/// lengths to 64 MB.
 const CELLS_PER_WORK: u64 = 8;
-/// Comparing a pair, and noting the result.
+/// The cost of comparing one pair of characters, and storing the result.
 const CELL_NS: u64 = 3;
 
 #[derive(Default)]

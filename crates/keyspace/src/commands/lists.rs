@@ -28,12 +28,12 @@ pub(super) enum End {
 }
 
 impl End {
-    /// What subscribers are told if elements are taken from this end, …
+    /// The name of the key event for taking elements from this end.
     fn taken_from(self) -> &'static str {
         if self == Self::Left { "lpop" } else { "rpop" }
     }
 
-    /// … or put there.
+    /// The name of the key event for adding elements to this end.
     fn put_to(self) -> &'static str {
         if self == Self::Left { "lpush" } else { "rpush" }
     }
@@ -297,7 +297,7 @@ fn lrem(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         places.drain(..places.len().saturating_sub(wanted));
     }
     if !places.is_empty() {
-        // The list may be built again.
+        // The list may have to be rebuilt.
         edit.context.charge(list.len() as u64)?;
         edit.collection(args[0], Kind::List, |list| list.remove_elements(&places))?;
     }

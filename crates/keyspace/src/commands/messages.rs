@@ -25,7 +25,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("shardchannel message", "Sends a message to all subscribers of a sharded channel."),
 ];
 
-/// The server knows how many clients receive the message.
+/// Replies with 0 as a placeholder, because only the server knows how many clients receive the message.
 fn publish(edit: &mut Edit<'_>, args: &Args<'_>, route: Route) -> CommandResult {
     if args[0].len() > CHANNEL_BYTES_MAX {
         let (bytes, limit) = (args[0].len() as u64, CHANNEL_BYTES_MAX as u64);

@@ -1,4 +1,4 @@
-//! How keys are stored.
+//! `OBJECT` and `MEMORY USAGE`, which describe how a key is stored.
 
 use quorate_resp::parse_integer;
 
@@ -11,9 +11,9 @@ use crate::view::View;
 
 /// The key after the name of a subcommand.
 const KEY: Keys = Keys::range(2, 2, 1);
-/// Redis stores longer strings in another way.
+/// Redis reports the encoding `embstr` only for strings up to this length.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// Redis stores small collections in another way if nothing in them is longer.
+/// Redis reports the encoding `listpack` for a small collection only if no item is longer than this.
 const SHORT_BYTES_MAX: usize = 64;
 
 pub(super) static COMMANDS: &[Spec] = &[
@@ -53,7 +53,8 @@ fn encoding(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::bytes(name.as_bytes()))
 }
 
-/// With the default settings of Redis 7.4, or those of 7.0 before level 10.
+/// The encoding that Redis 7.4 would report with its default settings. Below format level 10, the encoding is
+/// that of Redis 7.0.
 fn encoding_of(collection: &Collection, is_corrected: bool) -> &'static str {
     let are_short = |size: usize| {
         let mut names = collection.names(0..collection.len());
@@ -80,7 +81,8 @@ fn encoding_of(collection: &Collection, is_corrected: bool) -> &'static str {
     }
 }
 
-/// Redis keeps the elements in one piece of at most 8 KiB, with at least two bytes for each besides its own.
+/// Whether Redis would keep the list in one listpack. A listpack has at most 8 KiB, and at least two bytes of
+/// overhead for each element.
 fn is_packed_list(list: &Collection) -> bool {
     const BYTES_MAX: usize = 8 << 10;
     list.bytes_between(0..list.len()) + 2 * list.len() <= BYTES_MAX

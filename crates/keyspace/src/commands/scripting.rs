@@ -1,4 +1,5 @@
-//! Scripts. A script runs as one command: on all servers, and completely or not at all if it exceeds its budget.
+//! The commands for scripts. A script runs as one command on every server. If the script exceeds its budget,
+//! all of its changes are undone.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use crate::view::{Context, LEVEL_OF_RELEASE, View};
 /// Compiling a byte takes as long as copying this many.
 const COMPILED_COST: usize = 100;
 
-/// From this level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the groups that have not run it.
+/// From this format level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the
+/// groups that have not run it.
 const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
 
 const KEYS: Keys = Keys::NONE.counted_by(2);
@@ -140,7 +142,7 @@ impl View<'_> {
         if bytes > limit {
             return Err(CommandError::ScriptTooLarge { bytes, limit });
         }
-        // The same on all servers, whether or not they have compiled it already.
+        // Every server charges for compiling, even if it has compiled the script already.
         self.context.charge_bytes(COMPILED_COST * text.len())?;
         if !self.context.data_budget().pay(bytes, 0) {
             return Err(ErrorText::TooMuchWork.into());

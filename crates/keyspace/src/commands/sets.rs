@@ -1,4 +1,4 @@
-//! Sets: keys whose values consist of different members.
+//! Sets: keys whose values consist of distinct members.
 
 use super::collection_commands::{charge_names, common, counted_keys, not_negative, random_places, scan};
 use super::{integer, is_word, syntax};
@@ -146,7 +146,8 @@ enum Combination {
     Difference,
 }
 
-/// Hands out the members of a combination of sets, in an order that depends only on them.
+/// Passes the members of a union, intersection or difference to `then`, in an order that depends only on the
+/// sets.
 fn combine<R>(
     view: &View<'_>,
     keys: &[&[u8]],

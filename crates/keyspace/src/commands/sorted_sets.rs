@@ -1,4 +1,4 @@
-//! Sorted sets: keys whose values consist of different members with scores.
+//! Sorted sets: keys whose values consist of distinct members with scores.
 
 use std::ops::Range;
 
@@ -158,7 +158,8 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// In a log of an older level, the text must stay as it was: the reply can be stored in a session.
+/// Formats a score. At a lower format level, the text must stay as it was, because a session can store the
+/// reply.
 fn score_text(context: &Context, score: f64) -> String {
     let size = score.abs();
     match context.is_released() || size < 1e17 && (size >= 1e-5 || score == 0.0) || score.is_infinite() {
@@ -170,7 +171,7 @@ fn score_text(context: &Context, score: f64) -> String {
 /// Members with their scores.
 pub(super) type Scored = [(Vec<u8>, f64)];
 
-/// How a range is meant.
+/// How the limits of a range are interpreted: by rank, by score or by member.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Place,
@@ -255,11 +256,11 @@ fn rank(view: &View<'_>, args: &Args<'_>, command: u16) -> CommandResult {
     })
 }
 
-/// A number as in C, but never NaN.
+/// Parses a floating-point number as C does, but refuses NaN.
 pub(super) fn number(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let number = text.parse::<f64>().ok().filter(|number| !number.is_nan())?;
-    // A number that is too large is no infinity.
+    // A number that overflows is an error, and not infinity.
     (number.is_finite() || !text.contains(|letter: char| letter.is_ascii_digit())).then_some(number)
 }
 
@@ -343,15 +344,16 @@ pub(super) fn zmpop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 
 // --- ranges ---
 
-/// `(` means that the limit itself is not in the range.
+/// Parses one limit of a score range. Also returns whether `(` excludes the limit itself.
 fn score_limit(text: &[u8]) -> Result<(f64, bool), CommandError> {
     let (text, is_open) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
-    // As in C, nothing is 0.
+    // As in C, an empty text is 0.
     let limit = if text.is_empty() { Some(0.0) } else { number(text) };
     Ok((limit.ok_or(ErrorText::ScoreNotAFloat)?, is_open))
 }
 
-/// The place where a range of names begins, or behind its end.
+/// Parses one limit of a range of members. The returned function finds the first place of the range, or with
+/// `is_end` the place after its end.
 fn member_limit(text: &[u8], is_end: bool) -> Result<impl Fn(&Collection) -> usize, CommandError> {
     let valid = match text {
         b"-" | b"+" | [b'[' | b'(', ..] => text.to_vec(),
@@ -376,8 +378,9 @@ fn has_different_scores(set: &Collection) -> bool {
     score_at(0) != score_at(set.len() - 1)
 }
 
-/// A range of names in a set with different scores. As in Redis, it begins with the first member that is not before the range, and
-/// ends before the next one that is behind it. It is empty if the last member is before the range, or the first one behind it.
+/// The places of a range of members, in a set whose scores are not all equal. As in Redis, the result begins
+/// with the first member that is not before the range, and ends before the next member that is after the
+/// range. The result is empty if the last member is before the range, or the first member is after it.
 fn places_by_member(
     context: &Context,
     set: &Collection,

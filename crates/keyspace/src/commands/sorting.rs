@@ -45,15 +45,15 @@ pub(super) static COMMANDS: &[Spec] = &[
 
 /// The work of sorting one element among others, as it is estimated.
 const SORTED_WORK: u64 = 4;
-/// Comparing two elements that are not in the processor's cache.
+/// The cost of comparing two elements that are not in the processor's cache.
 const COMPARED_NS: u64 = 25;
-/// Comparisons for each element until the first ones are found, whatever their order.
+/// Comparisons for each element to select the first elements for `LIMIT`, before those are sorted.
 const SELECTING: u64 = 4;
 
 #[derive(Default)]
 struct Options<'a> {
     by: Option<&'a [u8]>,
-    /// Negative: all.
+    /// The offset and the count of `LIMIT`. A negative count means all.
     limit: Option<(i64, i64)>,
     gets: Vec<&'a [u8]>,
     is_reverse: bool,
@@ -111,7 +111,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// What the command accesses besides its key: all keys that a pattern can stand for, and the one in which it stores the result.
+/// The keys that the command accesses besides its first key: all keys that a pattern can match, and the
+/// destination.
 fn other_keys<'a>(args: &'a Args<'a>) -> Vec<(&'a [u8], Access)> {
     let Ok(options) = Options::parse(args.get(1..).unwrap_or_default(), true) else { return Vec::new() };
     let patterns = options.gets.iter().chain(&options.by).filter_map(|pattern| {
@@ -121,18 +122,19 @@ fn other_keys<'a>(args: &'a Args<'a>) -> Vec<(&'a [u8], Access)> {
     patterns.chain(options.destination.map(|key| (key, Access::WRITE))).collect()
 }
 
-/// Whether it stores its result.
+/// Whether the command stores its result.
 fn stores(args: &Args<'_>) -> bool {
     Options::parse(args.get(1..).unwrap_or_default(), true)
         .map_or(true, |options| options.destination.is_some())
 }
 
-/// What stands for a value: `#` is the element itself, a star becomes the element, and `->` begins a field of a hash.
+/// A pattern of `BY` or `GET`. `#` is the element itself, `*` is replaced by the element, and `->` introduces
+/// a field of a hash.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
     Element,
     Nothing,
-    /// What stands before and after the element in the key, and the field.
+    /// The parts of the key before and after the element, and the field.
     Key([&'a [u8]; 2], Option<&'a [u8]>),
 }
 
@@ -175,7 +177,7 @@ fn resolve<'a>(
     Ok(found)
 }
 
-/// By what an element is sorted.
+/// The value by which an element is sorted.
 enum Weight<'a> {
     Number(f64),
     Text(Option<Cow<'a, [u8]>>),
@@ -217,7 +219,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         paid(pay_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
     }
     let mut elements = elements(&collection);
-    // A set has no order of its own, so a result that lasts is sorted anyway.
+    // A set has no order of its own, so a command in the log sorts it anyway.
     let is_forced = !options.sorts() && collection.kind() == Kind::Set && view.context.is_logged();
     if options.sorts() || is_forced {
         elements = order(view, elements, options, is_forced)?;
@@ -231,7 +233,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
             found.push(Reply::bytes(element));
         }
         for pattern in &gets {
-            // A missing value pays nothing else.
+            // Charges for the item here, because nothing else charges for a missing value.
             paid(pay_ns(ITEM_NS) && pay_bytes(size_of::<Reply>()))?;
             found.push(resolve(view, *pattern, element)?.map_or(Reply::Nil, |value| Reply::bytes(&value)));
         }
@@ -270,7 +272,7 @@ fn order<'a>(
     };
     let end = options.places(weighted.len()).end;
     if end < weighted.len() {
-        // Only the first ones are wanted.
+        // `LIMIT` needs only the first elements in order.
         weighted.select_nth_unstable_by(end, compare);
         weighted.truncate(end);
     }

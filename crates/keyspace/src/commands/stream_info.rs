@@ -1,4 +1,4 @@
-//! What streams and their groups say about themselves: `XINFO`.
+//! `XINFO`, which describes streams, their groups and their consumers.
 
 use super::consumer_groups::{idle, no_group_of_key};
 use super::streams::{entries, find, id_reply, read};

@@ -66,7 +66,7 @@ pub(super) fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a Collect
     Ok(view.of_kind(key, Kind::Stream)?.and_then(Record::unpacked))
 }
 
-/// `ms-seq` or `ms`, which means that `seq` is this.
+/// Parses `ms-seq`, or `ms` alone, which gets `missing_seq` as its second part.
 pub(super) fn id(argument: &[u8], missing_seq: u64) -> Result<Id, CommandError> {
     let number = |digits: &[u8]| {
         let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
@@ -79,7 +79,7 @@ pub(super) fn id(argument: &[u8], missing_seq: u64) -> Result<Id, CommandError> 
     id.ok_or(ErrorText::InvalidStreamId.into())
 }
 
-/// An id that says after which entry to read; `None` if it names the last one.
+/// Parses the id after which a client wants to read. `None` for a symbol such as `$`, the last entry.
 pub(crate) fn known_id(argument: &[u8]) -> Option<Id> {
     id(argument, 0).ok()
 }
@@ -129,12 +129,13 @@ pub(super) fn entries(
     Ok(entries.collect())
 }
 
-/// Entries that a reader without `COUNT` gets at once, from all streams together, …
+/// The most entries that a reader without `COUNT` gets at once, from all streams together. **Part of the log
+/// format**, like the next limit: `XREADGROUP` records which entries it has delivered.
 const ENTRIES_AT_ONCE: usize = 50_000;
-/// … and about how many bytes.
+/// About the most bytes that such a reader gets at once.
 const BYTES_AT_ONCE: usize = 32 << 20;
 
-/// How much one command may still read. The rest comes with the next one.
+/// How much one command may still read. The next command gets the rest.
 pub(super) struct Room {
     entries: usize,
     bytes: usize,
@@ -145,7 +146,7 @@ impl Room {
         Self { entries: ENTRIES_AT_ONCE, bytes: BYTES_AT_ONCE }
     }
 
-    /// The first of these places for which there is room; one of them in any case.
+    /// The first of these places that fit into the remaining room, but at least one place.
     pub(super) fn take(&mut self, stream: &Collection, mut places: Range<usize>) -> Range<usize> {
         if places.is_empty() {
             return places;
@@ -189,7 +190,7 @@ struct TrimOptions<'a> {
     sent: Option<Sent<'a>>,
 }
 
-/// The producer of an entry, and the id that it has given. `None` if the content is the id.
+/// The producer of an entry, and the id that the producer has given. The id is `None` for `IDMPAUTO`.
 type Sent<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<'a> TrimOptions<'a> {
@@ -258,7 +259,7 @@ impl<'a> TrimOptions<'a> {
         }
     }
 
-    /// Counts the work of removing them. An entry that is added meanwhile makes no difference.
+    /// Estimates the work of trimming. An entry that is added meanwhile makes no difference.
     fn charge(&self, context: &Context, stream: &Collection) -> Result<(), CommandError> {
         let removed = self.removed(stream);
         let work = stream.work_to_keep(&(removed..stream.len())) + removed as u64 / REMOVED_PER_WORK;
@@ -303,7 +304,7 @@ fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let [name, fields @ ..] = rest else {
         return Err(CommandError::ArgumentCount { command: 246 });
     };
-    // Mistakes come before the state.
+    // Invalid arguments are reported before the data is read.
     if *name != b"*" {
         let parsed = id(name.strip_suffix(b"-*").unwrap_or(name), 0)?;
         if parsed == Id::default() && !name.ends_with(b"-*") {
@@ -347,7 +348,7 @@ fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(id_reply(id))
 }
 
-/// An id for this content, whatever the order of its fields. All servers have the same secret seed.
+/// The id for `IDMPAUTO`: a hash of the fields in any order. All servers have the same secret seed.
 fn content(edit: &Edit<'_>, fields: &[&[u8]]) -> Vec<u8> {
     let seed = edit.view().state().map_or(0, Keyspace::seed);
     let mut sums = [0u64; 2];

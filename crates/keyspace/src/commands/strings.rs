@@ -162,7 +162,7 @@ fn strlen(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::count(view.string(args[0])?.map_or(0, Record::len)))
 }
 
-/// When a `SET` takes effect.
+/// The condition under which a `SET` takes effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition<'a> {
     Always,
@@ -340,7 +340,7 @@ fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(found);
     }
     match lifetime.deadline(edit, GETEX)? {
-        // As with `EXPIRE`, it has expired already.
+        // The deadline has passed, so the key is deleted, as with `EXPIRE`.
         Some(due) if edit.is_past(due) && edit.context.is_corrected() => drop(edit.remove(args[0])?),
         Some(due) => edit.set_deadline(args[0], due)?,
         None if lifetime.has_word && edit.context.is_corrected() => drop(persist(edit, args)?),

@@ -1,5 +1,5 @@
-//! Commands that wait for an element. The server lets the client wait; here, and so in transactions and sessions, they only take what
-//! is there.
+//! The blocking commands, such as `BLPOP`. The server makes the client wait. The functions in this file never
+//! wait: they take an element if there is one, and so do these commands in transactions and sessions.
 
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};
@@ -25,7 +25,7 @@ const fn members(number: u16, name: &'static str, arity: i32, run: Write) -> Spe
     spec.group("sorted set").since("5.0.0")
 }
 
-/// In scripts, they take what is there.
+/// In scripts, these commands do not wait either.
 pub(super) static COMMANDS: &[Spec] = &[
     list(217, "blpop", -3, |edit, args| pop(edit, args, End::Left))
         .about("key [key ...] timeout", "Removes the first element of a list, or waits for one."),

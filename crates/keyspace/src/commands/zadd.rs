@@ -12,7 +12,8 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
 use crate::view::LEVEL_OF_REAL_WORK;
 
-/// So many members of a new set are sorted, and not inserted one by one.
+/// If a new sorted set gets at least this many members, they are sorted at once instead of inserted one by
+/// one. **Part of the log format:** the two ways have different costs.
 const SORTED_MIN: usize = 1_000;
 
 /// The options of `ZADD`.
@@ -27,7 +28,7 @@ struct AddOptions {
 }
 
 impl AddOptions {
-    /// Returns the scores and members that follow.
+    /// Parses the options. Also returns the scores and members that follow.
     fn parse<'a>(mut rest: &'a Args<'a>) -> Result<(Self, &'a Args<'a>), CommandError> {
         let mut options = Self::default();
         while let [option, after @ ..] = rest {

@@ -40,7 +40,7 @@ thread_local! {
     static CALLS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Looks at all keys as often as there are arguments, counts nothing, and does not look at errors.
+/// A careless read: it looks at keys again and again, estimates no work, and ignores errors.
 fn forgetful_read(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     for _ in 0..20_000_000 {
@@ -53,7 +53,7 @@ fn forgetful_read(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::count(found))
 }
 
-/// Changes keys without an end.
+/// A careless write: it changes millions of keys, and estimates no work.
 fn forgetful_write(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     for number in 0..10_000_000 {
         edit.remove(args[0])?;

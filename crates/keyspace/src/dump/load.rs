@@ -25,14 +25,15 @@ const SORTED_SET_LISTPACK: u8 = 17;
 const LIST_OF_LISTPACKS: u8 = 18;
 const SET_LISTPACK: u8 = 20;
 const NEW_STREAM: u8 = 21;
-/// With the producers of the entries.
+/// A stream with its idempotent producers.
 const PRODUCERS_STREAM: u8 = 26;
-/// With entries that consumers have refused.
+/// A stream with entries that consumers have given back.
 const REFUSALS_STREAM: u8 = 27;
-/// The fields stand before the values, because Redis keeps them once for many hashes. In the first form, the values are packed.
+/// Hashes whose fields precede the values, because Redis keeps one template of fields for many hashes. In the
+/// first encoding, the values are in a listpack.
 const TEMPLATE_HASH_LISTPACK: u8 = 29;
 const TEMPLATE_HASH: u8 = 31;
-/// Only in Valkey.
+/// A hash with field TTLs, as Valkey writes it.
 pub(super) const VALKEY_HASH: u8 = 22;
 const EXPIRING_HASH_LISTPACK: u8 = 25;
 
@@ -45,12 +46,12 @@ pub(crate) enum Content {
     Collection(Box<Collection>),
 }
 
-/// Why it cannot be restored.
+/// Why a payload cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The checksum is wrong, or in an old log, the version is too new.
+    /// The checksum is wrong or, at a lower format level, the version is too new.
     Footer,
-    /// It has a type that is not known here, and this version, which is too new.
+    /// The payload has an unknown type, and this version, which is too new.
     Version(u16),
     /// The content is malformed, or has a type that is not known here.
     Content,
@@ -59,7 +60,7 @@ pub(crate) enum Fault {
 /// The bytes that are still to be read.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// Bytes that compressed texts may still become.
+    /// How many more bytes the compressed texts may expand to.
     room: usize,
 }
 
@@ -101,7 +102,8 @@ impl<'a> Reader<'a> {
         Some(i64::from_le_bytes(bytes) >> (64 - 8 * width))
     }
 
-    /// A length, or `Err` with the kind of a text that has no length.
+    /// Reads a length. For a text that is encoded as a number or compressed, returns `Err` with that
+    /// encoding.
     fn length_or_kind(&mut self) -> Option<Result<u64, u8>> {
         let first = self.byte()?;
         Some(Ok(match first {
@@ -144,7 +146,7 @@ impl<'a> Reader<'a> {
         (0..count).map(|_| self.text()).collect()
     }
 
-    /// An old score: its length and its digits, or one of three numbers without digits.
+    /// Reads a score in the old encoding: its length and its digits, or a single byte for NaN or an infinity.
     fn old_score(&mut self) -> Option<f64> {
         match self.byte()? {
             255 => Some(f64::NEG_INFINITY),
@@ -155,7 +157,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Pays for a text that was packed. `None` if there was not enough.
+/// Charges for decoding a text of this length. `None` if the budget is exhausted.
 pub(super) fn pay_for_text(bytes: usize) -> Option<()> {
     (pay_for(TEXT_NS, bytes) && pay_bytes(TEXT_BYTES + bytes)).then_some(())
 }
@@ -164,16 +166,16 @@ fn score(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
 }
 
-/// Reads what `DUMP` has returned, from Quorate, Redis or Valkey. `is_corrected`: see
+/// Decodes a payload of `DUMP` from Quorate, Redis or Valkey. `is_corrected` is the value of
 /// [`Context::is_corrected`](crate::Context::is_corrected).
 ///
 /// # Errors
-/// If it is malformed.
+/// If the payload is malformed.
 pub(crate) fn load(payload: &[u8], seed: u64, is_corrected: bool) -> Result<Content, Fault> {
     let end = payload.len().checked_sub(FOOTER_BYTES).ok_or(Fault::Footer)?;
     let mut footer = Reader::new(&payload[end..]);
     let (version, sum) = (footer.array().map_or(u16::MAX, u16::from_le_bytes), footer.u64());
-    // Redis omits the checksum if it is told so.
+    // Redis writes 0 if checksums are turned off.
     let is_valid = (version <= VERSION_MAX || is_corrected)
         && sum.is_some_and(|sum| sum == 0 || sum == checksum(&payload[..end + 2]));
     if !is_valid {
@@ -264,7 +266,7 @@ fn content(bytes: &[u8], seed: u64, format: &Format) -> Option<Content> {
     (reader.left() == 0 && !collection.is_empty()).then(|| Content::Collection(Box::new(collection)))
 }
 
-/// A collection in one piece.
+/// Decodes a collection that is one listpack, ziplist, zipmap or intset.
 fn packed(kind: u8, bytes: &[u8], seed: u64) -> Option<Collection> {
     let elements = match kind {
         SET_INTSET => intset(bytes)?,
@@ -288,7 +290,8 @@ fn packed(kind: u8, bytes: &[u8], seed: u64) -> Option<Collection> {
     }
 }
 
-/// A hash whose fields expire. Before the fields stands the first deadline; in one form, the others are relative to it.
+/// Reads a hash with field TTLs. The earliest deadline comes first. In `EXPIRING_HASH`, the other deadlines
+/// are relative to it.
 fn expiring_hash(reader: &mut Reader<'_>, kind: u8, seed: u64) -> Option<Collection> {
     let first_ms = reader.u64()?;
     let (mut names, mut deadlines) = (Vec::new(), Vec::new());
@@ -309,7 +312,7 @@ fn expiring_hash(reader: &mut Reader<'_>, kind: u8, seed: u64) -> Option<Collect
     with_deadlines(seed, &names, deadlines)
 }
 
-/// The same in Valkey: each field with its value and its deadline, or -1.
+/// Reads a hash with field TTLs from Valkey: each field with its value and its deadline, or -1.
 fn valkey_hash(reader: &mut Reader<'_>, seed: u64) -> Option<Collection> {
     let (mut names, mut deadlines) = (Vec::new(), Vec::new());
     for _ in 0..reader.count()? {
@@ -332,7 +335,7 @@ fn template_hash(reader: &mut Reader<'_>, kind: u8, seed: u64) -> Option<Collect
     let values = if kind == TEMPLATE_HASH {
         reader.texts(fields.len())?
     } else {
-        // Before them stands the number of the template.
+        // The first element is the number of the template.
         listpack(&reader.text()?)?.into_iter().skip(1).collect()
     };
     let is_complete = fields.len() == values.len();

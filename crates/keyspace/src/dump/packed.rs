@@ -47,7 +47,7 @@ fn text(number: i64) -> Vec<u8> {
     itoa::Buffer::new().format(number).as_bytes().to_vec()
 }
 
-/// After each element stands its length, which can be read backwards.
+/// How many bytes the trailing length of a listpack element takes. That length lets Redis read backwards.
 fn length_bytes(length: usize) -> usize {
     match length {
         0..128 => 1,
@@ -182,7 +182,7 @@ pub(super) fn intset(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     (0..count).map(|_| pay_for_text(0).and_then(|()| reader.signed(width)).map(text)).collect()
 }
 
-/// Text that was compressed with LZF, whose length is known.
+/// Decompresses LZF. `length` is the length of the result.
 pub(super) fn decompress(mut bytes: &[u8], length: usize) -> Option<Vec<u8>> {
     // Three bytes stand for at most 264.
     if length > bytes.len().saturating_mul(88) {

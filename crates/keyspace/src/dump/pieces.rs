@@ -1,4 +1,5 @@
-//! A value as the commands that build it, for values that are too large for one command.
+//! Turns a `DUMP` payload into commands that build the value piece by piece, for values that are too large
+//! for one command.
 
 use std::borrow::Cow;
 
@@ -14,8 +15,8 @@ const STRING_PIECE_BYTES: usize = 8 << 20;
 /// A command with its arguments.
 type Words = Vec<Vec<u8>>;
 
-/// The commands that create a key from what `DUMP` has returned. They have at most about this many bytes, unless a single
-/// element has more. `None` if the payload is malformed.
+/// The commands that create a key from a payload of `DUMP`. Each command has at most about `bytes_max` bytes,
+/// unless a single element is larger. `None` if the payload is malformed.
 pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Words>> {
     let collection = match load(payload, 0, true).ok()? {
         Content::String(text) => {
@@ -44,7 +45,8 @@ pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Word
     Some(pieces.commands)
 }
 
-/// The commands that add to a key what [`Dialect::Common`](super::Dialect::Common) leaves out. Old servers do not know them.
+/// The commands that add to a key what [`Dialect::Common`](super::Dialect::Common) leaves out. Servers of
+/// older versions do not know these commands.
 pub fn details(key: &[u8], payload: &[u8]) -> Vec<Words> {
     let mut pieces = Pieces { key, bytes_max: 0, commands: Vec::new() };
     match load(payload, 0, true) {
@@ -94,7 +96,7 @@ impl Pieces<'_> {
         }
     }
 
-    /// When the fields of a hash expire.
+    /// Adds the commands that set the deadlines of the fields of a hash.
     fn deadlines(&mut self, hash: &Collection) {
         for (field, _) in hash.names(0..hash.len()) {
             if let Some(deadline_ms) = hash.deadline(field) {
@@ -103,7 +105,7 @@ impl Pieces<'_> {
         }
     }
 
-    /// Which entries a stream has had.
+    /// Adds the command that sets the last id and the counters of a stream.
     fn counts(&mut self, stream: &Collection) {
         let state = stream.state();
         let (last, added, deleted) = (id(state.last), number(&state.added), id(state.deleted));

@@ -1,7 +1,8 @@
-//! Streams in the form of Redis: the entries in listpacks, and then the groups.
+//! Streams in the `DUMP` format of Redis: the entries in listpacks, and then the consumer groups.
 //!
-//! A listpack begins with the number of its entries, that of deleted ones, and the names of the fields of the first entry, after their
-//! number and before a 0. Each entry consists of flags, its id minus that of the listpack, its fields, and the number of these elements.
+//! A listpack begins with the number of its entries, the number of deleted entries, the number of fields of
+//! the first entry, the names of those fields, and a 0. Each entry consists of flags, its id minus the id of
+//! the listpack, its fields, and the number of these elements.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,9 +17,9 @@ use crate::costs::{CHANGED_ITEM_NS, pay_for};
 const IS_DELETED: i64 = 1;
 const HAS_COMMON_NAMES: i64 = 2;
 
-/// A listpack has no more entries, …
+/// The most entries of one listpack.
 const ENTRIES_MAX: usize = 100;
-/// … and gets no further one if it has more bytes.
+/// A listpack with more bytes than this gets no further entry.
 const LISTPACK_BYTES: usize = 4_096;
 
 fn put_id(out: &mut Vec<u8>, id: Id) {
@@ -26,7 +27,7 @@ fn put_id(out: &mut Vec<u8>, id: Id) {
     put_length(out, id.seq);
 }
 
-/// The form with 16 bytes.
+/// An id as 16 bytes.
 fn whole(id: Id) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
 }
@@ -35,7 +36,7 @@ fn names<'a>(fields: &[Cow<'a, [u8]>]) -> Vec<Cow<'a, [u8]>> {
     fields.iter().step_by(2).cloned().collect()
 }
 
-/// The entries from this place on that belong into one listpack, and the next place.
+/// Writes one listpack with the entries from `start` on. Returns the place of the next entry.
 fn put_entries(out: &mut Vec<u8>, stream: &Collection, start: usize) -> usize {
     let entries = stream.entries(start..stream.len().min(start + ENTRIES_MAX));
     let (mut packed, mut count, mut head) = (Listpack::default(), 0, None);
@@ -71,13 +72,13 @@ fn put_entries(out: &mut Vec<u8>, stream: &Collection, start: usize) -> usize {
     start + count
 }
 
-/// Writes a stream, for servers since Redis 7.0 with counts.
+/// Writes a stream. `has_counts` adds the counters that Redis has known since version 7.0.
 pub(super) fn put(out: &mut Vec<u8>, stream: &Collection, has_counts: bool) {
     let (mut packs, mut count, mut place) = (Vec::new(), 0, 0);
     while place < stream.len() {
         let after = put_entries(&mut packs, stream, place);
         if after == place {
-            // The command does too much, so it gets no more entries.
+            // The budget is exhausted, so the iterator returns no more entries.
             break;
         }
         place = after;
@@ -129,7 +130,7 @@ fn whole_id(reader: &mut Reader<'_>) -> Option<Id> {
     Some(Id { ms: (id >> 64) as u64, seq: id as u64 })
 }
 
-/// A number that can still grow, as in Redis.
+/// Reads a counter. As in Redis, it must fit into 63 bits, so that it can still grow.
 fn counter(reader: &mut Reader<'_>) -> Option<u64> {
     reader.length().filter(|number| i64::try_from(*number).is_ok())
 }
@@ -226,7 +227,7 @@ fn load_producers(stream: &mut Collection, reader: &mut Reader<'_>) -> Option<()
         stream.configure_producers(Some(seconds?), Some(ids_max?));
     }
     for ((id, producer), given) in &sent {
-        // Without this, a command that cannot pay any more would go on until the end.
+        // Without this check, a command whose budget is exhausted would continue to the end of the loop.
         pay_for(4 * CHANGED_ITEM_NS, producer.len() + given.len()).then_some(())?;
         // Only ids that were made from the time can have a producer.
         stream.remember(producer, given, *id, id.ms);
@@ -284,8 +285,8 @@ fn load_group(
     pending.is_empty().then_some(())
 }
 
-/// Entries that their consumers have given back. Here, every pending entry has a consumer, so they get one without a name, from which others
-/// can claim them.
+/// Reads the entries that consumers have given back. In Quorate every pending entry has a consumer, so these
+/// entries go to a consumer with an empty name, from which others can claim them.
 fn load_refused(
     stream: &mut Collection,
     group: &mut Group,

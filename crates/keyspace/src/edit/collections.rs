@@ -16,7 +16,7 @@ pub(crate) const ITEM_WORK: u64 = 10;
 /// Bytes that an item of a collection needs besides its own, at most: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;
 
-/// A key that is missing or has this type. The command has paid for opening it.
+/// A key that is missing or has this type. The command was already charged for opening its collection.
 #[derive(Clone, Copy)]
 pub(crate) struct Opened<'k> {
     key: Hashed<'k>,
@@ -24,7 +24,7 @@ pub(crate) struct Opened<'k> {
 }
 
 impl Edit<'_> {
-    /// Checks that a collection may get these fields, values, members or elements, and counts the work.
+    /// Checks that a collection may get these fields, values, members or elements, and estimates the work.
     pub(crate) fn admit(&self, key: &[u8], kind: Kind, added: &Args<'_>) -> Result<(), CommandError> {
         self.admitted(key, kind, added).map(drop)
     }
@@ -37,7 +37,7 @@ impl Edit<'_> {
         added: &Args<'_>,
     ) -> Result<Opened<'k>, CommandError> {
         let (key, found) = self.admitted(key, kind, added)?;
-        // Logs of all levels count two searches.
+        // Every format level charges for two lookups of the key.
         paid(pay_for(KEY_NS, key.bytes.len()))?;
         self.pay_to_open(found).map(|()| Opened { key, kind })
     }
@@ -97,8 +97,9 @@ impl Edit<'_> {
         self.change_opened(self.open(key, kind)?, |_, _| None, edit)
     }
 
-    /// The same for a key that was just opened. If it is packed, `in_block` gets it and the seed first, and can make the new block in
-    /// place of `edit`. Both must have the same result and price, and the block must not be empty.
+    /// Changes a key that [`Edit::open`] has just opened. If the collection is packed, `in_block` gets the
+    /// block and the seed first, and can return the changed block, so that `edit` is not called. Both
+    /// functions must have equal results and costs, and the block must not become empty.
     pub(crate) fn change_opened<R>(
         &mut self,
         Opened { key, kind }: Opened<'_>,

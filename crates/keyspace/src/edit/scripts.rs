@@ -23,7 +23,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Notes that a script was used. This stays if the script is undone.
+    /// Notes that a script was used. The note stays even if the changes of the script are undone.
     pub(crate) fn note_use(&mut self, script: &Script) -> Result<(), CommandError> {
         let state = self.state()?;
         let version = state.version();
@@ -44,7 +44,8 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Changes the libraries of functions. Nothing changes if that returns an error, which becomes the reply.
+    /// Changes the libraries of functions. Nothing changes if `change` returns an error, which becomes the
+    /// reply.
     pub(crate) fn change_libraries(
         &mut self,
         change: impl FnOnce(&mut Scripts) -> Result<(), String>,

@@ -1,4 +1,4 @@
-//! Every command ends well at every limit: it has its normal reply and effect, or an error and no effect.
+//! Wherever the budget runs out, a command has either its normal reply and effect, or an error and no effect.
 
 use super::*;
 use crate::commands;
@@ -7,9 +7,9 @@ use crate::sizes::Sizes;
 use crate::value::mix;
 use crate::{Transaction, Value};
 
-/// The fuse blows at each of the first payments, …
+/// The test exhausts the budget at each of this many first charges.
 const FIRST_PAYMENTS: u64 = 24;
-/// … and at this many later ones.
+/// The test also exhausts the budget at this many later charges.
 const LATER_PAYMENTS: u64 = 12;
 
 /// `%` stands for many items, and `%%` for pairs of them.
@@ -237,7 +237,8 @@ fn with_data() -> Keyspace {
     keyspace
 }
 
-/// The same command alone, in a transaction and in a script, and `RESTORE` of what it may have dumped.
+/// One command in all its forms: alone, in a transaction and in a script, and `RESTORE` of what it may have
+/// dumped.
 fn forms(line: &str) -> Vec<Command> {
     let call = call(line);
     let commands = vec![self::call("incr n"), call.clone(), self::call("rpush l x")];
@@ -267,7 +268,7 @@ fn restores(keyspace: &Keyspace) -> Vec<Command> {
     dumped.collect()
 }
 
-/// All keys, and whether everything that is counted about them is right.
+/// All keys. Also checks that the sums kept about the keys are right.
 fn content(keyspace: &Keyspace) -> Vec<(u8, Vec<u8>, u64)> {
     let mut all = Vec::new();
     for (number, database) in (0..).zip(keyspace.databases()) {
@@ -318,7 +319,7 @@ fn a_command_ends_well_wherever_its_fuse_blows() {
         PAID.with(|paid| paid.payments[0].set(0));
         let normal = run(&mut after, &command, &context());
         content(&after);
-        // Those after a change that cannot be undone do not count.
+        // Charges after a change that cannot be undone are not counted.
         let payments = PAID.with(|paid| paid.payments[0].replace(0));
         let later = (0..LATER_PAYMENTS).map(|place| mix(number << 32 | place) % payments.max(1));
         for place in (0..payments.min(FIRST_PAYMENTS)).chain(later.filter(|place| *place >= FIRST_PAYMENTS)) {
@@ -328,7 +329,7 @@ fn a_command_ends_well_wherever_its_fuse_blows() {
     }
 }
 
-/// Otherwise a command could be refused on some servers only.
+/// If costs depended on clients or on history, a command could be refused on some servers only.
 #[test]
 fn clients_and_the_past_do_not_change_what_a_command_pays() {
     let before = with_data();
