@@ -1,5 +1,14 @@
-//! An archive: everything that has happened in a cluster, as snapshots and parts of the log. The state of any moment can be built
-//! from it, without the cluster.
+//! An archive: snapshots of a cluster, and its whole log in files called parts. The state at any point in
+//! time can be built from the archive, without the cluster.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `name`, `part` | the names of the files, and the format of a part |
+//! | `keeper` | the archiver, which writes the archive |
+//! | `log_reader`, `spool` | read the log from the servers, and buffer it on the local disk |
+//! | `filter` | runs the command that encrypts or decrypts |
+//! | [`replay`] | builds the state at a point in time |
+//! | `ttls` | extends the TTLs of a restored state |
 
 mod filter;
 mod keeper;
@@ -31,12 +40,12 @@ use spool::Spool;
 /// An archive to read.
 pub struct Archive {
     place: Place,
-    /// What decrypts its files.
+    /// The command that decrypts the files.
     decrypt: Option<Filter>,
 }
 
 impl Archive {
-    /// Looks for an archive in a folder or a bucket. `decrypt` is the program that decrypts its files.
+    /// Opens an archive in a directory or a bucket. `decrypt` is the command that decrypts its files.
     pub fn open(place: &str, decrypt: Option<&String>) -> anyhow::Result<Self> {
         Ok(Self { place: open_place(place)?, decrypt: decrypt.cloned().map(Filter) })
     }
@@ -77,10 +86,11 @@ fn open_place(text: &str) -> anyhow::Result<Place> {
     Place::open(text)
 }
 
-/// Whether there is no file of an archive. A bucket cannot be replaced by an empty one without notice.
+/// Whether the directory has no file of an archive, as when its disk is not mounted. Always false for a
+/// bucket, which cannot silently become empty in that way.
 fn has_lost_all(place: &Place) -> anyhow::Result<bool> {
     let Place::Folder(folder) = place else { return Ok(false) };
-    // An archive can have hundreds of thousands of files, so the first one ends this.
+    // An archive can have hundreds of thousands of files, so stop at the first.
     for name in names_in(folder).with_context(|| place.to_string())? {
         let name = name.with_context(|| place.to_string())?;
         if LogName::parse(&name).is_some() || SnapshotName::parse(&name).is_some() {
@@ -90,9 +100,9 @@ fn has_lost_all(place: &Place) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Whether this is the folder of an archive.
+/// Whether this directory or bucket contains an archive.
 pub fn is_archive(text: &str) -> bool {
-    // The name of a backup in a bucket needs no request.
+    // A name that ends like a backup is no archive. This saves a request to a bucket.
     if text.ends_with(".snap") {
         return false;
     }
@@ -100,12 +110,13 @@ pub fn is_archive(text: &str) -> bool {
     contents.is_ok_and(|contents| !contents.is_empty())
 }
 
-/// The end of the archive in this folder, in seconds since 1970. `None` if it has no part of the log. Reads only the names of its files.
+/// The end of the archive in this directory, in seconds since 1970. `None` if the archive has no part of the
+/// log. Reads only the names of the files.
 pub(crate) fn end_s(text: &str) -> anyhow::Result<Option<i64>> {
     Ok(Contents::of(&open_place(text)?)?.logs.iter().map(|log| log.until_s).max())
 }
 
-/// Follows the cluster until this process is stopped.
+/// Runs the archiver until this process is stopped.
 pub(super) fn keep(
     target: &Target,
     to: &str,
@@ -116,7 +127,7 @@ pub(super) fn keep(
     log_output::write_aside();
     let spool = Spool::open(spool, to)?;
     let place = match open_place(to) {
-        // It was there, and will be again.
+        // The spool shows that the directory existed, so expect it to come back.
         Err(_) if !Location::is_meant(to) && spool.latest()?.is_some() => Place::Folder(to.into()),
         place => place?,
     };
@@ -136,14 +147,16 @@ pub(super) fn keep(
     keeper.run()
 }
 
-/// Deletes what is older than this, except for what is needed to restore a later moment. `now_ms` is the replicated time, or 0: the clock of
-/// this machine may be wrong.
+/// Deletes the files that are older than `keep`, except those needed to restore a later point in time.
+/// `now_ms` is the replicated time, or 0 if unknown. The clock of this machine is not used, because it may be
+/// wrong.
 fn prune(place: &Place, keep: Duration, now_ms: u64) -> anyhow::Result<()> {
     let Contents { snapshots, logs } = Contents::of(place)?;
     let newest_s = logs.iter().map(|log| log.until_s).max().unwrap_or_default();
     let now_s = newest_s.max(time_of(now_ms).as_second());
     let oldest_s = now_s.saturating_sub(i64::try_from(keep.as_secs())?);
-    // A wrong clock may have named the snapshot, but it is newer than the log before it.
+    // The time in a snapshot's name may come from a wrong clock. The snapshot is at least as new as the log
+    // before it.
     let taken_s = |snapshot: &SnapshotName| {
         let before = logs.iter().filter(|log| log.last < snapshot.index).map(|log| log.until_s);
         before.max().unwrap_or_default().max(snapshot.taken_s)
@@ -153,11 +166,11 @@ fn prune(place: &Place, keep: Duration, now_ms: u64) -> anyhow::Result<()> {
     };
     let old_logs = logs.iter().filter(|log| log.last <= first.index).map(|log| &log.name);
     let old_snapshots = snapshots.iter().filter(|snapshot| snapshot.index < first.index).map(|old| &old.name);
-    // Snapshots before their logs, so that what is left can be read if this is interrupted.
+    // Delete snapshots before their logs, so that the archive stays readable after an interruption.
     old_snapshots.chain(old_logs).try_for_each(|name| place.delete(name))
 }
 
-/// A replicated time, which counts milliseconds since 1970.
+/// Converts a replicated time, in milliseconds since 1970.
 pub fn time_of(ms: u64) -> Timestamp {
     i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX)
 }
@@ -177,7 +190,8 @@ mod tests {
         Timestamp::from_second((20_000 + number) * DAY.as_secs() as i64).unwrap()
     }
 
-    /// A month in the life of a cluster, with a snapshot and a part of the log a day. The clock that named the snapshots is ahead by some days.
+    /// An archive of one month, with one snapshot and one part of the log a day. The clock that named the
+    /// snapshots is `ahead` by some days.
     fn month(ahead: i64) -> (TempDir, Place) {
         let folder = TempDir::new().unwrap();
         for number in 10..40 {

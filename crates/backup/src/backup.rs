@@ -30,45 +30,51 @@ use output::{Output, Received};
 
 /// Bytes to ask for at once: the most that a server sends.
 const PIECE_BYTES: usize = 1 << 20;
-/// If the server that sends the backup is away for longer, another one starts from the beginning.
+/// If the server that sends the backup is unreachable for longer than this, the download restarts from
+/// another server.
 const SWITCH_AFTER: Duration = Duration::from_secs(2);
 
-/// `backup`.
+/// The arguments of `quorate backup`.
 #[derive(Args, Clone, Debug)]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long the backup may make no progress")))]
 pub struct BackupArgs {
-    /// The file to write, or `-` for standard output. An existing file is replaced once the backup is
-    /// complete
+    /// The backup file to write, or `-` for standard output. An existing file is replaced only once the
+    /// backup is complete
     #[arg(long, value_name = "FILE", required_unless_present_any = ["to", "forget_archive"], conflicts_with = "to")]
     out: Option<String>,
-    /// The folder for a new backup with the time in its name: a path, or `s3://BUCKET/FOLDER`
+    /// The directory for the backup, which gets the current time in its name: a path, or
+    /// `s3://BUCKET/FOLDER`. With --continuous, the directory of the archive
     #[arg(long, value_name = "DIR")]
     to: Option<String>,
-    /// Runs on, and keeps everything that happens: `quorate restore --at` can then go back to any second
+    /// Keeps running, and archives every write for point-in-time recovery: `quorate restore --at` can then
+    /// restore the state of any chosen second
     #[arg(long, requires = "to")]
     continuous: bool,
-    /// Afterwards, deletes older backups in this folder, so that N are left. With --continuous, the time for which every second is
-    /// kept, such as 30d
+    /// After the backup, deletes older backups in the directory of --to, so that N are left. With
+    /// --continuous: how far back point-in-time recovery must reach, such as 30d
     #[arg(long, value_name = "N", requires = "to", value_parser = parse_keep)]
     keep: Option<Keep>,
-    /// With --continuous, the command that encrypts everything, such as "age --recipient age1…". It reads standard input, and writes standard
-    /// output
+    /// With --continuous: the command that encrypts the archive, such as "age --recipient age1…". The command
+    /// must read standard input and write standard output
     #[arg(long, value_name = "COMMAND", requires = "continuous")]
     encrypt: Option<String>,
-    /// With --continuous, the folder for files that cannot be stored yet. By default, that for temporary files
+    /// With --continuous: the directory that buffers files until they are stored in the archive [default: the
+    /// directory for temporary files]
     #[arg(long, value_name = "DIR", requires = "continuous")]
     spool: Option<PathBuf>,
-    /// With --continuous, how large these files can become together
+    /// With --continuous: the maximum total size of the buffered log files. Beyond this size, reading the log
+    /// pauses
     #[arg(long, value_name = "SIZE", requires = "continuous", default_value = "10GiB", value_parser = parse_bytes)]
     spool_max: u64,
-    /// Takes no backup, but tells the cluster that its archive was ended on purpose, so that `archive-late` is not reported. Deletes no files
+    /// Takes no backup, but tells the cluster that archiving was stopped on purpose, so that the problem
+    /// `archive-late` is not reported. Deletes no files
     #[arg(long, conflicts_with_all = ["out", "to"])]
     forget_archive: bool,
     #[command(flatten)]
     target: Target,
 }
 
-/// What `--keep` says.
+/// The value of `--keep`.
 #[derive(Clone, Copy, Debug)]
 enum Keep {
     Backups(NonZeroUsize),
@@ -86,11 +92,11 @@ fn parse_keep(text: &str) -> Result<Keep, String> {
 
 /// Why a step failed.
 enum Miss {
-    /// The same server can go on from here.
+    /// A temporary failure: the same server can continue.
     Retry(String),
-    /// The data is wrong, or this server will not send it: try another one.
+    /// The data is wrong, or this server will not send it: try another server.
     OtherServer(String),
-    /// No server will send it to this user, or the addresses are those of another group.
+    /// No server will send the data to this user, or the addresses belong to another group.
     Refused(String),
     /// The output cannot be written.
     Output(Failed),
@@ -160,7 +166,7 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
             Err(Failed::not_executed("each group has a file of its own: give --out a file, or add --group"))
         }
         (_, place) => {
-            // The same name in all groups, so that one path restores them.
+            // All groups use one file name, so that one path restores them.
             let name = series::new_name();
             for_each(1..=targets.len() as u8, |group| {
                 let output = match place {
@@ -193,7 +199,8 @@ fn keep_archive(args: &BackupArgs, target: &Target, place: &str) -> Result<(), F
     archive::keep(target, place, (&spool, args.spool_max), time, args.encrypt.clone())
 }
 
-/// Ends as soon as one of them does: otherwise, no supervisor would notice that a group is missing.
+/// Runs an archiver for each group. Ends as soon as one archiver ends, because otherwise no supervisor would
+/// notice that a group is missing.
 fn keep_archives(args: &BackupArgs, targets: &[Target], place: &str) -> Result<(), Failed> {
     let (tell, ended) = channel();
     for (group, target) in (1..).zip(targets.iter().cloned()) {
@@ -207,7 +214,7 @@ fn keep_archives(args: &BackupArgs, targets: &[Target], place: &str) -> Result<(
     ended.recv()?
 }
 
-/// Writes a backup to this file, and says nothing about it.
+/// Writes a backup to this file, without printing a summary.
 pub fn back_up(target: &Target, path: &Path) -> Result<(), Failed> {
     let (output, received) = download(target, Output::open(&path.to_string_lossy())?)?;
     output.finish_file(&received)
@@ -327,16 +334,16 @@ fn fetch<'a>(
         watch.moves();
         watch.progress.at(download.received, download.bytes);
     }
-    // Checked before the output is final: another server can still start from the beginning.
+    // Check before the output is final, while the download can still restart from another server.
     let digest = download.check.finish();
     let digest = digest.map_err(|error| Miss::OtherServer(describe_damage(error).to_string()))?;
-    // If this is lost, the server gives up the backup after a while.
+    // If this command is lost, the server releases the backup after a timeout.
     let _ = connection.call(&["BACKUP", "END", &backup.id], STATUS_WAIT_MAX);
     let Download { position, cluster, bytes, .. } = *download;
     Ok(Received { cluster, position, bytes, digest })
 }
 
-/// The server writes a snapshot first, unless it has one of exactly this state.
+/// Waits until the server has written its snapshot. The server reuses a snapshot of exactly the same state.
 fn wait_for_snapshot(
     connection: &mut ServerConnection,
     id: &str,

@@ -17,7 +17,7 @@ use super::s3::Location;
 /// Bytes to download at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// Opens the file, and checks its header only. One in a bucket is downloaded first.
+/// Opens the file, and checks only its header. A file in a bucket is downloaded first.
 pub fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
     if let Some(place) = path.to_str().filter(|text| Location::is_meant(text)) {
         return download(place);
@@ -32,7 +32,8 @@ pub fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
     Ok(SnapshotFile::open_named(&FileDisk::open_existing(folder)?, name)?)
 }
 
-/// Writes a backup in a folder that is then removed. An open file can be read until this process ends.
+/// Lets `write` create a backup in a temporary directory, which is then removed. The open file stays
+/// readable.
 pub fn temporary(write: impl FnOnce(&Path) -> anyhow::Result<SnapshotFile>) -> anyhow::Result<SnapshotFile> {
     let folder = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
     let advice = || format!("{}; TMPDIR can name another folder", folder.display());
@@ -42,7 +43,7 @@ pub fn temporary(write: impl FnOnce(&Path) -> anyhow::Result<SnapshotFile>) -> a
     file
 }
 
-/// Writes a state to a new file in this folder, as a server writes its snapshots.
+/// Writes a state to a new file in this directory, as a server writes its snapshots.
 pub fn write(machine: &Machine, folder: &Path) -> anyhow::Result<SnapshotFile> {
     let snapshot = machine.snapshot();
     let disk = Arc::new(FileDisk::open(folder)?);
@@ -83,7 +84,7 @@ pub fn load(file: &SnapshotFile, progress: &mut Progress<'_>) -> anyhow::Result<
     loader.finish().with_context(|| format!("at the end of its {} bytes", file.bytes()))
 }
 
-/// The text of a storage error speaks of a server's data folder, which a backup is not.
+/// Rewords a storage error for a backup, because the original text speaks of a server's data directory.
 pub fn describe_damage(error: SnapshotError) -> anyhow::Error {
     match error {
         SnapshotError::Damaged { file, offset, what, .. } => {

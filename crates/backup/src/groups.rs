@@ -1,4 +1,5 @@
-//! Backups and archives of several groups. Each has its folder `group-N` in the place that the user names, or beside the file.
+//! Backups and archives of a sharded cluster. Each group has a directory `group-N`, inside the directory that
+//! the user names or beside the named file.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -17,12 +18,12 @@ use crate::s3::Location;
 /// The archives of two groups may end this many seconds apart. An archiver stores something for each group at least once a minute.
 const ENDS_APART_S_MAX: i64 = 3 * 60;
 
-/// The folder of this group in a folder or a bucket.
+/// The directory of this group in a directory or a bucket.
 pub fn place_of(group: u8, place: &str) -> String {
     format!("{}/{}", place.trim_end_matches('/'), folder_of(group))
 }
 
-/// The same, which is created if the place exists.
+/// The directory of this group, which is created if `place` is an existing local directory.
 pub(crate) fn create_place_of(group: u8, place: &str) -> anyhow::Result<String> {
     let own = place_of(group, place);
     if !Location::is_meant(place) && Path::new(place).is_dir() {
@@ -31,7 +32,7 @@ pub(crate) fn create_place_of(group: u8, place: &str) -> anyhow::Result<String> 
     Ok(own)
 }
 
-/// The path for this group's part of a file. Its folder is created.
+/// The path of this group's share of a backup file. The directory of the group is created.
 pub fn create_file_of(group: u8, file: &Path) -> anyhow::Result<PathBuf> {
     let own = file_of(group, file);
     own.parent().map(create).transpose()?;
@@ -45,17 +46,17 @@ fn create(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// The number of groups that have their part of this backup or archive on this machine; 1 if it is that of one group. The last ones may be
-/// missing, so [`check`] must follow.
+/// The number of groups for which this backup or archive has files on this machine; 1 without sharding. The
+/// last groups may be missing, so [`check`] must follow.
 pub fn count_in(path: &Path) -> u8 {
     let is_there = |group: &u8| {
         if path.exists() { path.join(folder_of(*group)).is_dir() } else { file_of(*group, path).is_file() }
     };
-    // A folder with only the first one is incomplete.
+    // A directory with only `group-1` is an incomplete backup of at least two groups.
     (1..=GROUPS_MAX).rfind(is_there).map_or(1, |last| last.max(2))
 }
 
-/// Fails unless this is the state of this group, with this number of groups.
+/// Fails unless the state belongs to the `expected` group and number of groups.
 pub fn check(machine: &Machine, expected: (u8, u8)) -> anyhow::Result<()> {
     check_placement(machine.keyspace().placement(), expected)
 }
@@ -69,8 +70,8 @@ pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> an
     Ok(())
 }
 
-/// Says which groups' archives end long before that of another group, and until when all groups can be restored together. `None` if
-/// they all end at about the same time, or if this is no archive.
+/// Describes which groups' archives end long before the archive of another group, and until when all groups
+/// can be restored together. `None` if all archives end at about the same time, or if `place` is no archive.
 pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
     let mut ends = Vec::new();
     for group in 1..=groups {

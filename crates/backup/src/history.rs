@@ -1,5 +1,6 @@
-//! `quorate history`: what has changed, when, and by whom. It applies the log in an archive again, because the log contains attempts:
-//! commands that were repeated, refused, or changed nothing, and scripts whose keys only they know.
+//! `quorate history`: shows what has changed, when, and by whom. The command replays the log of an archive,
+//! because the log alone only records attempts. It includes commands that were duplicates, were refused or
+//! changed nothing, and scripts whose keys are known only when they run.
 
 use std::collections::VecDeque;
 use std::io::{self, BufWriter, Write as _};
@@ -26,22 +27,23 @@ use super::{Failed, complain, groups, print};
 /// Changed keys that are shown for one command, unless `--values` asks for everything.
 const KEYS_SHOWN_MAX: usize = 4;
 
-/// `history`.
+/// The arguments of `quorate history`.
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
-    /// The folder of `quorate backup --continuous`: a path, or `s3://BUCKET/FOLDER`
+    /// The archive, as written by `quorate backup --continuous`: a directory, or `s3://BUCKET/FOLDER`
     #[arg(value_name = "DIR")]
     place: String,
-    /// Begins at this time, such as "2026-12-22 10:15:03", in UTC unless a zone follows
+    /// Shows only writes from this time on, such as "2026-12-22 10:15:03". The time is in UTC unless a zone
+    /// follows
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<u64>,
-    /// Ends at this time
+    /// Shows only writes up to this time, in UTC unless a zone follows
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     to: Option<u64>,
-    /// Shows only changes of these keys, such as `user:*`
+    /// Shows only writes to keys that match this pattern, such as `user:*`
     #[arg(long, value_name = "PATTERN")]
     key: Option<String>,
-    /// Shows only what this user has done
+    /// Shows only the writes of this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Shows only this command, such as FLUSHALL
@@ -50,12 +52,12 @@ pub struct HistoryArgs {
     /// The command that decrypts the archive, such as "age --decrypt --identity backup.key"
     #[arg(long, value_name = "COMMAND")]
     decrypt: Option<String>,
-    /// Shows all arguments, with the values
+    /// Shows all arguments of each command, including the values, and all changed keys
     #[arg(long)]
     values: bool,
 }
 
-/// Times without a zone are UTC.
+/// Parses a time into milliseconds since 1970. A time without a zone is in UTC.
 pub fn parse_time(text: &str) -> Result<u64, String> {
     let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     let time = text.parse::<Timestamp>().ok().or_else(in_utc);
@@ -65,7 +67,7 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
     })
 }
 
-/// `4711.2` is the second write of entry 4711.
+/// Parses the position of a write: `4711.2` is the second write of entry 4711.
 pub fn parse_position(text: &str) -> Result<WritePlace, String> {
     let (index, ordinal) = text.split_once('.').unwrap_or((text, "1"));
     match (index.parse(), ordinal.parse()) {
@@ -81,7 +83,7 @@ pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
     match groups::count_in(Path::new(&args.place)) {
         1 => show(args, &args.place),
         count => for_each(1..=count, |group| {
-            // Its reader may have seen enough.
+            // The reader of the output may have closed the pipe.
             let _ = print(format!("group {group}:\n"));
             show(args, &groups::place_of(group, &args.place))
         }),
@@ -118,7 +120,7 @@ fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
     }
     let failed = printer.out.flush().err().or(printer.failed);
     match failed {
-        // The reader has seen enough.
+        // The reader of the output has closed the pipe, as `head` does.
         Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         Some(error) => Err(error.into()),
         None => match ended {
@@ -236,7 +238,7 @@ fn writes(entry: &Entry) -> Vec<UserWrite> {
     entry::writes_of(payload)
 }
 
-/// The names of commands, and their arguments if those are wanted.
+/// The names of these commands, with their arguments if `has_values` is set.
 pub fn describe(calls: &[Call], has_values: bool) -> String {
     let one = |call: &Call| {
         let mut text = call.spec.name.replace('|', " ").to_uppercase();
@@ -248,7 +250,8 @@ pub fn describe(calls: &[Call], has_values: bool) -> String {
     calls.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
-/// Entries in which the latest command is looked for. Those behind it only open and close sessions.
+/// How many entries are searched for the latest command. The entries after that command only open and close
+/// sessions.
 const LATEST_ENTRIES: usize = 100;
 
 /// Remembers the latest command.
@@ -293,7 +296,7 @@ impl Watcher for LatestWrite {
     }
 }
 
-/// The first command that a restore to this moment leaves out.
+/// Describes the first command that a restore to `moment` leaves out.
 pub fn first_write(entry: &Entry, moment: Moment) -> Option<String> {
     let first = match moment {
         Moment::Before(place) => place.ordinal,

@@ -1,4 +1,16 @@
-//! Backups, archives of everything that has happened, and the way back to any second; in folders and in buckets.
+//! Backups, continuous archives and point-in-time recovery, in directories and in S3 buckets.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`mod@backup`] | `quorate backup`: downloads a snapshot from a server |
+//! | [`backup_file`] | reads and writes a backup file |
+//! | [`archive`] | the archiver, and the replay of an archive up to a point in time |
+//! | [`mod@history`] | `quorate history`: lists the writes in an archive |
+//! | [`mod@verify`] | `quorate verify`: checks a data directory, a backup or an archive |
+//! | [`groups`] | the layout of the backups of a sharded cluster |
+//! | `place`, `s3` | files in a directory or a bucket |
+//! | `state_writer` | changes a state outside a cluster |
+//! | [`old_backup`] | reads backups of an early format |
 
 #![forbid(unsafe_code)]
 

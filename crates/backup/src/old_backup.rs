@@ -1,5 +1,6 @@
-//! Reads a backup of commit 8ad3ecf, which had only strings. Its file is that of today, but its state has another format. The keys
-//! are written again into a new state; sessions end with a restored cluster anyway. Nothing else depends on this.
+//! Reads a backup of commit 8ad3ecf, which had only strings. The file format is the current one, but the
+//! state in it has an older format. The keys are written into a new state. Sessions are dropped, because they
+//! end with a restore anyway. Nothing else depends on this older format.
 
 use anyhow::{anyhow, bail};
 use quorate_basis::progress::Progress;
@@ -17,13 +18,14 @@ const REPLY_VALUE: u8 = 4;
 const REPLY_TOO_LARGE: [u8; 2] = [5, 6];
 const REPLY_MAX: u8 = 6;
 
-/// Reads every byte of a backup and builds the state. Returns the same data in a backup of today if that commit wrote it.
+/// Reads every byte of a backup and builds the state. If the backup has the older format, the returned file
+/// is a copy in the current format.
 pub fn load(file: SnapshotFile, progress: &mut Progress<'_>) -> anyhow::Result<(SnapshotFile, Machine)> {
     match backup_file::load(&file, progress) {
         Ok(machine) => Ok((file, machine)),
         Err(error) => {
             let content = Content { reader: file.reader(), bytes: Vec::new(), at: 0 };
-            // For a backup of today, the first error is the right one.
+            // If the backup does not have the older format either, report the first error.
             let Ok(machine) = read(content, &file) else { return Err(error) };
             Ok((backup_file::temporary(|folder| backup_file::write(&machine, folder))?, machine))
         }
@@ -62,7 +64,8 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
             content.skip_reply()?;
         }
     }
-    // All servers must make the same state of the same backup, and clients must not be able to guess the seed.
+    // All servers must derive the same state from the same backup, and clients must not be able to guess the
+    // seed.
     let seed = digest ^ file.cluster().get() as u64;
     let mut state = StateWriter::found(file.cluster(), &FoundingEntry::new(seed, limits))?;
     for _ in 0..keys {
@@ -115,7 +118,7 @@ impl Content<'_> {
         self.take(count).map(drop)
     }
 
-    /// Seven bits in each byte, the lowest first; the eighth says that more follow.
+    /// Reads a varint: seven bits in each byte, the lowest first. The eighth bit says that more bytes follow.
     fn number(&mut self) -> anyhow::Result<u64> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
@@ -132,7 +135,7 @@ impl Content<'_> {
         (0..count).try_for_each(|_| self.number().map(drop))
     }
 
-    /// Its length, and the bytes.
+    /// Reads a length, and then that many bytes.
     fn text(&mut self) -> anyhow::Result<Vec<u8>> {
         let length = usize::try_from(self.number()?)?;
         Ok(self.take(length)?.to_vec())

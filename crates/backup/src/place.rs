@@ -1,4 +1,4 @@
-//! The folder or the bucket with backups or an archive. A file gets its name only when it is complete.
+//! The directory or the bucket with backups or an archive. A file gets its name only when it is complete.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -93,12 +93,13 @@ impl Place {
     }
 }
 
-/// The names of all files in a folder.
+/// The names of all files in a directory.
 pub(crate) fn names_in(folder: &Path) -> io::Result<impl Iterator<Item = io::Result<String>>> {
     Ok(fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())))
 }
 
-/// Stores a file in a folder, as `part` until it is complete. Durable when it returns.
+/// Stores a file in a directory, under the name `part` until it is complete. The file is durable when this
+/// returns.
 pub(crate) fn store_in(folder: &Path, name: &str, part: &str, mut source: impl Read) -> anyhow::Result<()> {
     let part = folder.join(part);
     let mut options = File::options();
@@ -110,7 +111,7 @@ pub(crate) fn store_in(folder: &Path, name: &str, part: &str, mut source: impl R
         File::open(folder)?.sync_all()
     });
     if stored.is_err() {
-        // Other files may need its room. If this fails, too, the next try replaces it.
+        // Free the room for other files. If this fails too, the next attempt replaces the file.
         let _ = fs::remove_file(&part);
     }
     stored.with_context(|| part.display().to_string())

@@ -28,27 +28,29 @@ pub(super) use upload::Upload;
 const SCHEME: &str = "s3://";
 /// If the store is silent for longer, the request has failed.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// The same while the store puts the parts of a file together.
+/// The longest silence while the store joins the parts of a file.
 const COMPLETION_MAX: Duration = Duration::from_secs(10 * 60);
-/// How often a request is sent before it has failed. Fewer times if the store has never answered: perhaps its address is wrong.
+/// The most attempts for a request. There are fewer if the store has never answered, because its address may
+/// be wrong.
 const ATTEMPTS_MAX: u32 = 9;
 const FIRST_ATTEMPTS_MAX: u32 = 4;
-/// The pause after the first failure. It doubles with each, so all together take a minute.
+/// The pause after the first failure. It doubles after each failure, so all pauses together take a minute.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Errors after which the same request can succeed. A store may name them in an answer with the status 200 or 400.
 const TEMPORARY: [&str; 4] = ["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"];
-/// `virtual` or `path`: whether the name of the bucket is a part of the host name.
+/// The variable that selects the URL style: `virtual` puts the bucket into the host name, and `path` into the
+/// path.
 const STYLE: &str = "QUORATE_S3_STYLE";
 /// The namespace of all answers, except for lists of Google Cloud Storage.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// How long a signature is valid. The store checks it only when the request begins.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
-/// A folder in a bucket, such as `s3://backups/orders`.
+/// A directory in a bucket, such as `s3://backups/orders`.
 pub(super) struct Location {
     bucket: Bucket,
     credentials: CurrentCredentials,
-    /// Empty, or ends with a slash.
+    /// The prefix of all keys. It is empty, or ends with a slash.
     folder: String,
     agent: Agent,
     has_answered: AtomicBool,
@@ -117,7 +119,8 @@ impl Location {
         })
     }
 
-    /// The folder and the name of a file, such as `s3://backups/orders/quorate-20261220T073000Z.snap`.
+    /// Splits the URL of a file, such as `s3://backups/orders/quorate-20261220T073000Z.snap`, into its
+    /// directory and its name.
     pub(super) fn of_file(text: &str) -> anyhow::Result<(Self, String)> {
         let parts =
             text.rsplit_once('/').filter(|(folder, name)| folder.len() > SCHEME.len() && !name.is_empty());
@@ -142,7 +145,7 @@ impl Location {
     /// Uploads a part, and returns its tag. The first part is 1.
     fn put(&self, name: &str, id: &str, number: u16, bytes: &[u8]) -> anyhow::Result<String> {
         let key = self.key(name);
-        // A bucket with Object Lock refuses parts without it.
+        // A bucket with Object Lock refuses parts without this checksum.
         let checksum = BASE64_STANDARD.encode(Md5::digest(bytes));
         let headers = [("content-md5", &*checksum)];
         let sign =
@@ -170,7 +173,7 @@ impl Location {
         let mut pause = RETRY_AFTER;
         for attempt in 1.. {
             let answer = patient.text(&sign, Some(body.as_bytes()), name)?;
-            // The store answers before it knows whether this works.
+            // The store sends its status before it knows the outcome, so the body can contain an error.
             if let Ok(done) = CompleteMultipartUploadResponse::parse(&answer) {
                 return Ok(done.etag().to_owned());
             }
@@ -308,7 +311,7 @@ impl Location {
         format!("{}: malformed answer", self.address(name))
     }
 
-    /// What the store says, and what to do.
+    /// The store's error, with advice on what to do.
     fn refusal(&self, name: &str, answer: &str, otherwise: &str) -> anyhow::Error {
         let code = element(answer, "Code").unwrap_or(otherwise);
         let message = element(answer, "Message").unwrap_or_default();
@@ -328,7 +331,7 @@ fn signed<'a>(action: impl S3Action<'a>) -> SignedRequest {
     signed_with(action, &[])
 }
 
-/// The names of the headers must be in lower case.
+/// Signs a request with these headers, whose names must be in lower case.
 fn signed_with<'a, A: S3Action<'a>>(mut action: A, headers: &[(&'static str, &str)]) -> SignedRequest {
     let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
     for (name, value) in &headers {
@@ -337,7 +340,7 @@ fn signed_with<'a, A: S3Action<'a>>(mut action: A, headers: &[(&'static str, &st
     SignedRequest { method: A::METHOD, url: action.sign(SIGNATURE_LIFETIME).into(), headers }
 }
 
-/// The answer with the namespace of S3, because other stores have other ones.
+/// Replaces the XML namespace of a reply by that of S3, because other stores use their own.
 fn in_namespace(answer: &str) -> Cow<'_, str> {
     let Some((before, rest)) = answer.split_once(" xmlns=") else { return Cow::Borrowed(answer) };
     let end = rest.chars().next().and_then(|quote| Some(rest[1..].find(quote)? + 2));
@@ -375,16 +378,16 @@ fn advice(code: &str, message: &str) -> &'static str {
 const CLOCK: &str =
     "; the clock of this machine is wrong: set it, for example with `timedatectl set-ntp true`";
 
-/// Reads a file, and goes on after a broken connection.
+/// Reads a file, and resumes after a broken connection.
 pub(super) struct ObjectReader<'a> {
     location: &'a Location,
     name: &'a str,
-    /// So that all parts are of the same file.
+    /// The `ETag`, which ensures that a resumed download reads the same file.
     tag: Option<String>,
-    /// The size of the file, if the store says it.
+    /// The size of the file, if the store reports it.
     bytes: Option<u64>,
     done: u64,
-    /// Bytes that the store sends again.
+    /// Bytes to discard, because the store sends them again.
     skip: u64,
     /// Broken connections since the last byte.
     failures: u32,

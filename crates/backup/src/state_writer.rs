@@ -1,4 +1,4 @@
-//! Changes a state outside of a cluster, by entries like those of a log.
+//! Changes a state outside a cluster, by applying entries like those of a log.
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ impl StateWriter {
     pub(super) fn new(mut machine: Machine) -> anyhow::Result<Self> {
         let session = SessionKey { index: machine.applied().next().0, ordinal: 0 };
         let node = NodeId::new(1).context("1 is an id")?;
-        // No process has this number, so the session is a new one.
+        // No server process has this number, so the entry opens a new session.
         let opening = entry::open_gateway(node, session.index, 1);
         apply(&mut machine, entry::batch(0, 0, &[opening]))?;
         Ok(Self { machine, session, next: 1, writes: Vec::new(), bytes: 0 })

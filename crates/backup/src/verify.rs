@@ -1,4 +1,4 @@
-//! `quorate verify`: reads every byte of a data folder or a backup, and changes nothing.
+//! `quorate verify`: reads every byte of a data directory, a backup or an archive, and changes nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -16,13 +16,14 @@ use serde_json::json;
 
 use super::{Failed, archive, backup_file, complain, groups, old_backup, print};
 
-/// `verify`.
+/// The arguments of `quorate verify`.
 #[derive(Args, Debug)]
 pub struct VerifyArgs {
-    /// The data folder of a stopped server, a backup (a path, or `s3://BUCKET/FILE`), or the folder of `quorate backup --continuous`
+    /// What to check: the data directory of a stopped server, a backup (a path, or `s3://BUCKET/FILE`), or
+    /// the archive of `quorate backup --continuous`
     #[arg(required_unless_present = "data", conflicts_with = "data")]
     path: Option<PathBuf>,
-    /// The same, for a data folder only
+    /// The data directory of a stopped server to check, instead of PATH
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// The command that decrypts the archive, such as "age --decrypt --identity backup.key"
@@ -48,7 +49,8 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
 }
 
 fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<String> {
-    // Before the groups are read one after the other, because an archiver may add files meanwhile. A missing folder is reported below.
+    // Look for a gap before the groups are read, because an archiver may add files meanwhile. A missing
+    // directory is reported below.
     let gap = groups::gap_between(&path.to_string_lossy(), count).unwrap_or_default();
     let verify = |group| {
         let own = if path.exists() { path.join(folder_of(group)) } else { file_of(group, path) };
@@ -64,7 +66,8 @@ fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<St
     }
 }
 
-/// Also returns the group of a backup or an archive. A machine need not have the data folders of all groups.
+/// Verifies one path. Also returns the group of a backup or an archive. Data directories return no group,
+/// because a machine need not have those of all groups.
 fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<Placement>)> {
     let text = path.to_string_lossy();
     let (found, machine) = if args.data.is_none() && archive::is_archive(&text) {

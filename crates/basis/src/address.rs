@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use quorate_raft::NodeId;
 
-/// Servers that can found a cluster.
+/// The most servers that can found a cluster.
 const FOUNDERS_MAX: usize = 7;
 
 /// A host and a port. A host name is resolved at every connection.
@@ -19,16 +19,16 @@ pub struct Address {
     pub port: u16,
 }
 
-/// The number of a server.
+/// Parses a node id.
 ///
 /// # Errors
-/// The text is not one.
+/// If the text is not a number of 1 or more.
 pub fn parse_id(text: &str) -> Result<NodeId, String> {
     let id = text.trim().parse().ok().and_then(NodeId::new);
     id.ok_or_else(|| "the number of a server is 1 or more".to_owned())
 }
 
-/// `--peers`. Empty text names no server.
+/// Parses the value of `--peers`. An empty text names no server.
 pub fn parse_peers(text: &str) -> Result<BTreeMap<NodeId, Address>, String> {
     let mut peers = BTreeMap::new();
     for peer in text.split(',').filter(|peer| !peer.is_empty()) {
@@ -98,13 +98,13 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// Whether it stands for all addresses of a machine, such as `0.0.0.0`: no other machine can connect to
-    /// it.
+    /// Whether the host stands for all addresses of a machine, such as `0.0.0.0`. No other machine can
+    /// connect to such an address.
     pub fn is_unspecified(&self) -> bool {
         self.host.parse().is_ok_and(|address: std::net::IpAddr| address.is_unspecified())
     }
 
-    /// Whether only this machine can reach it.
+    /// Whether only this machine can reach the address.
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost"
             || self.host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())

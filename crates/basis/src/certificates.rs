@@ -1,4 +1,4 @@
-//! The files of certificates and keys, and what is wrong with such a file.
+//! Reads certificates and keys from PEM files, and explains what is wrong with such a file.
 
 use std::path::Path;
 
@@ -11,13 +11,13 @@ use crate::text_file;
 
 /// The default of `--peer-name`.
 pub const PEER_NAME: &str = "server.quorate.internal";
-/// In the folder of `--peer-certs`: the certificate, …
+/// The certificate in the directory of `--peer-certs`.
 ///
-/// cert-manager uses the same names.
+/// cert-manager uses the same file names.
 pub const CERTIFICATE_FILE: &str = "tls.crt";
-/// … its private key, …
+/// The private key in the directory of `--peer-certs`.
 pub const KEY_FILE: &str = "tls.key";
-/// … and the authorities that sign the certificates of others.
+/// The authorities that sign the certificates of the other servers, in the directory of `--peer-certs`.
 pub const AUTHORITIES_FILE: &str = "ca.crt";
 
 /// All certificates in a file; at least one.
@@ -47,7 +47,7 @@ fn explain(error: &pem::Error) -> anyhow::Error {
     if matches!(error, pem::Error::MissingSectionEnd { .. }) {
         return anyhow!("the end of the file is missing: copy it again");
     }
-    // A list of certificates can be empty.
+    // Only a missing key causes this error, because a list of certificates can be empty.
     if matches!(error, pem::Error::NoItemsFound) {
         return anyhow!("it contains no private key");
     }

@@ -1,4 +1,4 @@
-//! The clock of this machine.
+//! The wall clock of this machine.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

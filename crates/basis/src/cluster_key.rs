@@ -18,10 +18,11 @@ const AUTHORITY_VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 
 /// The certificate of one server contains a name that starts with this.
 pub const NODE_PREFIX: &str = "node-";
 
-/// See the module documentation.
+/// A parsed cluster key, which issues certificates.
 pub struct ClusterKey {
     issuer: Issuer<'static, KeyPair>,
-    /// All authorities in the file. The first signs; the others are trusted too, so that it can be replaced.
+    /// All authorities in the file. The first authority signs. The others are trusted too, so that the key
+    /// can be rotated.
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
@@ -41,8 +42,8 @@ impl ClusterKey {
         Ok(Self { issuer: Issuer::new(authority(&key), key), authorities })
     }
 
-    /// A new certificate for one server, and its private key. `cluster_name` is in the certificates of all servers;
-    /// clients use the others.
+    /// Issues a certificate for one server, and returns it with its private key. `cluster_name` is in the
+    /// certificates of all servers. `names` are the names by which clients find the server.
     pub fn issue(
         &self,
         node: NodeId,
@@ -63,7 +64,8 @@ impl ClusterKey {
 }
 
 impl ClusterKey {
-    /// A new certificate for clients, and its private key. Servers do not accept it from each other.
+    /// Issues a client certificate, and returns it with its private key. Servers do not accept such a
+    /// certificate from a peer.
     pub fn issue_for_client(
         &self,
         client: &str,
@@ -88,8 +90,8 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
-/// The certificate of the authority with this key. Others name the authority by its subject, so each has its own, which
-/// depends only on the key.
+/// The certificate of the authority with this key. Issued certificates name their authority by its subject,
+/// so the subject is unique and depends only on the key.
 fn authority(key: &KeyPair) -> CertificateParams {
     let point = &key.public_key_raw()[1..];
     let digits: String = point.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
@@ -108,7 +110,7 @@ fn name(common: &str) -> DistinguishedName {
 }
 
 fn limit(certificate: &mut CertificateParams, valid_for: Duration) {
-    // Other clocks may be slow.
+    // Valid since 1970, because the clocks of other machines may be behind.
     certificate.not_before = SystemTime::UNIX_EPOCH.into();
     certificate.not_after = (SystemTime::now() + valid_for).into();
 }

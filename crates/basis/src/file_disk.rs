@@ -1,4 +1,4 @@
-//! A data folder in the file system, as a [`Disk`].
+//! A data directory in the file system, as a [`Disk`].
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -12,16 +12,16 @@ use tracing::warn;
 
 use crate::open_files::are_too_many;
 
-/// See the module.
+/// The [`Disk`] of a real server: the files of one directory.
 #[derive(Debug)]
 pub struct FileDisk {
     path: PathBuf,
-    /// The open folder. Syncing it makes file names durable.
+    /// The open directory. Syncing it makes file names durable.
     folder: File,
 }
 
 impl FileDisk {
-    /// Opens the folder, and creates it if necessary.
+    /// Opens the directory, and creates it if necessary.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         create_folder(path).map_err(|source| DiskError::folder(DiskOperation::Create, source))?;
         let folder = File::open(path).map_err(|source| DiskError::folder(DiskOperation::Open, source))?;
@@ -33,7 +33,7 @@ impl FileDisk {
         Ok(Self { path: path.to_owned(), folder })
     }
 
-    /// Opens an existing folder for reading. Writes nothing, because the medium may be read-only.
+    /// Opens an existing directory for reading. Writes nothing, because the medium may be read-only.
     pub fn open_existing(path: &Path) -> Result<Self, DiskError> {
         let folder = File::open(path).map_err(|source| DiskError::folder(DiskOperation::Open, source))?;
         Ok(Self { path: path.to_owned(), folder })
@@ -44,8 +44,9 @@ impl FileDisk {
     }
 }
 
-/// Creates the folder, and syncs its parent: a power failure must not delete a folder that holds a vote.
-/// Syncs even if the folder exists, because the process that created it may have died before its own sync.
+/// Creates the directory, and syncs its parent: a power failure must not delete a directory that holds a
+/// vote. Syncs even if the directory exists, because the process that created it may have died before its own
+/// sync.
 fn create_folder(path: &Path) -> Result<(), io::Error> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -58,33 +59,33 @@ fn create_folder(path: &Path) -> Result<(), io::Error> {
         if !parent.is_dir() {
             create_folder(parent)?;
         }
-        // Others must not read the data, or connect to the socket of the owner.
+        // Other users must not read the data, or connect to the socket of the owner.
         match DirBuilder::new().mode(0o700).create(path) {
-            // Another server has just created it. Only one of them gets the lock.
+            // Another server has just created the directory. Only one of the two servers gets the lock.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
             other => other?,
         }
     }
     match File::open(parent) {
-        // The parent cannot be read, so another user created the folder, long ago.
+        // The parent cannot be read, so another user created the directory, long ago.
         Err(error) if was_there && error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         parent => parent?.sync_all(),
     }
 }
 
-/// How many more files the file system of this folder can have. `None` if it has no such limit. There can be none left although
-/// there is a lot of space.
+/// How many more files (inodes) the file system of this directory can have. `None` if it has no such limit. A
+/// file system can run out of inodes although it has a lot of space.
 pub fn files_left(folder: &Path) -> Option<u64> {
     let info = rustix::fs::statvfs(folder).ok()?;
     (info.f_files > 0).then_some(info.f_favail)
 }
 
-/// How long a file waits while the process has too many open ones.
+/// How long opening a file is retried while too many files are open.
 const FILES_WAIT_MAX: Duration = Duration::from_secs(60);
 const FILES_LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Opens a file. If the process or the machine has too many open files, that is no failure of the disk: clients close theirs
-/// again. Called on threads that may wait for the disk.
+/// Opens a file, and retries while the process or the machine has too many open files. That is no failure of
+/// the disk, and passes when clients disconnect. Call it only on threads that may wait for the disk.
 fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut begun = None;
     loop {
@@ -111,7 +112,7 @@ fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Others must not read the data, even if they can read the folder.
+/// Other users must not read the data, even if they can read the directory.
 const OWNER_ONLY: u32 = 0o600;
 
 impl Disk for FileDisk {
@@ -147,7 +148,7 @@ impl Disk for FileDisk {
         let mut names = Vec::new();
         for entry in open_patiently(|| std::fs::read_dir(&self.path)).map_err(error)? {
             let entry = entry.map_err(error)?;
-            // Skips everything that this program cannot have created.
+            // Skips everything that a server cannot have created.
             if let (true, Ok(name)) =
                 (entry.file_type().map_err(error)?.is_file(), entry.file_name().into_string())
             {

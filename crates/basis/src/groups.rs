@@ -1,17 +1,19 @@
-//! Several groups share one set of settings. Each has its own ports, and its own folder inside every place that the settings name.
+//! The ports, directories and status of the groups of a sharded cluster. All groups share one set of
+//! settings. Each group has its own ports, and its own directory inside every directory that the settings
+//! name.
 
 use std::path::{Path, PathBuf};
 
 use crate::address::Address;
 
-/// The ports of a group are higher than those in the settings by this times its number.
+/// A group adds this step, times its number, to each port in the settings.
 pub const GROUP_PORT_STEP: u16 = 10;
 
 impl Address {
-    /// The same address of one of several groups.
+    /// The address of this group, if `self` is the address in the settings.
     ///
     /// # Errors
-    /// If there is no such port.
+    /// If the port would exceed 65535.
     pub fn of_group(&self, group: u8) -> Result<Self, String> {
         let more = GROUP_PORT_STEP * u16::from(group);
         let port = self.port.checked_add(more);
@@ -27,22 +29,22 @@ impl Address {
     }
 }
 
-/// The name of the folder of this group.
+/// The name of the directory of this group.
 pub fn folder_of(group: u8) -> String {
     format!("group-{group}")
 }
 
-/// The file of this group that stands for this one: `backups/monday.snap` is `backups/group-2/monday.snap`.
+/// This group's version of a file: for group 2, `backups/monday.snap` becomes `backups/group-2/monday.snap`.
 pub fn file_of(group: u8, file: &Path) -> PathBuf {
     file.with_file_name(folder_of(group)).join(file.file_name().unwrap_or_default())
 }
 
 /// How the verdict about a group begins if it answers no command.
 pub const NOT_SERVING: &str = "Not serving";
-/// The words with which it can begin, the worst first.
+/// The words with which a bad verdict can begin, the worst first.
 const TROUBLES: [&str; 4] = [NOT_SERVING, "Unknown", "Not accepting data", "Degraded"];
 
-/// One verdict for those of all groups: `Degraded: group 2 of 3.`
+/// Combines the verdicts of all groups into one, such as `Degraded: group 2 of 3.`
 pub fn verdict<'a>(verdicts: impl Iterator<Item = &'a str>) -> String {
     let verdicts: Vec<&str> = verdicts.collect();
     for word in TROUBLES {

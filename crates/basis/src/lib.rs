@@ -1,4 +1,19 @@
-//! What the server and the tools share: settings and messages as people read them, and access to files.
+//! Shared code of the server and the tools: settings, log output, wording of messages, and access to files.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`settings`] | reads flags, environment variables and the file of `--config` |
+//! | [`units`], [`address`] | parse sizes, durations, addresses and node ids |
+//! | [`text_file`] | reads files that people write, such as passwords |
+//! | [`groups`] | the ports and directories of the groups of a sharded cluster |
+//! | [`file_disk`] | a data directory in the real file system |
+//! | [`owner_path`] | the path of the owner's socket in a data directory |
+//! | [`open_files`] | the limit of open files, and the share that clients may use |
+//! | [`certificates`], [`cluster_key`] | read and issue certificates |
+//! | [`log_output`], [`log_throttle`] | write log lines, and limit repeated warnings |
+//! | [`progress`] | progress bars |
+//! | [`wording`], [`json`] | format times, lists, sizes and replies |
+//! | [`clock`] | the wall clock |
 
 #![forbid(unsafe_code)]
 

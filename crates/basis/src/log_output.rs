@@ -22,24 +22,24 @@ use crate::clock::now_ms;
 use crate::settings::unquoted;
 use crate::wording::utc;
 
-/// Lines in memory.
+/// The most lines that are kept in memory.
 const LINES_MAX: usize = 1_000;
-/// Lines that wait until something reads standard error. Later ones are only in memory.
+/// The most lines that wait for standard error. Further lines are kept only in memory.
 const WAITING_MAX: usize = 1_000;
-/// How long the end of the process waits for these lines.
+/// How long an ending process waits until the waiting lines are written.
 const END_WAIT: Duration = Duration::from_secs(1);
 
 static WAITING: OnceLock<SyncSender<Waiting>> = OnceLock::new();
-/// Lines for which there was no room.
+/// The number of lines that were dropped because the queue was full.
 static MISSING: AtomicUsize = AtomicUsize::new(0);
 static LATEST: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
 /// `--log-format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// One line for each message.
+    /// One line of text for each message.
     Text,
-    /// One object for each line.
+    /// One JSON object on each line.
     Json,
 }
 
@@ -80,7 +80,8 @@ pub(crate) fn levels() -> (Targets, Option<String>) {
     }
 }
 
-/// From now on, this command goes on even if nothing reads its standard error. On a terminal, its lines and its progress stay in order instead.
+/// Moves the writing of standard error to a thread, so that a command continues even if nothing reads it.
+/// Does nothing on a terminal, where messages and the progress bar must stay in order.
 pub fn write_aside() {
     if !io::stderr().is_terminal() {
         write_on_thread();
@@ -94,7 +95,7 @@ fn write_on_thread() {
     }
 }
 
-/// Writes a line that is no event. If that fails, there is no other place for it.
+/// Writes a plain line, which is no log event, to standard error. A failure is ignored.
 pub fn say(line: &str) {
     let _ = match WAITING.get() {
         Some(_) => StandardError.write_all(line.as_bytes()),
@@ -107,7 +108,7 @@ pub fn finish() {
     let (written, are_written) = sync_channel(1);
     let is_asked = WAITING.get().is_some_and(|waiting| waiting.try_send(Waiting::Asks(written)).is_ok());
     if is_asked {
-        // If nothing reads them, they are lost.
+        // If nothing reads standard error, the lines are lost.
         let _ = are_written.recv_timeout(END_WAIT);
     }
 }
@@ -115,11 +116,12 @@ pub fn finish() {
 /// An item for the thread that writes to standard error.
 enum Waiting {
     Line(Vec<u8>),
-    /// Something wants to know when the lines before this are written.
+    /// A request to report when all earlier lines are written.
     Asks(SyncSender<()>),
 }
 
-/// In a thread of its own: the server must not stop because nothing reads its log.
+/// Writes the lines to standard error. It runs in its own thread, because the server must not stop if nothing
+/// reads its log.
 fn write_lines(lines: &Receiver<Waiting>) {
     loop {
         let next = lines.try_recv().or_else(|_| {
@@ -190,7 +192,8 @@ where
         let mut message = Message(String::new());
         event.record(&mut message);
         let metadata = event.metadata();
-        // An event without a name has its place in the code as one, which changes.
+        // An event without a name is named after its place in the code, which is not stable. Use its target
+        // instead.
         let name = metadata.name().split(' ').next().filter(|name| *name != "event");
         let line = json!({
             "time": utc(now_ms()),

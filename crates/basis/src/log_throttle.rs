@@ -1,4 +1,5 @@
-//! Keeps strangers from filling the log: logs one warning a second, and counts the others.
+//! Keeps remote peers from flooding the log: logs at most one warning a second, and counts the omitted
+//! warnings.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -13,7 +14,7 @@ const LOG_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct LogThrottle {
     logged: Cell<Option<Instant>>,
-    /// Warnings that were left out since then.
+    /// The number of warnings that were omitted since the last logged warning.
     omitted: Cell<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! The limit of open files of this process. Clients cannot use all of them: some are kept for the other servers, the log and health
-//! checks, because a server that none of the others can reach is as good as dead.
+//! The limit of open files of this process. Clients cannot use all file descriptors. Some are reserved for
+//! the other servers, the log and health checks, because a server that its peers cannot reach is useless.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -7,23 +7,24 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Open connections of an HTTP port. Another one closes the oldest, so that health checks always get in.
+/// The most open connections of an HTTP port. A further connection closes the oldest, so that health checks
+/// always get in.
 pub const HTTP_CONNECTIONS_MAX: u64 = 128;
 /// Open files of a server besides its clients: 64 unidentified connections to the peer port; 4 for each of 14
 /// members and 16 other servers; 30 to those servers; 3 for each connection over HTTP, and two ports for them; and 64 for the log,
 /// snapshots, backups and the runtime.
 const RESERVED: u64 = 64 + 4 * (14 + 16) + 30 + 2 * (3 * HTTP_CONNECTIONS_MAX + 1) + 64;
-/// This part (1/n) of the limit is kept free of clients, however low the limit is, …
+/// This fraction (1/n) of the limit is never given to clients, however low the limit is.
 const KEPT_PART: u64 = 4;
-/// … and at most this many files.
+/// The most file descriptors that `KEPT_PART` withholds from clients.
 const KEPT_MAX: u64 = 256;
 
-/// For whom a file is opened.
+/// The kind of connection for which a file descriptor is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A connection to the database.
     Client,
-    /// Health checks must work although clients use all that they can have.
+    /// A connection to the HTTP port. Health checks must work even if clients use all their descriptors.
     Http,
 }
 
@@ -34,7 +35,8 @@ pub fn raise_limit(connections: usize) -> usize {
     if limit.current.unwrap_or(u64::MAX) >= wanted {
         return connections;
     }
-    // Only a privileged process can raise the hard limit. Others get what it allows.
+    // Only a privileged process can raise the hard limit. Other processes raise the soft limit up to the hard
+    // limit.
     let maximum = limit.maximum.map(|maximum| maximum.max(wanted));
     let both = Rlimit { current: Some(wanted), maximum };
     let soft = Rlimit { current: limit.maximum.map(|maximum| maximum.min(wanted)).or(Some(wanted)), ..limit };
@@ -45,14 +47,15 @@ pub fn raise_limit(connections: usize) -> usize {
     usize::try_from(room.max(1)).unwrap_or(connections)
 }
 
-/// An operator can change it while the server runs.
+/// The current limit, which an operator can change while the server runs.
 fn limit_now() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Whether `newest`, which was just opened for this purpose, is one of the files that are kept for others. The system gives each
-/// new file the lowest free number, and none above the limit. So the `open` ones count, too: after the limit was lowered, their
-/// numbers can be above it.
+/// Whether `newest`, which was just opened for this purpose, uses a descriptor that is reserved for other
+/// purposes. The system gives each new file the lowest free number below the limit, so that number shows how
+/// many are in use. The count of `open` connections is checked too, because after the limit was lowered,
+/// their numbers can be above it.
 pub fn is_kept(newest: &impl AsRawFd, open: usize, purpose: Purpose) -> bool {
     let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
     number.max(open as u64) >= places(limit_now(), purpose)
@@ -63,7 +66,7 @@ pub fn are_too_many(error: &io::Error) -> bool {
     [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error())).contains(&error.raw_os_error())
 }
 
-/// The first number that is not for this purpose.
+/// The first descriptor number that this purpose may not use.
 fn places(limit: u64, purpose: Purpose) -> u64 {
     let kept = (limit / KEPT_PART).min(KEPT_MAX);
     limit
@@ -73,8 +76,8 @@ fn places(limit: u64, purpose: Purpose) -> u64 {
         }
 }
 
-/// The limit, if it is the reason why clients are refused: there is no file left for another one, or `connections_max` was lowered
-/// because of it.
+/// The limit of open files, if that limit is why clients are refused: no descriptor is left for another
+/// client, or `connections_max` was lowered because of the limit.
 pub fn shortage(connections_max: usize, open: usize, is_full: bool) -> Option<u64> {
     let limit = limit_now();
     let is_lowered = limit < connections_max as u64 + RESERVED;
@@ -87,7 +90,7 @@ pub fn are_used_up() -> bool {
     newest().is_none()
 }
 
-/// `None` if there are too many open files.
+/// Opens the lowest free descriptor. `None` if there are too many open files.
 fn newest() -> Option<OwnedFd> {
     fcntl_dupfd_cloexec(io::stderr(), 0).ok()
 }

@@ -1,28 +1,29 @@
-//! The socket in the data folder, through which the owner of a server reaches it.
+//! The Unix socket in the data directory, through which the owner of a server reaches the server.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-/// Its name in the data folder.
+/// The name of the socket in the data directory.
 pub const NAME: &str = "owner.sock";
 /// The longest path of a socket, in bytes.
 const PATH_BYTES_MAX: usize = 107;
 
 /// The path of the socket of a server.
 pub struct OwnerPath {
-    /// Its place in the file system.
+    /// The path to bind or to connect to.
     pub path: PathBuf,
-    /// Open if `path` leads through it, because the path of the data folder is too long.
+    /// The open data directory, if its path is too long for a socket. `path` then leads through this
+    /// descriptor.
     _folder: Option<File>,
 }
 
 impl OwnerPath {
-    /// The path for this data folder.
+    /// The path of the socket in this data directory.
     ///
     /// # Errors
-    /// The folder does not exist, or cannot be opened.
+    /// If the directory does not exist, or cannot be opened.
     pub fn new(data: &Path) -> io::Result<Self> {
         let path = data.join(NAME);
         if path.as_os_str().len() <= PATH_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Shows how far something is that takes long: as a bar on a terminal, otherwise as a line now and then.
+//! Shows the progress of a long operation: as a bar on a terminal, and otherwise as an occasional line.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(100);
 /// Time between two lines.
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
-/// A bar disappears when this is dropped.
+/// The progress of one operation. The bar disappears when this value is dropped.
 pub struct Progress<'a> {
     step: String,
     is_terminal: bool,
@@ -18,13 +18,13 @@ pub struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    /// Shows nothing if it takes only a moment. `say` gets the lines if there is no terminal.
+    /// Shows nothing if the operation is short. `say` gets the lines if there is no terminal.
     pub fn new(step: String, say: &'a dyn Fn(&str)) -> Self {
         let is_terminal = io::stderr().is_terminal();
         Self { step, is_terminal, shown: Instant::now(), is_drawn: false, say }
     }
 
-    /// The next step begins.
+    /// Sets the name of the next step.
     pub fn rename(&mut self, step: String) {
         self.step = step;
     }
@@ -70,7 +70,7 @@ impl<'a> Progress<'a> {
     /// Replaces the line on the terminal.
     fn draw(&mut self, line: &str) {
         self.is_drawn = true;
-        // If this fails, there is no other place for it.
+        // A failure is ignored, because it cannot be reported.
         let _ = write!(io::stderr().lock(), "\r\x1b[K{line}");
     }
 }

@@ -1,8 +1,9 @@
-//! Reads the settings of the server, the proxy and the tools. A flag wins over a variable in the environment, and that over the file of
-//! `--config`.
+//! Reads the settings of the server, the proxy and the tools. A flag overrides an environment variable, which
+//! overrides the file of `--config`.
 //!
-//! Everything here follows from the definitions of the commands, so a new setting needs no entry in this module. The name of its value in
-//! the help, such as `DURATION` or `DIR`, decides how it is read (`values.rs`).
+//! Everything here follows from the definitions of the commands, so adding a setting needs no entry in this
+//! module. The name of a setting's value in the help, such as `DURATION` or `DIR`, decides how the value is
+//! read (`values.rs`).
 //!
 //! Settings that work must keep their meaning in later versions. So a value that is valid, but probably a mistake, causes a warning and
 //! no error.
@@ -35,7 +36,7 @@ const FILE_FLAG: &str = "config";
 enum Origin {
     Flag,
     Variable(String),
-    /// The first line is 1.
+    /// A file and a line. The first line is 1.
     File(PathBuf, usize),
 }
 
@@ -104,7 +105,7 @@ impl Notes {
     }
 }
 
-/// Parses a command line of this program, together with the environment and the file of `--config`.
+/// Parses a command line of this binary, together with the environment and the file of `--config`.
 ///
 /// # Errors
 /// A setting is missing, unknown or invalid, or the user asks for help.
@@ -189,7 +190,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads a setting from the place that wins, and returns its value.
+    /// Reads a setting from the origin with the highest priority, and returns its value.
     fn read_one(
         &mut self,
         setting: &Arg,
@@ -197,7 +198,8 @@ impl Reader {
         in_file: Option<&Given<'_>>,
     ) -> Result<Option<OsString>, Error> {
         let variable = variables::given(setting, in_file, &mut self.notes.doubts);
-        // clap parses the variable of a global flag even if the flag is given. Paths always parse, and one may require another.
+        // clap parses the variable of a global flag even if the flag is given. The variable of a path stays:
+        // a path always parses, and one setting may require another.
         let is_overridden = !typed.is_empty() && ValueKind::of(setting) != ValueKind::Path;
         if variable.is_none() || is_overridden {
             self.replaced_variables.extend(setting.get_env().map(OsStr::to_owned));

@@ -10,17 +10,19 @@ pub fn read(path: &Path) -> io::Result<String> {
     text(content(path)?)
 }
 
-/// The same for a file in which only some lines must be text.
+/// The content of a file in which only some lines must be text. UTF-16 is converted, and a byte order mark is
+/// removed.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     to_utf_8(content(path)?)
 }
 
-/// The password in a file. A line end after it does not count.
+/// The password in a file, without a trailing line end.
 pub fn read_password(path: &Path) -> io::Result<String> {
     password(content(path)?)
 }
 
-/// Files with secrets often belong to the person who has created them, and not to the user of the service.
+/// Reads a file, and explains a missing permission. A file with a secret often belongs to the person who
+/// created it, and not to the user of the service.
 fn content(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
         if error.kind() != io::ErrorKind::PermissionDenied {
@@ -46,7 +48,7 @@ fn not_a_text() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "it is not a text: save it as UTF-8")
 }
 
-/// Only the mark at the beginning says that a text is in UTF-16.
+/// Converts UTF-16, which is recognised only by its byte order mark, and removes the mark.
 fn to_utf_8(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     let to_unit: fn([u8; 2]) -> u16 = match bytes.first_chunk() {
         Some(b"\xff\xfe") => u16::from_le_bytes,

@@ -1,8 +1,9 @@
 //! Sizes and durations, as people write them.
 //!
-//! A number without a unit is a number of bytes or milliseconds. But who writes `request-timeout = 5` means seconds, and who writes
-//! `memory-max = 8` means gigabytes. No useful setting is that small, so these are errors. Larger numbers keep their meaning, because
-//! settings files contain them, and cause a warning.
+//! A number without a unit is a number of bytes or milliseconds. But a user who writes `request-timeout = 5`
+//! means seconds, and `memory-max = 8` means gigabytes. No useful setting is that small, so such numbers are
+//! errors. Larger numbers keep their meaning, because existing configuration files contain them, and cause a
+//! warning.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lists, moments and paths as messages and suggested commands need them.
+//! Formats lists, times, sizes and paths for messages and suggested commands.
 
 use std::fmt;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Charts as SVG. Each one is complete: it has its own style, light or dark as the reader's system, and loads nothing.
+//! Charts as SVG. Each chart is self-contained: it loads nothing, and has its own style, which follows the
+//! light or dark mode of the reader's system.
 
 use serde::Deserialize;
 
@@ -28,7 +29,7 @@ fn text(x: f64, y: f64, class: &str, text: &str) -> String {
     format!("<text x=\"{x:.1}\" y=\"{y:.1}\" class=\"{class}\">{}</text>\n", escape(text))
 }
 
-/// One side of a line chart.
+/// One axis of a line chart.
 pub(crate) struct Axis {
     from: f64,
     to: f64,
@@ -121,7 +122,7 @@ struct Group {
     values: Vec<Option<f64>>,
 }
 
-/// Two groups beside each other, each with its own scale.
+/// Draws the groups in two columns, each group with its own scale.
 pub(crate) fn bars(bars: &Bars) -> String {
     const BAR: f64 = 18.0;
     const LABEL: f64 = 130.0;

@@ -32,7 +32,7 @@ struct Connection {
     codec: Box<dyn Codec>,
     input: BytesMut,
     out: BytesMut,
-    /// The commands under way, and how many of them are answered.
+    /// The commands in flight. `answered` counts those that have their reply.
     batch: Vec<Kind>,
     answered: usize,
     /// When the batch began: latencies count from here.
@@ -274,7 +274,7 @@ impl<'a> Engine<'a> {
         self.connections[at] = self.connection((connection.server + 1) % self.servers.len());
     }
 
-    /// Ends connections that have waited too long, and connects those that were lost to the next server.
+    /// Closes connections that have timed out, and reconnects lost connections to the next server.
     fn check_connections(&mut self, now: u64) {
         for at in 0..self.connections.len() {
             let connection = &self.connections[at];

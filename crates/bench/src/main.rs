@@ -1,4 +1,14 @@
 //! `quorate-bench` measures how fast key/value servers answer: Quorate, Redis and etcd, all in the same way.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `workload` | generates the commands |
+//! | `schedule` | decides when each request begins, in a closed or an open loop |
+//! | `protocol` | encodes commands and decodes replies for Redis and etcd |
+//! | `engine` | sends the requests over many connections |
+//! | `record` | collects latencies and errors |
+//! | `report` | the results as text and JSON |
+//! | `page`, `chart` | the results as a web page with charts |
 
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a command-line program")]
@@ -82,10 +92,10 @@ struct Load {
     /// its next request when the last one is answered (closed loop)
     #[arg(long, value_name = "N", conflicts_with = "pipeline", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// Number of different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value = "100000", value_parser = clap::value_parser!(u64).range(1..=10_000_000_000))]
     keys: u64,
-    /// Bytes of each value, and of what is appended
+    /// Size in bytes of each value that is set or appended
     #[arg(short = 'd', long, value_name = "BYTES", default_value = "100")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(..=VALUE_BYTES_MAX))]
     value_size: usize,
@@ -161,13 +171,13 @@ fn draw(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Measures all workloads. False if nothing of one of them succeeded.
+/// Measures all workloads. Returns false if a workload had no successful request.
 fn measure(args: &Args) -> Result<bool> {
     for workload in &args.workloads {
         check(workload, &args.load)?;
     }
     allow_many_connections(args.load.connections)?;
-    // Opened first: a wrong path should not cost a measurement.
+    // Create the files first, so that a wrong path does not waste a measurement.
     let create = |path: &PathBuf| File::create(path).with_context(|| format!("{}", path.display()));
     let is_json_printed = args.json.as_deref() == Some(Path::new("-"));
     let json = args.json.as_ref().filter(|_| !is_json_printed).map(create).transpose()?;
@@ -212,9 +222,9 @@ fn check(workload: &Workload, load: &Load) -> Result<()> {
     Ok(())
 }
 
-/// Each connection is an open file.
+/// Raises the limit of open files, because each connection needs a file descriptor.
 fn allow_many_connections(connections: usize) -> Result<()> {
-    /// Files that the process opens besides.
+    /// The files that the process opens besides its connections.
     const OTHERS: u64 = 32;
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

@@ -46,7 +46,7 @@ pub(crate) trait Codec {
     fn receive(&mut self, input: &mut BytesMut, out: &mut BytesMut, replies: &mut Vec<Reply>) -> Result<()>;
 }
 
-/// What a server says that it is, such as `Redis 7.0.15`.
+/// The name and version that a server reports, such as `Redis 7.0.15`.
 pub(crate) fn version(protocol: Protocol, server: SocketAddr) -> String {
     const ANSWER_WAIT: Duration = Duration::from_secs(2);
     const NAMES: [(&str, &str); 4] = [

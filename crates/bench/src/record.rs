@@ -1,4 +1,5 @@
-//! Counts what became of the requests, in a bounded amount of memory. Times are nanoseconds since the start of the run.
+//! Records the latencies and errors of the requests, in a bounded amount of memory. Times are nanoseconds
+//! since the start of the run.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ const LATENCY_MAX: u64 = 3_600_000_000_000;
 /// Significant digits of latencies, of the whole run and of an interval.
 const DIGITS: u8 = 3;
 const INTERVAL_DIGITS: u8 = 2;
-/// If there are more intervals, each two of them become one.
+/// If there are more intervals, adjacent pairs are merged.
 const INTERVALS_MAX: usize = 600;
 const INTERVAL_NANOS: u64 = 100_000_000;
 const ERROR_CLASSES_MAX: usize = 32;
@@ -60,7 +61,7 @@ pub(crate) struct Record {
     pub(crate) end: u64,
     /// The longest time without an answer: when it began, and how long it was.
     pub(crate) longest_pause: (u64, u64),
-    /// By kind.
+    /// The latencies of each kind of command.
     pub(crate) latencies: [Latencies; Kind::ALL.len()],
     pub(crate) not_found: u64,
     pub(crate) errors: BTreeMap<String, ErrorClass>,

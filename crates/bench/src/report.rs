@@ -45,10 +45,10 @@ const PAUSE_MS_MIN: f64 = 100.0;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    /// Version of this program.
+    /// The version of `quorate-bench`.
     pub(crate) program: String,
     pub(crate) started: String,
-    /// What the first server says that it is: `Redis 7.0.15`.
+    /// The name and version that the first server reports, such as `Redis 7.0.15`.
     pub(crate) server: String,
     pub(crate) servers: Vec<String>,
     /// The machine that sent the requests.
@@ -65,7 +65,7 @@ pub(crate) struct Run {
     pub(crate) seconds: f64,
     #[serde(flatten)]
     pub(crate) total: Summary,
-    /// The same for each command of a mix.
+    /// A summary for each command of a mix.
     pub(crate) commands: BTreeMap<&'static str, Summary>,
     /// Answers that there is no such key.
     pub(crate) not_found: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Run {
     /// The longest time without any answer, and when it began.
     pub(crate) longest_pause_ms: f64,
     pub(crate) longest_pause_at_seconds: f64,
-    /// CPU time of this program, with the warm-up.
+    /// The CPU time of `quorate-bench`, including the warm-up.
     pub(crate) cpu_seconds: f64,
     #[serde(skip)]
     is_busy: bool,
@@ -233,7 +233,7 @@ impl Run {
         }
     }
 
-    /// What the table does not say.
+    /// Remarks that the table does not show: errors, missing keys, pauses, and a busy generator.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes: Vec<String> = Vec::new();
         for (class, errors) in &self.error_classes {
@@ -271,8 +271,8 @@ impl Summary {
     }
 }
 
-/// A last interval that is shorter than half of the others belongs to the one before: the answers that arrive after the
-/// last request was sent would look like a peak.
+/// The results over time. A last interval that is shorter than half of the others is merged into the previous
+/// interval. Otherwise, the replies that arrive after the last request was sent would look like a peak.
 fn intervals(record: &Record) -> Vec<Interval> {
     let width = record.interval_nanos;
     let mut merged = Vec::new();

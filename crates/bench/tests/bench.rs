@@ -16,7 +16,7 @@ use serde_json::Value;
 
 type Keys = Arc<Mutex<BTreeMap<Bytes, Vec<u8>>>>;
 
-/// What a server does with a command.
+/// How the mock server treats a command.
 enum Act {
     Answer,
     Say(&'static str),

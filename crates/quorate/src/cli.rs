@@ -1,4 +1,4 @@
-//! The command-line tools.
+//! The subcommands other than `serve`, one module for each.
 
 mod bench;
 mod certs;

@@ -1,4 +1,22 @@
-//! The program `quorate`: a server, a demo cluster, and the command-line tools, which use a cluster like any client.
+//! The `quorate` binary: the server, the proxy, a demo cluster, and the command-line tools. The tools use a
+//! cluster like any other client.
+//!
+//! This file defines the subcommands and dispatches them. The modules under `cli` implement those that no
+//! other crate does:
+//!
+//! | module | subcommands |
+//! |---|---|
+//! | `demo` | `demo`: three servers on this machine |
+//! | `keys` | `put`, `append`, `get` and `del` |
+//! | `status` | `status`: the health of the cluster |
+//! | `members`, `upgrade` | membership changes and rolling upgrades |
+//! | `proxy`, `check` | `proxy`, and `--check` of the server and the proxy |
+//! | `snapshot`, `restore` | snapshots on demand, restores and point-in-time recovery |
+//! | `recover`, `skip` | last resorts after a lost majority or a quarantined write |
+//! | `certs`, `users` | certificates and passwords |
+//! | `import` | `import`, which the crate `quorate-migration` performs |
+//! | `debug`, `bench`, `generate` | `debug bundle`, `bench`, `completions` and `man` |
+//! | `suggestions` | a test that every command suggested by a message parses |
 
 #![forbid(unsafe_code)]
 
@@ -18,7 +36,7 @@ use quorate_backup::verify;
 #[cfg(feature = "jemalloc")]
 use tikv_jemallocator::Jemalloc;
 
-/// Gives the memory of deleted keys back to the system.
+/// jemalloc returns the memory of deleted keys to the operating system.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
@@ -35,7 +53,8 @@ struct Cli {
 enum Command {
     /// Runs a server
     Serve(Box<ServeConfig>),
-    /// Runs beside an application as a Redis server that is always there: each write runs once, whatever happens to the servers
+    /// Runs a proxy that looks like one Redis server to an application, and keeps each write exactly-once
+    /// when servers fail
     Proxy(cli::ProxyArgs),
     /// Runs a cluster of three servers on this machine, until Ctrl-C
     Demo(demo::DemoArgs),
@@ -43,45 +62,47 @@ enum Command {
     Put(cli::WriteArgs),
     /// Appends to the value of a key and prints its new length in bytes
     Append(cli::WriteArgs),
-    /// Prints the value of a key; exits with 4 if there is none
+    /// Prints the value of a key. Exits with 4 if the key does not exist
     Get(cli::KeyArgs),
-    /// Deletes a key and prints 1, or 0 if there was none
+    /// Deletes a key. Prints 1, or 0 if the key did not exist
     Del(cli::KeyArgs),
-    /// Shows whether the cluster serves, and the state of each server; exits with 1 if it does not serve
+    /// Shows whether the cluster serves, and the state of each server. Exits with 1 if the cluster does not
+    /// serve
     Status(cli::StatusArgs),
     /// Lists, adds, removes and replaces the servers of the cluster
     Members(cli::MembersArgs),
-    /// Leads through an upgrade of all servers, one after the other
+    /// Guides a rolling upgrade of the servers, one after another
     Upgrade(cli::UpgradeArgs),
-    /// Makes servers take a snapshot now
+    /// Makes servers take a snapshot, and waits until it is durable
     Snapshot(cli::SnapshotArgs),
-    /// Copies the data of a Redis or Valkey server into the cluster
+    /// Migrates a running Redis, Valkey or Quorate into the cluster, or loads an RDB file
     Import(cli::ImportArgs),
-    /// Writes all data to a file that Redis and Valkey load
+    /// Writes all data to an RDB file, or migrates back to Redis or Valkey
     Export(cli::ExportArgs),
-    /// Writes a consistent copy of all data to a file, while the cluster serves
+    /// Takes a consistent backup while the cluster serves, or keeps an archive for point-in-time recovery
     Backup(cli::BackupArgs),
-    /// Shows what has happened in a cluster, from the folder of `quorate backup --continuous`
+    /// Lists the writes in an archive of `quorate backup --continuous`: what changed, when, and by which user
     History(cli::HistoryArgs),
-    /// Creates a data folder for a new cluster from a backup
+    /// Creates a data directory for a new cluster from a backup, or recovers a point in time from an archive
     Restore(restore::RestoreArgs),
-    /// Checks every byte of a stopped server's data folder, or of a backup
+    /// Checks every byte of a backup, an archive, or the data directory of a stopped server
     Verify(verify::VerifyArgs),
-    /// Creates the key with which the servers of a cluster recognise each other
+    /// Creates the cluster key, and certificates for servers and clients
     Certs(cli::CertsArgs),
-    /// Sets passwords without knowing one, on the machine of a server
+    /// Sets a user's password without logging in, on the machine of a server
     Users(cli::UsersArgs),
-    /// Skips a write that has ended servers, although one of them cannot be asked
+    /// Skips a quarantined write, which has crashed or blocked servers, even if a server cannot confirm that
+    /// it has not run the write
     Skip(cli::SkipArgs),
-    /// Starts a new cluster from one server's data, after a majority was lost for good
+    /// Starts a new cluster from the data of one server, after a majority of the servers was permanently lost
     Recover(recover::RecoverArgs),
-    /// Collects information about a problem
+    /// Collects diagnostic information from all servers
     Debug(cli::DebugArgs),
-    /// Measures how fast servers answer, with the program quorate-bench
+    /// Measures how fast servers answer, with the separate binary quorate-bench
     Bench(cli::BenchArgs),
-    /// Prints a script that completes commands in a shell
+    /// Prints a script that completes quorate's subcommands and flags in a shell
     Completions(cli::CompletionsArgs),
-    /// Writes the manual pages
+    /// Writes the manual pages of all subcommands to a directory
     Man(cli::ManArgs),
 }
 

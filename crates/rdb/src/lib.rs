@@ -1,7 +1,15 @@
-//! Files in which Redis and Valkey keep their data (RDB).
+//! Reads and writes RDB files, in which Redis and Valkey keep their data.
 //!
-//! [`Reader`] returns one [`Item`] after the other and keeps one value at a time, so a file can be larger than memory. A value stays in the
-//! form that the file has, which is also that of `DUMP` and `RESTORE`.
+//! [`Reader`] returns one [`Item`] after another and keeps only one value at a time, so a file can be larger
+//! than memory. A value stays in the encoding of the file, which is also the encoding of `DUMP` and
+//! `RESTORE`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | this file | the reader, its items and its errors |
+//! | `source` | reads bytes, lengths and strings, and keeps the checksum |
+//! | `types` | the layout of each type of value |
+//! | `writer` | writes a file |
 //!
 //! | server | version of the file |
 //! |---|---|
@@ -26,33 +34,33 @@ pub use writer::Writer;
 /// Why a file cannot be read any further.
 #[derive(Debug, thiserror::Error)]
 pub enum RdbError {
-    /// It begins with something else.
+    /// The file does not begin with an RDB header.
     #[error("this is no RDB file: it begins with {0:?}")]
     NotRdb(String),
-    /// A log of commands. Redis writes one beside, or instead of, RDB files.
+    /// The file is a log of commands, which Redis writes beside RDB files or instead of them.
     #[error("this is an append-only file. Run BGSAVE in Redis, and use the file that it writes (dump.rdb)")]
     AppendOnly,
-    /// An RDB file with which an append-only file begins.
+    /// The file is the RDB preamble of an append-only file.
     #[error(
         "this is the beginning of an append-only file: what has changed since its last rewrite is not part of it. Start a Redis with the whole \
          folder (appendonly yes), and import from it, or use the file that `redis-cli --rdb dump.rdb` gets from it"
     )]
     Preamble,
-    /// It ends before its end mark.
+    /// The file ends before its end mark.
     #[error("the file is incomplete: it ends after {at} bytes")]
     Incomplete {
-        /// Its length.
+        /// The length of the file.
         at: u64,
     },
-    /// What it contains is impossible.
+    /// The file has invalid content.
     #[error("the file is damaged: {why}, at byte {at}")]
     Damaged {
-        /// The number of bytes before that.
+        /// The offset of the damage, in bytes.
         at: u64,
-        /// The contradiction.
+        /// The description of the damage.
         why: &'static str,
     },
-    /// Something that only servers write that are newer than this program, or that were never released.
+    /// The file has a type that only newer or unreleased servers write.
     #[error(
         "the file has version {version}, and contains something unknown (type {kind} at byte {at}). Use a newer version of quorate"
     )]
@@ -61,7 +69,7 @@ pub enum RdbError {
         version: u16,
         /// The number of the type.
         kind: u8,
-        /// The number of bytes before it.
+        /// The offset of the unknown data, in bytes.
         at: u64,
     },
     /// The value of a module in a form whose length only the module knows.
@@ -69,12 +77,12 @@ pub enum RdbError {
         "a key has a value of a module in the form of Redis 4.0 release candidates, which only the module can read"
     )]
     OldModule,
-    /// The operating system could not read it.
+    /// The operating system could not read the file.
     #[error("the file cannot be read: {0}")]
     Unreadable(io::Error),
 }
 
-/// What a file contains.
+/// One element of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item {
     /// A key with its value.
@@ -83,7 +91,7 @@ pub enum Item {
     Library(Vec<u8>),
     /// A script that clients run by its digest.
     Script(Vec<u8>),
-    /// Something about the server or the file, such as `redis-ver` or `ctime`.
+    /// The name and the value of a metadata field, such as `redis-ver` or `ctime`.
     Note(Vec<u8>, Vec<u8>),
     /// The number of keys that follow.
     Count(u64),
@@ -92,26 +100,26 @@ pub enum Item {
 /// A key with its value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Key {
-    /// The number of its database.
+    /// The number of the key's database.
     pub database: u64,
-    /// Its name.
+    /// The name of the key.
     pub name: Vec<u8>,
-    /// When it expires, in milliseconds since 1970.
+    /// When the key expires, in milliseconds since 1970.
     pub deadline_ms: Option<u64>,
-    /// What `RESTORE` accepts, or why no cluster can hold the value.
+    /// The payload for `RESTORE`, or why no cluster can hold the value.
     pub value: Result<Vec<u8>, Foreign>,
 }
 
 /// A value that no cluster can hold.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Foreign {
-    /// It belongs to a module.
+    /// The value belongs to the module with this name.
     #[error("a value of the module {0}")]
     Module(String),
     /// A type that only Redis 8.8 and later, or Valkey 9.2 and later have.
     #[error("{0}")]
     Type(&'static str),
-    /// It has this number of bytes.
+    /// The value is too large: it has this number of bytes.
     #[error("a value of {} MiB", .0 >> 20)]
     TooLarge(u64),
 }
@@ -122,12 +130,12 @@ pub struct Reader<R> {
     version: u16,
     is_valkey: bool,
     database: u64,
-    /// The fields of hashes that share them, by the number of the template.
+    /// The field names that several hashes share, by the number of their template.
     templates: BTreeMap<u64, Vec<Vec<u8>>>,
     has_ended: bool,
 }
 
-/// An item begins with one of these, or with the type of a key.
+/// The opcodes. An item begins with an opcode, or with the type of a key.
 mod mark {
     pub(super) const STAYS: u8 = 241;
     pub(super) const TEMPLATE: u8 = 242;
@@ -149,7 +157,8 @@ mod mark {
 
 /// The first version with a checksum.
 const VERSION_OF_CHECKSUM: u16 = 5;
-/// Notes that are 1 if an append-only file begins with this: Redis 7, and Redis 4 to 6.
+/// Metadata fields that are 1 in the preamble of an append-only file: the first in Redis 7, the second in
+/// Redis 4 to 6.
 const PREAMBLE_NOTES: [&[u8]; 2] = [b"aof-base", b"aof-preamble"];
 /// `redis-cli --rdb -` ends with a random text of hexadecimal digits, which is no part of the file.
 const MARK_BYTES: usize = 40;
@@ -158,7 +167,7 @@ impl<R: Read> Reader<R> {
     /// Reads the header.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the input does not begin with an RDB header.
     pub fn new(input: R) -> Result<Self, RdbError> {
         let mut source = Source::new(input);
         let header: [u8; 9] = source.array()?;
@@ -178,10 +187,11 @@ impl<R: Read> Reader<R> {
         self.source.position()
     }
 
-    /// The next item; `None` at the end of the file, whose checksum is right then. Keys with an empty collection are left out, as Redis does it.
+    /// The next item, or `None` at the end of the file, once its checksum is verified. Keys with an empty
+    /// collection are skipped, as in Redis.
     ///
     /// # Errors
-    /// If there is no such thing as the next item.
+    /// If the file is damaged, incomplete or unreadable, or contains something that is not supported.
     pub fn read(&mut self) -> Result<Option<Item>, RdbError> {
         let mut deadline_ms = None;
         while !self.has_ended {
@@ -212,7 +222,7 @@ impl<R: Read> Reader<R> {
                 mark::IDLE => drop(self.source.length()?),
                 mark::MODULE_DATA => {
                     self.source.length()?;
-                    // When it is loaded.
+                    // Two numbers say when the module loads this data.
                     self.source.length()?;
                     self.source.length()?;
                     self.source.pass_module()?;
@@ -242,7 +252,7 @@ impl<R: Read> Reader<R> {
         if self.version >= VERSION_OF_CHECKSUM {
             let expected = self.source.checksum();
             let found = u64::from_le_bytes(self.source.array()?);
-            // Redis omits it if it is told so.
+            // Redis writes 0 if checksums are turned off.
             if found != 0 && found != expected {
                 return Err(self.source.damaged("its checksum is wrong"));
             }
@@ -260,7 +270,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// Redis: what modules have noted about a key. Valkey: that a slot is being moved.
+    /// Skips the notes of modules about a key (Redis), or the record of a slot migration (Valkey).
     fn pass_key_notes(&mut self) -> Result<(), RdbError> {
         if self.is_valkey {
             self.source.pass_text()?;

@@ -1,4 +1,4 @@
-//! The bytes of a file, with their checksum, and the numbers and texts in them.
+//! Reads the bytes, lengths and strings of an RDB file, and keeps its checksum.
 
 use std::io::{ErrorKind, Read};
 
@@ -11,7 +11,7 @@ const READ_BYTES: usize = 256 << 10;
 /// Larger values are read, but not kept. No cluster can hold them.
 pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 
-/// A text that was compressed with LZF, in place of its length.
+/// The encoding, in place of a length, of a string that is compressed with LZF.
 const COMPRESSED: u8 = 3;
 
 pub(crate) struct Source<R> {
@@ -23,7 +23,7 @@ pub(crate) struct Source<R> {
     /// Bytes of the file before the buffer, and their checksum.
     before: u64,
     sum: u64,
-    /// All bytes since [`Self::begin_value`], and their number. Only the number if there are too many.
+    /// All bytes since [`Self::begin_value`]. If there are too many, only `value_bytes` counts them.
     value: Vec<u8>,
     value_bytes: u64,
 }
@@ -48,13 +48,13 @@ impl<R: Read> Source<R> {
         RdbError::Damaged { at: self.position(), why }
     }
 
-    /// From now on, everything that is read is part of a value of this type.
+    /// Begins a value of this type. Everything that is read afterwards is collected as a part of it.
     pub(crate) fn begin_value(&mut self, kind: u8) {
         self.value = vec![kind];
         self.value_bytes = 1;
     }
 
-    /// The value; only its length if it is too large.
+    /// Returns the collected value, or only its length if it is too large.
     pub(crate) fn end_value(&mut self) -> Result<Vec<u8>, u64> {
         let value = std::mem::take(&mut self.value);
         if self.value_bytes > VALUE_BYTES_MAX { Err(self.value_bytes) } else { Ok(value) }
@@ -77,7 +77,7 @@ impl<R: Read> Source<R> {
         Ok(())
     }
 
-    /// There are bytes in the buffer.
+    /// Refills the buffer if it is empty.
     fn fill(&mut self) -> Result<(), RdbError> {
         if self.start < self.end {
             return Ok(());
@@ -127,7 +127,7 @@ impl<R: Read> Source<R> {
         Ok(bytes)
     }
 
-    /// A length, or `Err` with the kind of a text that has no length.
+    /// Reads a length, or returns the inner `Err` with the special encoding of a string.
     fn length_or_kind(&mut self) -> Result<Result<u64, u8>, RdbError> {
         let first = self.byte()?;
         Ok(Ok(match first {
@@ -144,7 +144,7 @@ impl<R: Read> Source<R> {
         self.length_or_kind()?.map_err(|_| self.damaged("there is a text in place of a length"))
     }
 
-    /// A text of any length.
+    /// Reads a string of any length as a part of the value.
     pub(crate) fn pass_text(&mut self) -> Result<(), RdbError> {
         let length = match self.length_or_kind()? {
             Ok(length) => length,
@@ -159,7 +159,7 @@ impl<R: Read> Source<R> {
         self.pass(length)
     }
 
-    /// A text that is no part of a value.
+    /// Reads and decodes a string that is no part of a value.
     pub(crate) fn text(&mut self) -> Result<Vec<u8>, RdbError> {
         self.begin_value(0);
         self.pass_text()?;

@@ -7,11 +7,11 @@ use quorate_keyspace::dump::{FOOTER_BYTES, listpack, seal};
 use crate::source::Source;
 use crate::{Foreign, RdbError, Reader};
 
-/// The version with which `RESTORE` reads most values, …
+/// The RDB version in the `DUMP` payload of most values.
 const VERSION: u16 = 12;
-/// … streams with producers, …
+/// The RDB version in the payload of a stream with producers.
 const VERSION_OF_PRODUCERS: u16 = 13;
-/// … and hashes of Valkey whose fields expire.
+/// The RDB version in the payload of a Valkey hash whose fields expire.
 pub(crate) const VERSION_OF_VALKEY: u16 = 80;
 /// From this version on, type 33 is a bitmap. Before, it was a rate limiter.
 const VERSION_OF_BITMAPS: u16 = 17;
@@ -23,7 +23,7 @@ enum Part {
     Number,
     Text,
     Bytes(u64),
-    /// A number, and then these parts as often.
+    /// A count, and then these parts that many times.
     Each(&'static [Self]),
     /// A score as text, with its length in one byte.
     OldScore,
@@ -33,13 +33,13 @@ enum Part {
 
 use Part::{Array, Bytes, Each, Number, OldScore, Text};
 
-/// Entries; length, last id.
+/// A stream: its entries, its length, and its last id.
 const STREAM: &[Part] = &[Each(&[Text, Text]), Number, Number, Number];
 /// The first id, the last deleted one, and the number of all entries.
 const COUNTS: &[Part] = &[Number, Number, Number, Number, Number];
-/// Entries that are not confirmed: id, time, count.
+/// Pending entries: id, delivery time, delivery count.
 const PENDING: Part = Each(&[Bytes(16), Bytes(8), Number]);
-/// The ids of such entries.
+/// The ids of pending entries.
 const IDS: Part = Each(&[Bytes(16)]);
 /// Consumers with one or two times.
 const OLD_CONSUMERS: Part = Each(&[Text, Bytes(8), IDS]);
@@ -89,7 +89,8 @@ fn layout(
     })
 }
 
-/// Whether a payload of `DUMP` is a collection without elements. Some versions of Redis could have such keys, but no cluster can.
+/// Whether a `DUMP` payload is a collection without elements. Some versions of Redis could have such keys,
+/// but no cluster can.
 pub fn is_empty(payload: &[u8]) -> bool {
     let Some([kind, content @ ..]) = payload.get(..payload.len().saturating_sub(FOOTER_BYTES)) else {
         return false;
@@ -136,7 +137,7 @@ impl<R: Read> Source<R> {
                 (0..count).try_for_each(|_| self.pass_all(parts))
             }
             OldScore => match self.byte()? {
-                // Infinite, or no number.
+                // Infinity or NaN.
                 253.. => Ok(()),
                 length => self.pass(length.into()),
             },
@@ -144,7 +145,7 @@ impl<R: Read> Source<R> {
         })
     }
 
-    /// Numbers and texts, each after its kind.
+    /// Skips the data of a module: numbers and strings, each preceded by its kind.
     pub(crate) fn pass_module(&mut self) -> Result<(), RdbError> {
         loop {
             match self.length()? {
@@ -210,7 +211,8 @@ impl<R: Read> Reader<R> {
         Ok(Ok(payload))
     }
 
-    /// A hash that shares its fields with others: the number of a template, and the values. It becomes a plain hash.
+    /// Reads a hash that shares its field names with other hashes: the number of a template, and the values.
+    /// Returns it as a plain hash.
     fn hash_of_template(&mut self, kind: u8) -> Result<Vec<u8>, RdbError> {
         let (number, values) = if kind == 32 {
             let number = self.source.length()?;

@@ -7,13 +7,16 @@ use quorate_keyspace::dump::{FOOTER_BYTES, checksum_after, put_length, put_text}
 use crate::types::VERSION_OF_VALKEY;
 use crate::{Key, mark};
 
-/// Writes a file, whose version decides which servers load it: 9 for Redis 5.0 and later, 10 for streams and functions (Redis 7.0),
-/// and for hashes whose fields expire 12 (Redis 7.4) or 80 (Valkey 9).
+/// Writes an RDB file. Its version decides which servers load it:
+///
+/// - 9: Redis 5.0 and later.
+/// - 10: Redis 7.0 and later. Needed for streams and functions.
+/// - 12 (Redis 7.4) or 80 (Valkey 9): needed for hashes whose fields expire.
 pub struct Writer<W> {
     out: W,
     sum: u64,
     database: Option<u64>,
-    /// The next bytes. A field, so that its memory is reused.
+    /// A buffer for the next bytes, kept so that its memory is reused.
     bytes: Vec<u8>,
 }
 
@@ -21,7 +24,7 @@ impl<W: Write> Writer<W> {
     /// Begins a file.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the output cannot be written.
     pub fn new(out: W, version: u16) -> io::Result<Self> {
         let mut writer = Self { out, sum: 0, database: None, bytes: Vec::new() };
         let header = if version < VERSION_OF_VALKEY {
@@ -34,7 +37,7 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// What gets the file.
+    /// The underlying writer.
     pub fn get_mut(&mut self) -> &mut W {
         &mut self.out
     }
@@ -46,10 +49,10 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Something about the file, such as `ctime`.
+    /// Writes a metadata field, such as `ctime`.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the output cannot be written.
     pub fn note(&mut self, name: &str, value: &str) -> io::Result<()> {
         self.bytes.push(mark::NOTE);
         put_text(&mut self.bytes, name.as_bytes());
@@ -57,20 +60,20 @@ impl<W: Write> Writer<W> {
         self.flush()
     }
 
-    /// A library of functions.
+    /// Writes a function library.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the output cannot be written.
     pub fn library(&mut self, text: &[u8]) -> io::Result<()> {
         self.bytes.push(mark::LIBRARY);
         put_text(&mut self.bytes, text);
         self.flush()
     }
 
-    /// A key. Those of a database must follow each other.
+    /// Writes a key. All keys of a database must be written consecutively.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the output cannot be written.
     pub fn key(&mut self, key: &Key) -> io::Result<()> {
         let Ok(payload) = &key.value else { return Ok(()) };
         if self.database.replace(key.database) != Some(key.database) {
@@ -90,7 +93,7 @@ impl<W: Write> Writer<W> {
     /// Ends the file.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If the output cannot be written.
     pub fn finish(mut self) -> io::Result<W> {
         self.bytes.push(mark::END);
         self.flush()?;

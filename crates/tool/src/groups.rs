@@ -1,4 +1,4 @@
-//! Commands for several groups.
+//! Runs a tool on the groups of a sharded cluster.
 
 pub mod expected;
 
@@ -12,14 +12,14 @@ use quorate_resp::Frame;
 
 use crate::{Access, Failed, STATUS_WAIT_MAX, Target, ask};
 
-/// For `--group` and `--groups`.
+/// The parser of `--group` and `--groups`.
 pub fn parser() -> RangedI64ValueParser<u8> {
     clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX))
 }
 
 impl Access {
-    /// The same for one of several groups on these machines. From now on, a connection to one of the resulting addresses fails
-    /// if the server there belongs to another group.
+    /// The access to one group on these machines. After this call, a connection to one of the resulting
+    /// addresses fails if its server belongs to another group.
     pub fn of_group(&self, group: u8) -> anyhow::Result<Self> {
         let servers = self.servers.iter().map(|machine| machine.of_group(group).map_err(|why| anyhow!(why)));
         let servers: Vec<_> = servers.collect::<anyhow::Result<_>>()?;
@@ -29,8 +29,8 @@ impl Access {
 }
 
 impl Target {
-    /// The number of groups that the command concerns. Without `--group` and `--groups`, the first address that answers decides: a proxy for
-    /// several says how many it has.
+    /// The number of groups that the command concerns. Without `--group` and `--groups`, the first address
+    /// that answers decides: the proxy of a sharded cluster reports its number of groups.
     pub fn count_groups(&self) -> u8 {
         match self.access {
             Access { group: Some(_), .. } => return 1,
@@ -40,7 +40,7 @@ impl Target {
         let (tell, answers) = channel();
         for server in self.access.servers.clone() {
             let (tell, wait) = (tell.clone(), self.timeout.min(STATUS_WAIT_MAX));
-            // No one waits for a server that hangs.
+            // The threads are not joined, so a server that hangs delays nothing.
             thread::spawn(move || ask(&server, &["GROUP"], wait).map(|answer| tell.send(answer)));
         }
         drop(tell);
@@ -49,7 +49,7 @@ impl Target {
         u8::try_from(count).unwrap_or(1).clamp(1, GROUPS_MAX)
     }
 
-    /// Each of these groups; or just this, if there is one.
+    /// A target for each of `count` groups. Without sharding, that is this target itself.
     pub fn each_of(&self, count: u8) -> anyhow::Result<Vec<Self>> {
         if count == 1 {
             return Ok(vec![self.clone()]);
@@ -64,7 +64,7 @@ impl Target {
     }
 }
 
-/// Does something for each of these groups, also if it fails for one. The error names all failures.
+/// Does the work for each of these groups, even if it fails for some. The error names all failures.
 pub fn for_each(
     groups: impl IntoIterator<Item = u8>,
     mut work: impl FnMut(u8) -> Result<(), Failed>,
@@ -78,7 +78,7 @@ pub fn for_each(
     all.map_or(Ok(()), Err)
 }
 
-/// The same failure, with the name of its group.
+/// Adds the number of the group to a failure.
 pub fn of_group(group: u8, Failed { text, code }: Failed) -> Failed {
     Failed { text: format!("group {group}: {text}"), code }
 }

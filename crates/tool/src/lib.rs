@@ -1,4 +1,11 @@
-//! What the command-line tools share: how they find the cluster and log in, exit codes, and how they wait.
+//! Shared code of the command-line tools: how they find the cluster and log in, their exit codes, and their
+//! output.
+//!
+//! | module | contents |
+//! |---|---|
+//! | this file | the common flags ([`Target`], [`Access`]), exit codes ([`Failed`]) and output |
+//! | [`server_connection`] | a blocking connection to one server, and its `INFO` |
+//! | [`groups`] | runs a tool on the groups of a sharded cluster |
 
 #![forbid(unsafe_code)]
 
@@ -27,7 +34,7 @@ pub use server_connection::{Info, ServerConnection, ask, ask_info};
 
 /// How long a server may take to answer a question about itself.
 pub const STATUS_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Time between two looks at something that takes a while.
+/// The time between two checks while a tool waits for something.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Exit code: the command was not executed.
 pub const EXIT_NOT_EXECUTED: u8 = 1;
@@ -42,10 +49,10 @@ pub const DEMO_SERVERS: &str = "127.0.0.1:6379,127.0.0.1:6380,127.0.0.1:6381";
 /// The cluster, and how long to try.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// How to reach it.
+    /// How to reach the cluster.
     #[command(flatten)]
     pub access: Access,
-    /// How long to try, such as 10s or 500ms
+    /// How long to retry before the command fails, such as 10s or 500ms
     #[arg(
         long,
         value_name = "DURATION",
@@ -60,9 +67,9 @@ pub struct Target {
 /// The cluster, and how to connect to it.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// With `--group`, the addresses of that group.
+    /// The client addresses of the servers. With `--group`, they are the addresses of that group.
     pub servers: Vec<Address>,
-    /// The only group that the command concerns, if there are several.
+    /// In a sharded cluster: the only group that the command concerns.
     pub group: Option<u8>,
     /// The number of groups, if the user has given it.
     pub groups: Option<u8>,
@@ -72,10 +79,10 @@ pub struct Access {
     password_file: Option<PathBuf>,
 }
 
-/// The cluster, and how to connect to it.
+/// The flags from which [`Access`] is built.
 #[derive(Args)]
 struct Flags {
-    /// Client addresses of the cluster; one is enough while its server is up
+    /// Client addresses of the cluster's servers. One address is enough while that server is up
     #[arg(
         long,
         value_name = "HOST:PORT,…",
@@ -86,23 +93,26 @@ struct Flags {
         global = true
     )]
     servers: Vec<Address>,
-    /// Number of groups on the machines of --servers [default: 1, or as many as a proxy there has]
+    /// In a sharded cluster: the number of groups on the machines of --servers [default: 1, or the number
+    /// that a proxy at --servers reports]
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = groups::parser(), global = true)]
     groups: Option<u8>,
-    /// Only this one of several groups: adds 10 times N to the ports of --servers
+    /// In a sharded cluster: runs the command only for group N, by adding 10 times N to the ports of
+    /// --servers
     #[arg(long, value_name = "N", value_parser = groups::parser(), global = true)]
     group: Option<u8>,
-    /// Encrypts the connections. The file names the authorities that sign the certificates of servers, see `quorate
-    /// certs ca`
+    /// Connects with TLS. The file contains the authorities that sign the servers' certificates; see
+    /// `quorate certs ca`
     #[arg(long, value_name = "FILE", env = "QUORATE_CA", global = true)]
     ca: Option<PathBuf>,
-    /// Folder with the certificate of this client (tls.crt, tls.key), for servers with --client-ca
+    /// Directory with a client certificate (tls.crt, tls.key), for servers with --client-ca
     #[arg(long, value_name = "DIR", env = "QUORATE_CERT", global = true, requires = "ca")]
     cert: Option<PathBuf>,
     /// The user to log in as
     #[arg(long, value_name = "NAME", env = "QUORATE_USER", global = true)]
     user: Option<String>,
-    /// File with the password of the user. A password can also be in the environment, as `QUORATE_PASSWORD`
+    /// File with the password of the user. The password can also be in the environment variable
+    /// `QUORATE_PASSWORD`
     #[arg(long, value_name = "FILE", env = "QUORATE_PASSWORD_FILE", global = true)]
     password_file: Option<PathBuf>,
 }
@@ -131,7 +141,8 @@ impl FromArgMatches for Access {
     }
 }
 
-/// The usual error shows the wrong text, and a URL can contain a password.
+/// Parses `--servers`, and refuses a URL without showing it. The usual error would show the text, and a URL
+/// can contain a password.
 #[derive(Clone)]
 struct ServerParser;
 
@@ -148,7 +159,7 @@ impl TypedValueParser for ServerParser {
     }
 }
 
-/// The port can be missing.
+/// Parses the address of a server. The port defaults to 6379.
 pub fn parse_server(text: &str) -> Result<Address, BadAddress> {
     if text.trim().is_empty() {
         return Err(BadAddress::Empty);
@@ -164,14 +175,14 @@ pub static LOGIN: OnceLock<Login> = OnceLock::new();
 pub static TLS: OnceLock<Tls> = OnceLock::new();
 
 impl Target {
-    /// See [`Access::read_secrets`].
+    /// Reads the certificates and the password. Every command calls this before it connects.
     pub fn read_secrets(&self) -> anyhow::Result<()> {
         self.access.read_secrets()
     }
 }
 
 impl Access {
-    /// Without a login, and not encrypted.
+    /// Access to these servers without a login and without TLS.
     pub fn plain(servers: Vec<Address>) -> Self {
         Self { servers, group: None, groups: None, ca: None, cert: None, user: None, password_file: None }
     }
@@ -195,7 +206,7 @@ impl Access {
         config
     }
 
-    /// The user and the certificates as they are now.
+    /// Reads the current password and certificates.
     pub fn secrets(&self) -> anyhow::Result<(Option<Login>, Option<Tls>)> {
         Ok((self.login()?, self.tls()?))
     }
@@ -209,7 +220,8 @@ impl Access {
             ),
             None => password_variable("QUORATE_PASSWORD"),
         };
-        // A user may need no password. Without a login, the server would take this client for another one.
+        // A user may need no password. Without a login, the server would treat this client as the default
+        // user.
         let password = password.or_else(|| self.user.is_some().then(String::new));
         let user = self.user.clone().unwrap_or_else(|| "default".to_owned());
         Ok(password.map(|password| Login { user, password }))
@@ -232,7 +244,8 @@ impl Access {
     }
 }
 
-/// Trusts these authorities. `identity`: the folder with the certificate of this client.
+/// The TLS settings that trust these authorities. `identity` is the directory with the certificate of this
+/// client.
 pub fn read_tls(authorities: &[u8], identity: Option<&Path>) -> anyhow::Result<Tls> {
     let read = |path: PathBuf| text_file::read_bytes(&path).with_context(|| path.display().to_string());
     let identity = match identity {
@@ -246,19 +259,19 @@ pub fn read_tls(authorities: &[u8], identity: Option<&Path>) -> anyhow::Result<T
 /// A command that failed: what to write to standard error, and the exit code.
 #[derive(Debug)]
 pub struct Failed {
-    /// For standard error.
+    /// The message for standard error.
     pub text: String,
     /// The exit code.
     pub code: u8,
 }
 
 impl Failed {
-    /// Nothing was changed.
+    /// A failure after which nothing was changed.
     pub fn not_executed(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: EXIT_NOT_EXECUTED }
     }
 
-    /// Perhaps something was changed, or still will be.
+    /// A failure with an unknown outcome: something may have changed, or may still change.
     pub fn unknown(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: EXIT_UNKNOWN }
     }
@@ -276,7 +289,7 @@ impl<E: Into<anyhow::Error>> From<E> for Failed {
     }
 }
 
-/// Ends a command.
+/// Ends a command: prints its failure, flushes the log, and returns the exit code.
 pub fn exit(result: Result<(), Failed>) -> ExitCode {
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -316,7 +329,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Waits until it is time for another look.
+/// Sleeps for [`LOOK_EVERY`].
 pub fn pause() {
     wait(LOOK_EVERY);
 }

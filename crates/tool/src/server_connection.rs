@@ -1,4 +1,4 @@
-//! One connection to one server, for questions that are asked one after the other.
+//! A blocking connection to one server, for one request after another.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -30,7 +30,7 @@ const TLS_ALERT: u8 = 0x15;
 pub struct Info(BTreeMap<String, String>);
 
 impl Info {
-    /// From the reply to `INFO`.
+    /// Parses the reply to `INFO`.
     pub fn parse(reply: &Frame) -> io::Result<Self> {
         if let Frame::Error(text) = reply {
             return Err(refusal(text));
@@ -47,7 +47,7 @@ impl Info {
         self.0.get(field).map_or("", String::as_str)
     }
 
-    /// The names of its problems, and what to do.
+    /// The name and the description of each problem that the server reports.
     pub fn problems(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields_after("quorate_problem_")
     }
@@ -57,7 +57,7 @@ impl Info {
         self.0.iter().filter_map(move |(field, text)| Some((field.strip_prefix(begin)?, &**text)))
     }
 
-    /// Keys of all databases.
+    /// The number of keys in all databases.
     pub fn keys(&self) -> u64 {
         let keys = self
             .0
@@ -76,15 +76,15 @@ impl Info {
 /// The user and the certificates for new connections, if they were read again since the start.
 static RENEWED: Mutex<Option<(Option<Login>, Option<Tls>)>> = Mutex::new(None);
 
-/// Reads the password and the certificates again, because they may have been replaced. If that fails, the old ones are used: perhaps a file
-/// is being written.
+/// Reads the password and the certificates again, because they may have been replaced. If that fails, for
+/// example while a file is being written, the previous values stay in use.
 pub fn renew(access: &Access) {
     if let Ok(secrets) = access.secrets() {
         *RENEWED.lock().unwrap_or_else(PoisonError::into_inner) = Some(secrets);
     }
 }
 
-/// A connection that is perhaps encrypted.
+/// A TCP connection, with or without TLS.
 pub enum Stream {
     /// Not encrypted.
     Plain(TcpStream),
@@ -93,7 +93,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// `wait`: for how long the server may neither answer nor read.
+    /// Connects to a server. `wait` limits the time to connect, and the time of each write.
     pub fn connect(server: &Address, tls: Option<&Arc<ClientConfig>>, wait: Duration) -> io::Result<Self> {
         let mut stream = Err(io::Error::other("the name has no address"));
         for address in (server.host.as_str(), server.port).to_socket_addrs()? {
@@ -111,7 +111,7 @@ impl Stream {
         Ok(Self::Encrypted(Box::new(StreamOwned::new(client, stream))))
     }
 
-    /// The socket below.
+    /// The underlying socket.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
@@ -136,14 +136,14 @@ impl Stream {
     }
 }
 
-/// Do not use it again after an error.
+/// A connection to one server. It must not be used again after an error.
 pub struct ServerConnection {
     stream: Stream,
     decoder: ReplyDecoder,
     received: BytesMut,
     read_buffer: Vec<u8>,
     has_answered: bool,
-    /// Only silence counts as waiting: a large reply takes its time.
+    /// Only silence counts towards the timeout, because a large reply takes long.
     is_patient: bool,
 }
 
@@ -157,7 +157,7 @@ impl ServerConnection {
         Ok(connection)
     }
 
-    /// The same for a server that does not belong to the cluster.
+    /// Connects and logs in without checking the group, for a server that does not belong to the cluster.
     pub fn open_to(
         server: &Address,
         login: Option<&Login>,
@@ -173,7 +173,7 @@ impl ServerConnection {
         Ok(connection)
     }
 
-    /// Connects to the server with this data folder as its owner.
+    /// Connects as the owner to the server that runs with this data directory.
     pub fn open_as_owner(data: &Path) -> io::Result<Self> {
         let owner = OwnerPath::new(data)?;
         let stream = UnixStream::connect(&owner.path)?;
@@ -209,7 +209,7 @@ impl ServerConnection {
         self.receive(&mut left)
     }
 
-    /// The same for several commands at once. The replies must not be large before the last one.
+    /// Sends commands in one pipeline, and waits for their replies. All replies but the last must be small.
     pub fn call_all<A: AsRef<[u8]>>(
         &mut self,
         commands: &[Vec<A>],
@@ -228,7 +228,8 @@ impl ServerConnection {
         self.stream.write_all(bytes).map_err(|error| if is_late(&error) { late() } else { error })
     }
 
-    /// `left`: for how long to wait, without the time in which this process was stopped.
+    /// Reads one reply. `left` is the remaining timeout. Time in which this process was suspended does not
+    /// count.
     fn receive(&mut self, left: &mut Duration) -> io::Result<Frame> {
         loop {
             if let Some(frame) = self.decoder.decode(&mut self.received).map_err(io::Error::other)? {
@@ -253,26 +254,27 @@ impl ServerConnection {
                     self.received.extend_from_slice(&self.read_buffer[..count]);
                 }
                 Err(error) if is_late(&error) => return Err(late()),
-                // It was stopped, and goes on.
+                // This process was suspended, and has resumed.
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Its `INFO`.
+    /// Asks for the server's `INFO`.
     pub fn info(&mut self, wait: Duration) -> io::Result<Info> {
         Info::parse(&self.call(&["INFO"], wait)?)
     }
 }
 
-/// Servers without users know only a password.
+/// The `AUTH` command for this login. It has no user name if the name is empty, because older servers know
+/// only a password.
 pub fn login_command(login: &Login) -> Vec<&str> {
     let Login { user, password } = login;
     if user.is_empty() { vec!["AUTH", password] } else { vec!["AUTH", user, password] }
 }
 
-/// Nothing has happened on the connection for as long as it may take.
+/// Whether this error is a timeout of the socket.
 pub fn is_late(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock
 }
@@ -281,7 +283,8 @@ fn late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
 }
 
-/// An error that a server has answered. [`io::ErrorKind::PermissionDenied`] if all servers would answer the same.
+/// Converts an error reply. The kind is [`io::ErrorKind::PermissionDenied`] if all servers would give the
+/// same reply.
 pub fn refusal(text: &[u8]) -> io::Error {
     let is_about_user =
         ["NOAUTH ", "WRONGPASS ", "NOPERM "].iter().any(|class| text.starts_with(class.as_bytes()));
@@ -289,7 +292,7 @@ pub fn refusal(text: &[u8]) -> io::Error {
     io::Error::new(kind, String::from_utf8_lossy(text))
 }
 
-/// Asks one server one question.
+/// Connects to a server, and sends it one command.
 pub fn ask(server: &Address, command: &[&str], wait: Duration) -> io::Result<Frame> {
     let deadline = Instant::now() + wait;
     let mut connection = ServerConnection::open(server, wait)?;

@@ -18,7 +18,7 @@ impl Filter {
             self.command().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().with_context(context)?;
         let (mut stdin, stdout) = (child.stdin.take(), child.stdout.take());
         let mut output = Vec::new();
-        // It may write before it has read everything.
+        // Write and read at the same time, because the command may write before it has read everything.
         let written = thread::scope(|scope| {
             let writer = scope.spawn(move || stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(input)));
             let read = stdout.map_or(Ok(0), |mut stdout| stdout.read_to_end(&mut output));

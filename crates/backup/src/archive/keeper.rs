@@ -1,5 +1,6 @@
-//! `quorate backup --continuous`: follows the log of the cluster, and stores it in parts beside a snapshot now and then. One thread
-//! reads the log, one delivers its parts to the archive, and one takes snapshots, so that none waits for the others.
+//! The archiver, `quorate backup --continuous`: follows the log of the cluster, stores it in parts, and adds
+//! a snapshot every day. One thread reads the log, a second delivers the parts to the archive, and a third
+//! takes snapshots, so that no thread waits for another.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -27,36 +28,38 @@ use crate::{Failed, Target, backup, backup_file, complain, server_connection, wa
 
 /// Bytes of entries after which a part is complete.
 const PART_BYTES: usize = 16 << 20;
-/// Time after which a part is complete: so much can be missing if this machine is lost.
+/// The time after which a part is complete. This much of the log can be missing if this machine is lost.
 const PART_EVERY: Duration = Duration::from_secs(10);
-/// The same for a part without entries, which only shows that nothing has happened.
+/// The time after which a part without entries is complete. Such a part only records that nothing has
+/// happened.
 const IDLE_PART_EVERY: Duration = Duration::from_secs(60);
-/// Time between two looks at the log when there was nothing.
+/// The pause before the log is read again, if it had no more entries.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Time between two snapshots. A restore applies the log since then.
+/// The time between two snapshots. A restore applies the log since the latest snapshot.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// After a failure, the next try comes after this time.
+/// The pause before a retry.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// The same for snapshots, because each try is work for a server. The time doubles up to this.
+/// The longest pause before a snapshot is retried. The pause doubles up to this limit, because each attempt
+/// is work for a server.
 const RETRY_SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
-/// Time between two looks for files that are too old.
+/// The time between two searches for files that are too old.
 const PRUNE_EVERY: Duration = Duration::from_secs(3_600);
 
-/// See the module.
+/// The settings of the archiver, and the state that its threads share.
 pub(crate) struct Keeper<'a> {
     pub(super) place: Place,
     pub(super) spool: Spool,
-    /// If parts of the log need more, no more is read until the archive has received something.
+    /// If the spooled parts are larger than this, reading pauses until some are delivered.
     pub(super) spool_bytes_max: u64,
     pub(super) keep: Option<Duration>,
-    /// Everything but positions and times is encrypted before it is written.
+    /// The command that encrypts everything except positions and times.
     pub(super) encrypt: Option<Filter>,
     pub(super) target: &'a Target,
-    /// The member from which the log is read while none of the given servers answers. Snapshots come from there, too.
+    /// The member from which the log and the snapshots are read while no server of `--servers` answers.
     pub(super) substitute: Mutex<Option<Address>>,
     /// Everything until this replicated time in ms is in the archive.
     pub(super) stored_ms: AtomicU64,
-    /// The latest replicated time in ms that a server has named, or 0.
+    /// The latest replicated time in ms that a server has reported, or 0.
     pub(super) now_ms: AtomicU64,
     pub(super) takes_snapshot: AtomicBool,
     pub(super) is_over: AtomicBool,
@@ -64,16 +67,16 @@ pub(crate) struct Keeper<'a> {
 
 /// How far the log was read.
 struct Progress {
-    /// The last entry, and its cluster.
+    /// The cluster and the position of the last entry that was read.
     known: Option<(ClusterId, Position)>,
-    /// Entries that are in no file yet, and since when they wait.
+    /// The part that is not in a file yet, and when it was begun.
     open: Option<(Instant, Part)>,
     snapshot_due: Instant,
 }
 
 /// Why the log is not read any further.
 enum Stop {
-    /// Until there is an end to this. The next try comes after this time.
+    /// A temporary problem: its description, and the pause before the next attempt.
     Waits(String, Duration),
     Ends(anyhow::Error),
 }
@@ -96,7 +99,7 @@ fn is_complete(begun: Instant, part: &Part) -> bool {
     part.entries.len() >= PART_BYTES || begun.elapsed() >= every
 }
 
-/// Says each thing once, until something else happens.
+/// Prints a message only if it differs from the previous message.
 #[derive(Default)]
 struct Reporter(String);
 
@@ -116,7 +119,7 @@ impl Reporter {
 }
 
 impl Keeper<'_> {
-    /// Returns only if it cannot go on.
+    /// Runs the archiver. Returns only after a permanent error.
     pub(crate) fn run(&self) -> Result<(), Failed> {
         thread::scope(|scope| {
             scope.spawn(|| self.deliver());
@@ -167,7 +170,7 @@ impl Keeper<'_> {
 
     /// Reads a piece of the log. Returns whether there is more.
     fn advance(&self, reader: &mut LogReader<'_>, progress: &mut Progress) -> Result<bool, Stop> {
-        // First of all, because a part that has no room must not grow.
+        // Save a complete part first: it must not keep growing if there is no room for it.
         if let Some((_, part)) = progress.open.as_ref().filter(|(begun, part)| is_complete(*begun, part)) {
             self.save(part).map_err(|error| Stop::no_room(&error))?;
             progress.open = None;
@@ -188,7 +191,8 @@ impl Keeper<'_> {
         self.note_substitute(reader.substitute());
         let (Piece::Entries { cluster, .. } | Piece::Gone { cluster, .. }) = piece;
         match progress.known {
-            // From now on, it goes on even if the archive cannot be reached.
+            // Record the cluster in the spool, so that the archiver can continue while the archive is
+            // unreachable.
             None => self.remember(cluster, after).map_err(Stop::Ends)?,
             Some((other, _)) if other != cluster && self.was_deleted().map_err(Stop::Ends)? => {
                 self.spool.begin_again().map_err(Stop::Ends)?;
@@ -206,7 +210,8 @@ impl Keeper<'_> {
         self.take(piece, after, progress).map_err(|error| Stop::no_room(&error))
     }
 
-    /// This process knows the substitute only until it ends, so the operator must change its settings.
+    /// Records the substitute, and warns the operator to change `--servers`, because a restart forgets the
+    /// substitute.
     fn note_substitute(&self, substitute: Option<&Address>) {
         let mut known = self.substitute.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(server) = substitute.filter(|server| known.as_ref() != Some(server)) {
@@ -218,13 +223,14 @@ impl Keeper<'_> {
         *known = substitute.cloned();
     }
 
-    /// Whether only this machine remembers that there was an archive.
+    /// Whether the archive and the spool are both empty, so that only the spool's last position is left of
+    /// the archive.
     fn was_deleted(&self) -> anyhow::Result<bool> {
         Ok(Contents::of(&self.place)?.is_empty() && self.spool.names()?.is_empty())
     }
 
     fn next_snapshot(&self) -> Instant {
-        // If the archive cannot be reached, a snapshot more does no harm.
+        // If the archive is unreachable, an extra snapshot does no harm.
         let contents = Contents::of(&self.place).unwrap_or_default();
         let newest_s = contents.snapshots.iter().map(|snapshot| snapshot.taken_s).max();
         let age_s = newest_s.map(|taken_s| Timestamp::now().as_second().saturating_sub(taken_s));
@@ -269,7 +275,7 @@ impl Keeper<'_> {
         let name = LogName::new(time_of(part.until_ms), part.after.index, part.last.index).name;
         let bytes = part.encode(self.encrypt.as_ref())?;
         if let Err(error) = self.spool.write(&name, &bytes) {
-            // This disk is full, but the archive may have room.
+            // The disk of the spool is full, but the archive may have room.
             let is_next = self.spool.names()?.is_empty();
             if !is_next || self.put(&name, &*bytes, bytes.len() as u64).is_err() {
                 return Err(error);
@@ -279,14 +285,14 @@ impl Keeper<'_> {
         self.remember(part.cluster, part.last)
     }
 
-    /// The archive will continue after this entry.
+    /// Records in the spool that the archive continues after this entry.
     fn remember(&self, cluster: ClusterId, last: Position) -> anyhow::Result<()> {
         let part = Part { cluster, after: last, last, until_ms: 0, digest: None, entries: Vec::new() };
-        // On a full disk, the files themselves say it. An old position would be wrong.
+        // If the disk is full, delete the outdated record. The newest part then gives the position.
         self.spool.remember(&part.encode(None)?).or_else(|_| self.spool.forget())
     }
 
-    /// Tries until it works.
+    /// Takes a snapshot and delivers it. Retries until that succeeds.
     fn take_snapshot(&self) {
         let mut reporter = Reporter::default();
         let mut pause = RETRY_AFTER;
@@ -305,7 +311,7 @@ impl Keeper<'_> {
         self.takes_snapshot.store(false, Ordering::Relaxed);
     }
 
-    /// Returns its name in the archive.
+    /// Downloads a snapshot to `path`, and encrypts it if requested. Returns its name in the archive.
     fn download_snapshot(&self, path: &Path) -> Result<String, Failed> {
         let mut target = self.target.clone();
         if let Some(server) = &*self.substitute.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -325,7 +331,8 @@ impl Keeper<'_> {
         Ok(SnapshotName::new(taken, index).name)
     }
 
-    /// The log is delivered meanwhile, because a snapshot can be large.
+    /// Moves a snapshot into the archive, with retries. The log has its own thread, because a snapshot can be
+    /// large.
     fn deliver_snapshot(&self, name: &str, path: &Path) {
         let mut reporter = Reporter::default();
         while !self.is_over.load(Ordering::Relaxed) {
@@ -346,7 +353,8 @@ impl Keeper<'_> {
         fs::remove_file(path).with_context(context)
     }
 
-    /// Stores a file in the archive, unless its disk is not mounted: then there is an empty folder, which would hide the file later.
+    /// Stores a file in the archive. Fails if the disk of the archive is not mounted, because mounting it
+    /// later would hide a file that was written into the empty directory.
     fn put(&self, name: &str, source: impl Read, bytes: u64) -> anyhow::Result<()> {
         let mark = self.spool.folder.join(STORED);
         if mark.exists() && has_lost_all(&self.place)? {
@@ -356,7 +364,7 @@ impl Keeper<'_> {
             );
         }
         self.place.store(name, source, bytes)?;
-        // If this disk is full, the next file tries it again.
+        // If the disk of the spool is full, the mark is created with the next file.
         let _ = File::options().create(true).append(true).open(&mark);
         Ok(())
     }
@@ -372,7 +380,8 @@ impl Keeper<'_> {
                 && pruned.is_none_or(|pruned| pruned.elapsed() >= PRUNE_EVERY)
                 && (now_ms > 0 || has_failed)
             {
-                // First of all, and again after a failure, because a full disk may have room then.
+                // Prune before delivering, and again after a failure, because that may make room on a full
+                // disk.
                 delivered = super::prune(&self.place, keep, now_ms);
                 pruned = delivered.is_ok().then(Instant::now);
             }

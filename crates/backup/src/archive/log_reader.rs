@@ -1,5 +1,5 @@
-//! Asks the servers for their log, one after the other, until one answers. It learns the members of the cluster from them, so it
-//! goes on when all servers that the user has named are replaced.
+//! Reads the log from the first server that answers. The reader learns the members of the cluster, so it
+//! continues even when all servers that the user has named are replaced.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,10 @@ use crate::server_connection::{Info, ServerConnection, refusal};
 /// Bytes to ask for at once: the most that a server sends.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// How long to wait for servers that do not answer, if the others do not have the entries any more.
+/// How long to wait for servers that do not answer, if the other servers no longer have the entries.
 const GONE_AFTER: Duration = Duration::from_secs(20);
 
-/// Time between two questions about the members.
+/// The time between two updates of the list of members.
 const LEARN_EVERY: Duration = Duration::from_secs(1);
 
 /// The answer to `BACKUP LOG`.
@@ -26,7 +26,7 @@ pub(super) enum Piece {
         cluster: ClusterId,
         last: Position,
         until_ms: u64,
-        /// Only if there are no more entries for now.
+        /// The digest of the state after `last`. Only set if the server has no later entries.
         digest: Option<u64>,
         entries: Vec<u8>,
     },
@@ -40,7 +40,7 @@ pub(super) struct LogReader<'a> {
     next: usize,
     connection: Option<(Address, ServerConnection)>,
     wait: Duration,
-    /// Since when some servers do not have the entries any more, and the others do not answer.
+    /// Since when some servers have lacked the entries while the other servers did not answer.
     gone_since: Option<Instant>,
     members: Option<Members>,
     /// When the connected server was last asked about the members.
@@ -50,7 +50,8 @@ pub(super) struct LogReader<'a> {
 /// What a server that sends its log has said about its cluster.
 struct Members {
     cluster: String,
-    /// The client addresses of that server and of those that it is connected to. This machine may be unable to reach them.
+    /// The client addresses of that server and of its connected peers. This machine may be unable to reach
+    /// them.
     servers: Vec<Address>,
     remembers_archives: bool,
 }
@@ -88,7 +89,7 @@ impl<'a> LogReader<'a> {
         }
         match (gone, failed) {
             (Some(gone), None) => Ok(gone),
-            // A server that is down for a moment may still have them.
+            // A server that is briefly down may still have the entries.
             (Some(gone), Some(failed)) => {
                 let since = self.gone_since.get_or_insert_with(Instant::now);
                 if after == Position::ZERO || since.elapsed() >= GONE_AFTER { Ok(gone) } else { Err(failed) }
@@ -98,7 +99,8 @@ impl<'a> LogReader<'a> {
         }
     }
 
-    /// The server that is connected, then the given ones, then the other members.
+    /// The order in which servers are tried: the connected server, then the given servers, then the other
+    /// members.
     fn order(&self) -> Vec<Address> {
         let connected = self.connection.iter().map(|(server, _)| server);
         let given = self.given.iter().cycle().skip(self.next).take(self.given.len());
@@ -112,8 +114,8 @@ impl<'a> LogReader<'a> {
         order
     }
 
-    /// If the replicated state does not remember the archive, each server must hear for itself how old the archive is. So the next
-    /// request goes to another one then.
+    /// Moves on to the next server if the format level does not store the archive's progress in the
+    /// replicated state. Each server must then learn that progress from a request of its own.
     pub(super) fn inform_next(&mut self) {
         if !self.members.as_ref().is_some_and(|members| members.remembers_archives) {
             self.move_on();
@@ -129,12 +131,12 @@ impl<'a> LogReader<'a> {
         self.connection.is_some()
     }
 
-    /// The server that has sent the latest piece, unless the user has named it.
+    /// The server that has sent the latest piece, if the user has not named that server.
     pub(super) fn substitute(&self) -> Option<&Address> {
         self.connection.as_ref().map(|(server, _)| server).filter(|server| !self.given.contains(server))
     }
 
-    /// Asks the connected server which members there are now.
+    /// Asks the connected server for the current members.
     fn learn_members(&mut self) {
         let is_due = self.learned.is_none_or(|learned| learned.elapsed() >= LEARN_EVERY);
         let Some((server, connection)) = self.connection.as_mut().filter(|_| is_due) else { return };
@@ -153,7 +155,7 @@ impl<'a> LogReader<'a> {
 
     fn connect(&self, server: &Address) -> anyhow::Result<ServerConnection> {
         let mut connection = ServerConnection::open(server, self.wait)?;
-        // On this machine, the address of a member can mean another server: 127.0.0.1, for example.
+        // On this machine, a member's address such as 127.0.0.1 can lead to a different server.
         if let Some(members) = self.members.as_ref().filter(|_| !self.given.contains(server)) {
             let is_member = connection.info(self.wait)?.text("quorate_cluster") == members.cluster;
             anyhow::ensure!(is_member, "it belongs to another cluster");

@@ -13,7 +13,7 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogName {
     pub(crate) name: String,
-    /// Seconds since 1970: everything before is in this file, or in those before.
+    /// Seconds since 1970. Everything before this time is in this file or in earlier files.
     pub(crate) until_s: i64,
     pub(crate) after: Index,
     pub(crate) last: Index,
@@ -23,7 +23,7 @@ pub(crate) struct LogName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotName {
     pub(crate) name: String,
-    /// Seconds since 1970. The state is older.
+    /// Seconds since 1970. The state in the snapshot is older than this time.
     pub(crate) taken_s: i64,
     pub(crate) index: Index,
 }

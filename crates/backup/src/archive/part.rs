@@ -24,12 +24,12 @@ const FORMAT: u8 = 1;
 const BYTES_AT: usize = 72;
 const CHECKSUM_AT: usize = 80;
 const HEAD_BYTES: usize = 88;
-/// The entries of one part. A single entry can have up to 32 MiB.
+/// The most bytes of entries in one part. A single entry can have up to 32 MiB.
 const ENTRIES_BYTES_MAX: u64 = 64 << 20;
-/// Higher ones need much more time for a few percent.
+/// Higher levels take much more time to save a few percent.
 const COMPRESSION_LEVEL: i32 = 3;
 
-/// See the module.
+/// The content of one part, with the fields of its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
     pub(crate) cluster: ClusterId,
@@ -37,7 +37,7 @@ pub(crate) struct Part {
     pub(crate) last: Position,
     pub(crate) until_ms: u64,
     pub(crate) digest: Option<u64>,
-    /// As in the log of a server.
+    /// The entries, encoded as in the log of a server.
     pub(crate) entries: Vec<u8>,
 }
 

@@ -1,4 +1,5 @@
-//! Builds the state of a moment: from the snapshot before it, and the log since then.
+//! Builds the state at a point in time: loads the preceding snapshot, and applies the log since that
+//! snapshot.
 
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -18,41 +19,41 @@ use super::part::Part;
 use super::{Archive, Contents, time_of, ttls};
 use crate::{Target, backup_file, complain};
 
-/// A moment in the life of a cluster.
+/// The point in time to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// After everything up to this replicated time in milliseconds.
     At(u64),
     /// Before this write.
     Before(WritePlace),
-    /// The latest one in the archive.
+    /// The end of the archive.
     Latest,
 }
 
-/// What sees each entry before and after it is applied.
+/// Observes each entry before and after it is applied.
 pub trait Watcher: ApplyObserver {
-    /// Before the entry.
+    /// Called before the entry is applied.
     fn begins(&mut self, _entry: &Entry, _before: &Machine) {}
-    /// After it.
+    /// Called after the entry is applied.
     fn ended(&mut self, _entry: &Entry, _after: &Machine) {}
-    /// Whether it wants to see more.
+    /// Whether the replay should continue.
     fn goes_on(&self) -> bool {
         true
     }
 }
 
-/// A state in an archive, which can go on.
+/// A state that was built from an archive, and to which later entries can be applied.
 pub struct Replay<'a> {
     place: &'a Archive,
     contents: Contents,
-    /// The state that it has reached.
+    /// The state that the replay has reached.
     pub machine: Machine,
-    /// Everything that was acknowledged before is in the parts that were read.
+    /// Every write that was acknowledged before this time is in the parts that were read.
     until_ms: u64,
 }
 
 impl<'a> Replay<'a> {
-    /// The newest snapshot that is not later than this moment.
+    /// Begins with the newest snapshot that is not later than `moment`. Fails if the archive begins later.
     pub fn begin(place: &'a Archive, moment: Moment) -> anyhow::Result<Self> {
         let replay = Self::near(place, moment)?;
         if !replay.is_before(moment) {
@@ -61,7 +62,8 @@ impl<'a> Replay<'a> {
         Ok(replay)
     }
 
-    /// The same, or the beginning of the archive if that is later.
+    /// Begins with the newest snapshot that is not later than `moment`, or at the beginning of the archive if
+    /// that is later.
     pub(crate) fn near(place: &'a Archive, moment: Moment) -> anyhow::Result<Self> {
         let contents = Contents::of(&place.place)?;
         if contents.is_empty() {
@@ -76,7 +78,7 @@ impl<'a> Replay<'a> {
         for snapshot in contents.snapshots.iter().rev().filter(is_before) {
             let machine = match load(place, snapshot) {
                 Ok(machine) => machine,
-                // An older one does as well, with more of the log.
+                // An older snapshot works too, with more of the log.
                 Err(error) => {
                     damage.get_or_insert(error);
                     continue;
@@ -107,12 +109,13 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// The beginning of the archive: perhaps that of the cluster.
+    /// Begins at the start of the archive. That is the empty state if the archive has the log from its first
+    /// entry.
     pub(crate) fn oldest(place: &'a Archive) -> anyhow::Result<Self> {
         let contents = Contents::of(&place.place)?;
         let machine = match contents.logs.first().filter(|log| log.after == Index::ZERO) {
             Some(first) => {
-                // If the first part is damaged, the last one knows the cluster, too.
+                // If the first part is damaged, take the cluster id from the last part.
                 let cluster = cluster_of(place, first).or_else(|error| {
                     contents.logs.last().and_then(|last| cluster_of(place, last).ok()).ok_or(error)
                 });
@@ -127,7 +130,8 @@ impl<'a> Replay<'a> {
         Ok(Self { place, contents, machine, until_ms })
     }
 
-    /// If a part of the log is missing or damaged: goes on with the next snapshot. Returns whether there is one.
+    /// Continues with the next snapshot, after a missing or damaged part of the log. Returns whether there is
+    /// such a snapshot.
     pub(crate) fn skip_gap(&mut self) -> anyhow::Result<bool> {
         let applied = self.machine.applied();
         let next = self.contents.snapshots.iter().find(|snapshot| snapshot.index > applied);
@@ -137,7 +141,7 @@ impl<'a> Replay<'a> {
         Ok(true)
     }
 
-    /// Applies the log up to this moment. Returns the first entry that was not applied, if there is one.
+    /// Applies the log up to `moment`. Returns the first entry that was not applied, if there is one.
     pub fn go_to(&mut self, moment: Moment, watcher: &mut impl Watcher) -> anyhow::Result<Option<Entry>> {
         let step = format!("applying the log in {}", self.place);
         let mut progress = Progress::new(step.clone(), &complain);
@@ -171,7 +175,7 @@ impl<'a> Replay<'a> {
         if is_there { Ok(None) } else { Err(self.too_late()) }
     }
 
-    /// Goes on with what is not in the archive yet, as long as the servers have it.
+    /// Continues with entries that are not in the archive yet, if the servers still have them.
     pub fn go_on(
         &mut self,
         target: &Target,
@@ -181,7 +185,8 @@ impl<'a> Replay<'a> {
         let mut reader = LogReader::new(&target.access.servers, target.timeout);
         loop {
             let after = self.machine.applied_position();
-            // These entries are not stored, so the cluster must not take them for progress of its archive.
+            // Pass 0 as the stored time: these entries are not archived, so they must not count as progress
+            // of the archive.
             let piece = reader.read(after, 0)?;
             let (Piece::Entries { cluster, .. } | Piece::Gone { cluster, .. }) = piece;
             let archived = self.machine.cluster();
@@ -205,7 +210,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Applies entries up to this moment. Returns the first one that was not applied, if there is one.
+    /// Applies entries up to `moment`. Returns the first entry that was not applied, if there is one.
     fn apply(
         &mut self,
         part: &Part,
@@ -241,13 +246,14 @@ impl<'a> Replay<'a> {
         if !is_same && self.machine.applied_position() == part.last {
             bail!("the state at its end is not the one that the cluster had");
         }
-        // If there was more to read at that time, only what comes before the last entry is certain.
+        // A part without a digest was not the end of the log, so it is complete only up to the time of its
+        // last entry.
         let until_ms = if part.digest.is_some() { part.until_ms } else { self.machine.now_ms() };
         self.until_ms = self.until_ms.max(until_ms);
         Ok(None)
     }
 
-    /// The files with entries that are not applied yet, or with a later time, up to the next gap.
+    /// The parts up to the next gap that have unapplied entries, or that only advance the time.
     fn next_logs(&self) -> Vec<LogName> {
         let (mut applied, mut next) = (self.machine.applied(), Vec::new());
         let is_new =
@@ -300,7 +306,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The state for a new cluster. Its keys live on for as long as they had left.
+    /// The state for a new cluster. Each TTL is extended, so that a key has as much time left as it had at
+    /// the restored point in time.
     pub fn finish(self, now_ms: u64) -> anyhow::Result<Machine> {
         if self.machine.now_ms() == 0 {
             bail!("there was no cluster yet at that time: choose a later moment");
@@ -310,7 +317,8 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Reads and applies everything, and says which moments can be restored. Also returns the latest state.
+/// Reads and applies the whole archive, and describes which points in time can be restored. Also returns the
+/// latest state.
 pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
     let mut replay = Replay::oldest(place)?;
     let (mut text, mut is_intact) = (String::new(), true);
@@ -327,7 +335,8 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
         let moments = if from == to { to } else { format!("every moment from {from}, to {to}") };
         text.push_str(&format!("{place}: {moments} can be restored\n"));
         if let Err(error) = &ended {
-            // A gap was reported when it arose. Otherwise, there is a file that cannot be applied.
+            // A gap is no damage, and was reported when it arose. Any other error means that a file cannot be
+            // applied.
             let applied = replay.machine.applied();
             is_intact &= replay.gap().is_some()
                 && !replay.contents.logs.iter().any(|log| log.after <= applied && log.last > applied);
@@ -371,7 +380,7 @@ pub(crate) fn open(place: &Archive, snapshot: &SnapshotName) -> anyhow::Result<S
     opened.with_context(|| shown(place, snapshot))
 }
 
-/// A snapshot that cannot be read. One that is encrypted looks damaged.
+/// Names a snapshot that cannot be read, with a hint, because an encrypted snapshot looks damaged.
 fn shown(place: &Archive, snapshot: &SnapshotName) -> String {
     let path = place.place.path(&snapshot.name);
     match &place.decrypt {
@@ -402,7 +411,7 @@ fn read(place: &Archive, log: &LogName) -> anyhow::Result<(Part, Vec<Entry>)> {
     part.with_context(|| place.place.path(&log.name).display().to_string())
 }
 
-/// What a backup of this state contains, for people.
+/// Describes the time and the last entry of a state.
 pub fn describe(machine: &Machine) -> String {
     if machine.now_ms() == 0 {
         return "the beginning of the cluster".to_owned();
@@ -416,7 +425,7 @@ pub(crate) fn stamp_ms(entry: &Entry) -> Option<u64> {
     Some(entry::batch_head(payload)?.0)
 }
 
-/// The payload without this write and those after it.
+/// The payload without the write at `place` and all later writes.
 fn until(payload: &Payload, place: WritePlace) -> Payload {
     let Payload::Data(data) = payload else { return payload.clone() };
     let Ok(EntryPayload::Batch { items, .. }) = entry::parse(data) else { return payload.clone() };

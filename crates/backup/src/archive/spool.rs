@@ -1,5 +1,5 @@
-//! Parts of the log that are not in the archive yet. They are on the disk of this machine, so that nothing is lost while the archive cannot be
-//! reached.
+//! The spool: parts of the log that are not in the archive yet. They wait on the disk of this machine, so
+//! that nothing is lost while the archive is unreachable.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -13,25 +13,27 @@ use crate::place::{names_in, store_in};
 use crate::s3::Location;
 
 const LOCK: &str = "lock";
-/// The last entry in the archive, as a part without entries. So it can go on although the archive cannot be reached.
+/// The file that names the last archived entry, as a part without entries. With it, the archiver can continue
+/// while the archive is unreachable.
 const LATEST: &str = "latest";
-/// A part until it is complete.
+/// The temporary name of a file that is being written.
 const PART: &str = "part";
-/// Exists as soon as the archive has a file.
+/// A marker file that exists as soon as the archive has a file.
 pub(super) const STORED: &str = "stored";
 /// A snapshot on its way from a server to the archive.
 pub(super) const SNAPSHOT: &str = "snapshot";
-/// The same until it is encrypted.
+/// The temporary name of the encrypted copy of a snapshot.
 pub(super) const ENCRYPTED: &str = "encrypted";
 
 pub(super) struct Spool {
     pub(super) folder: PathBuf,
-    /// Locked as long as it is open.
+    /// The lock file, which keeps a second archiver out for as long as it is open.
     _lock: File,
 }
 
 impl Spool {
-    /// Each archive has its own folder in `parent`, also those with the same relative path.
+    /// Opens and locks the spool. Each archive has its own directory in `parent`, even if two archives have
+    /// the same relative path.
     pub(crate) fn open(parent: &Path, archive: &str) -> anyhow::Result<Self> {
         let archive = match Location::is_meant(archive) {
             true => archive.to_owned(),
@@ -49,7 +51,7 @@ impl Spool {
             Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => {}
             Err(TryLockError::Error(error)) => return Err(error).with_context(context),
         }
-        // They belong to a process that has ended, and need room.
+        // Delete the temporary files of an earlier process, because they take up room.
         for name in [PART, SNAPSHOT, "snapshot.part", ENCRYPTED] {
             remove(&folder.join(name))?;
         }
@@ -74,7 +76,7 @@ impl Spool {
         Ok(self.names()?.iter().map(bytes).sum())
     }
 
-    /// Durable when it returns.
+    /// Writes a file, which is durable when this returns.
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         store_in(&self.folder, name, PART, bytes)
     }
@@ -83,17 +85,17 @@ impl Spool {
         self.write(LATEST, latest)
     }
 
-    /// The archive is empty, and may be.
+    /// Records that the archive may be empty, because it was deleted on purpose.
     pub(super) fn begin_again(&self) -> anyhow::Result<()> {
         remove(&self.folder.join(STORED))
     }
 
-    /// Then the newest file says which entry was the last one.
+    /// Deletes the record of the last entry. The newest part then says which entry was the last.
     pub(super) fn forget(&self) -> anyhow::Result<()> {
         remove(&self.folder.join(LATEST))
     }
 
-    /// A part that ends with the last entry, if this folder knows it.
+    /// A part that ends with the last archived entry, if the spool knows that entry.
     pub(super) fn latest(&self) -> anyhow::Result<Option<Vec<u8>>> {
         let path = self.folder.join(LATEST);
         let path = match self.names()?.pop() {

@@ -1,5 +1,6 @@
-//! Keys and fields that expire live on after a restore for as long as they had left at the restored moment. Otherwise, a state of
-//! yesterday would have lost all logins.
+//! Extends TTLs after a restore, so that keys and hash fields have as much time left as they had at the
+//! restored point in time. Otherwise, for example, all login sessions in yesterday's state would expire at
+//! once.
 
 use anyhow::anyhow;
 use quorate_keyspace::dump::{self, Dialect};
@@ -13,7 +14,7 @@ use crate::state_writer::StateWriter;
 /// The version of the payload of a hash whose fields expire.
 const VERSION_OF_FIELD_DEADLINES: u16 = 12;
 
-/// Moves all deadlines by this many milliseconds.
+/// Postpones all deadlines by this many milliseconds.
 pub(super) fn extend(machine: Machine, by_ms: u64) -> anyhow::Result<Machine> {
     let mut writes = Vec::new();
     let later = |deadline_ms: u64| deadline_ms.saturating_add(by_ms).to_string().into_bytes();

@@ -11,7 +11,7 @@ use crate::{Failed, ServerConnection, Target, pause, print};
 /// Classes of errors after which the command may still succeed.
 const TEMPORARY: [&str; 4] = ["TRYAGAIN", "LOADING", "CLUSTERDOWN", "INDOUBT"];
 
-/// `groups` are all groups that the command concerns.
+/// Sends `BACKUP FORGET` to each of these groups.
 pub(super) fn forget_archives(groups: &[Target]) -> Result<(), Failed> {
     match groups {
         [only] => forget(only)?,
@@ -22,7 +22,7 @@ pub(super) fn forget_archives(groups: &[Target]) -> Result<(), Failed> {
     )?)
 }
 
-/// Asks one server after the other. It does no harm if the command runs twice.
+/// Tries one server after another. The command is idempotent.
 fn forget(target: &Target) -> Result<(), Failed> {
     let (servers, deadline) = (&target.access.servers, Instant::now() + target.timeout);
     // A server that hangs must leave time for the others.

@@ -1,5 +1,5 @@
-//! The destination of a backup: a file, an object in a bucket, or standard output. A file or an object gets its
-//! name only when it is complete, and is read back.
+//! The destination of a backup: a file, an object in a bucket, or standard output. A file or an object gets
+//! its name only when it is complete, and is verified by reading it back.
 
 mod file;
 mod upload;
@@ -70,7 +70,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// `-` is standard output.
+    /// Opens the destination of `--out`. `-` is standard output.
     pub(crate) fn open(name: &str) -> Result<Self, Failed> {
         if name == "-" {
             if io::stdout().is_terminal() {
@@ -90,7 +90,8 @@ impl Output {
         }
     }
 
-    /// A new backup beside older ones. It gets the `wanted` name if that is free.
+    /// Opens a new backup in the directory or bucket of `--to`. The backup gets the `wanted` name if that
+    /// name is free.
     pub(super) fn open_in(
         place: &str,
         keep: Option<NonZeroUsize>,
@@ -114,7 +115,7 @@ impl Output {
         }
     }
 
-    /// The backup will have this size.
+    /// Announces the size of the backup.
     pub(super) fn expect(&mut self, bytes: u64) {
         if let Self::Object { upload, .. } = self {
             upload.expect(bytes);
@@ -132,12 +133,12 @@ impl Output {
         }
     }
 
-    /// Whether the written bytes can be taken back.
+    /// Whether the written bytes can be discarded.
     pub(super) fn can_restart(&self) -> bool {
         !matches!(self, Self::Stdout { is_begun: true })
     }
 
-    /// Takes back all bytes, because another server starts from the beginning.
+    /// Discards all written bytes, because the download restarts from another server.
     pub(super) fn restart(&mut self, why: &str) -> Result<(), Failed> {
         match self {
             Self::File(file) | Self::Series { file, .. } => file.restart(),
@@ -149,10 +150,10 @@ impl Output {
         }
     }
 
-    /// The backup is complete: checks it, gives it its name, and deletes older ones.
+    /// Verifies the complete backup, gives it its name, and deletes older backups.
     pub(crate) fn finish(self, received: &Received) -> Result<(), Failed> {
         let description = received.describe();
-        // Where something is printed after the backup is done, it does not matter if that fails.
+        // Once the backup is complete, a failure to print does not matter.
         match self {
             Self::File(file) => {
                 let path = file.finish(received)?;
@@ -183,7 +184,7 @@ impl Output {
         Ok(())
     }
 
-    /// The same without words, for a single file.
+    /// Verifies and names a single backup file, without printing a summary.
     pub(super) fn finish_file(self, received: &Received) -> Result<(), Failed> {
         match self {
             Self::File(file) => file.finish(received).map(drop),

@@ -1,4 +1,4 @@
-//! The names of backups in a folder or a bucket, and which of them are old.
+//! The names of backups in a directory or a bucket, and which backups are outdated.
 
 use jiff::Timestamp;
 
@@ -7,12 +7,14 @@ const SUFFIX: &str = ".snap";
 /// The length of `20261220T073000Z`.
 const TIME_BYTES: usize = 16;
 
-/// The name of a backup that begins now, such as `quorate-20261220T073000Z.snap`. Later names are greater.
+/// The name for a backup that begins at the current time, such as `quorate-20261220T073000Z.snap`. Names sort
+/// by time.
 pub(super) fn new_name() -> String {
     format!("{PREFIX}{}{SUFFIX}", Timestamp::now().strftime("%Y%m%dT%H%M%SZ"))
 }
 
-/// Whether a file with this name may be deleted when it is old: no other program uses such names.
+/// Whether this is the name of a backup. Only such files are deleted when they are old, because no other
+/// program uses these names.
 pub(super) fn is_name(name: &str) -> bool {
     let time = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(SUFFIX));
     time.is_some_and(|time| {
@@ -25,8 +27,8 @@ pub(super) fn is_name(name: &str) -> bool {
     })
 }
 
-/// The backups to delete so that the newest `keep` stay. Never `newest`, the one that was just written: if the
-/// clock was set back, its name is not the greatest.
+/// The backups to delete so that the newest `keep` stay. `newest` was just written and is never deleted, even
+/// if its name sorts earlier because the clock was set back.
 pub(super) fn outdated(mut names: Vec<String>, keep: usize, newest: &str) -> Vec<String> {
     names.retain(|name| is_name(name));
     names.sort_unstable_by(|a, b| b.cmp(a));

@@ -1,5 +1,5 @@
-//! The credentials for a store: from the environment, or from the file that the tools of AWS use. A program that renews them writes that file
-//! again.
+//! The credentials for a store: from the environment, or from the file that the AWS tools use. The file is
+//! read again if the store refuses the credentials, because another program may have renewed them.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,14 +22,14 @@ const REFUSED: [&str; 7] = [
     "TokenRefreshRequired",
 ];
 
-/// See the module.
+/// The credentials that were read last. Clones share them.
 #[derive(Clone)]
 pub(super) struct CurrentCredentials(Arc<Mutex<Credentials>>);
 
 impl CurrentCredentials {
     pub(super) fn read() -> anyhow::Result<Self> {
         let credentials = read()?;
-        // The store would only say that the signature is wrong.
+        // Warn about a suspicious secret, because the store would only say that the signature is wrong.
         let secret = credentials.secret();
         let comment = || {
             (without_comment(secret) != secret)
@@ -45,7 +45,8 @@ impl CurrentCredentials {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The store has refused a request that was signed with these credentials. Returns whether there are others now.
+    /// Reads the credentials again after the store has refused `refused` with this error code. Returns
+    /// whether they have changed.
     pub(super) fn have_changed(&self, refused: &Credentials, code: &str) -> bool {
         if !REFUSED.contains(&code) {
             return false;
@@ -76,7 +77,7 @@ fn read() -> anyhow::Result<Credentials> {
     })
 }
 
-/// The credentials in this section.
+/// The credentials in the section of this profile.
 fn parse(text: &str, profile: &str) -> Option<Credentials> {
     let is_head = |line: &&str| line.starts_with('[');
     // Files that were joined have a byte order mark in the middle, which would hide the start of a section.
@@ -100,7 +101,8 @@ fn parse(text: &str, profile: &str) -> Option<Credentials> {
     ))
 }
 
-/// Quotes can be a part of a secret, but not of the id of a key. So the id shows whether the values were written in quotes.
+/// Builds the credentials, and removes quotes. Quotes can be a part of a secret, but not of a key id. So the
+/// id shows whether the values were written in quotes.
 fn credentials(key: &str, secret: &str, token: Option<&str>) -> Credentials {
     let (key, token) = (without_comment(key), token.map(without_comment));
     let has_quotes = unquoted(key) != key.trim();
@@ -111,7 +113,7 @@ fn credentials(key: &str, secret: &str, token: Option<&str>) -> Credentials {
     }
 }
 
-/// Some tools of AWS allow a comment after a value.
+/// Removes a comment after a value, which some AWS tools allow.
 fn without_comment(value: &str) -> &str {
     let is_start = |(at, _): &(usize, &str)| value[..*at].ends_with(char::is_whitespace);
     value.match_indices(['#', ';']).find(is_start).map_or(value, |(at, _)| &value[..at])

@@ -1,4 +1,4 @@
-//! A file that is uploaded in parts. It appears under its name once all are there.
+//! A multipart upload. The file appears under its name once all parts are uploaded.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use anyhow::Context as _;
 
 use super::Location;
 
-/// The size of a part, which is kept in memory. A store accepts no less than 5 MiB, except for the last one.
+/// The size of a part, which is kept in memory. A store requires at least 5 MiB for every part but the last.
 const PART_BYTES: usize = 8 << 20;
 /// The most parts that a store accepts. Larger files have larger parts.
 const PARTS_MAX: u64 = 10_000;
@@ -28,7 +28,7 @@ impl Upload {
         Ok(Self { location, name, id, tags: Vec::new(), part: Vec::new(), part_bytes: PART_BYTES })
     }
 
-    /// The file will have this size.
+    /// Announces the size of the file, so that the parts are large enough.
     pub(crate) fn expect(&mut self, bytes: u64) {
         let needed = usize::try_from(bytes.div_ceil(PARTS_MAX)).unwrap_or(usize::MAX);
         self.part_bytes = needed.max(PART_BYTES);
@@ -47,7 +47,7 @@ impl Upload {
         }
     }
 
-    /// Uploads the last part. A file without bytes has one, too.
+    /// Uploads the last part. An empty file needs one part too.
     pub(crate) fn put_rest(&mut self) -> anyhow::Result<()> {
         if self.part.is_empty() && !self.tags.is_empty() { Ok(()) } else { self.put() }
     }

@@ -1,4 +1,5 @@
-//! The TOML file of `--config`. An error never shows a line of it: it may be a `redis.conf` with a password.
+//! The TOML file of `--config`. An error never shows a line of the file, because it may be a `redis.conf`
+//! with a password.
 
 use std::path::Path;
 

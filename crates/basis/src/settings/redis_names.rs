@@ -1,4 +1,4 @@
-//! The settings of Redis, and what takes their place here.
+//! The settings of Redis, and their counterparts in Quorate.
 
 use clap::Arg;
 
@@ -45,8 +45,9 @@ const ROWS: [Row; 21] = [
     (&["notify-keyspace-events", "slowlog-log-slower-than", "slowlog-max-len"], &[], "CONFIG SET changes it"),
 ];
 
-/// What to do instead of a setting of Redis. `None` if it is none, or if it has no counterpart among these `settings`. `spell` gives the
-/// name of our setting in the place where the user has written that of Redis.
+/// What to do instead of a setting of Redis. `None` if `name` is no such setting, or has no counterpart among
+/// `settings`. `spell` writes the name of our setting in the form that the user has used: as a flag, a
+/// variable or a key of the file.
 pub(super) fn advice(
     name: &str,
     settings: &[&Arg],

@@ -13,7 +13,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The start of each certificate and key in a PEM file.
 const PEM_START: &str = "-----BEGIN ";
 
-/// The password in this variable. A line end after it does not count, and an empty variable is not set.
+/// The password in this variable, without a trailing line end. An empty variable counts as not set.
 pub fn password_variable(name: &str) -> Option<String> {
     let password = std::env::var(name).ok()?;
     Some(password.trim_end_matches(['\r', '\n']).to_owned()).filter(|password| !password.is_empty())
@@ -35,8 +35,8 @@ pub fn password_doubt(password: &str) -> Option<String> {
     Some(format!("the password {problem} as a part of it"))
 }
 
-/// Warnings about the content of the file or folder that a setting names. The name of the flag says what is in there. Errors are left
-/// to the code that uses the file.
+/// Warnings about the content of the file or directory that a setting names. The name of the flag says which
+/// content to expect. Errors are left to the code that uses the file.
 pub(super) fn file_doubts(setting: &Arg, path: &Path) -> Vec<String> {
     let long = setting.get_long().unwrap_or_default();
     if long.ends_with("password-file") {
@@ -51,7 +51,8 @@ pub(super) fn file_doubts(setting: &Arg, path: &Path) -> Vec<String> {
     pem_files.iter().filter_map(|path| pem_doubt(path)).collect()
 }
 
-/// A pipe, such as `<(command)`, can be read only once, so it is not inspected.
+/// The text of a small regular file. A pipe, such as `<(command)`, can be read only once, so it is not
+/// inspected.
 fn text(path: &Path) -> Option<String> {
     path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
     text_file::read(path).ok()

@@ -1,4 +1,4 @@
-//! One value as people type it: with spaces, quotes, the line end of Windows, or in another letter case.
+//! Cleans up a value as people type it: with spaces, quotes, a Windows line end, or in another letter case.
 
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
@@ -117,7 +117,8 @@ pub(super) fn read(given: &Given<'_>, doubts: &mut Vec<String>) -> Result<Option
     Ok(Some(text))
 }
 
-/// Whether an empty value is an error. If `QUORATE_SERVERS=$SERVERS` selected the default, a tool would write to another cluster.
+/// Whether an empty value is an error. If an empty `QUORATE_SERVERS=$SERVERS` selected the default, a tool
+/// would write to another cluster.
 pub(super) fn needs_an_address(setting: &Arg) -> bool {
     has_default(setting) && ValueKind::of(setting) == ValueKind::List(ItemKind::Address)
 }
@@ -157,7 +158,8 @@ pub(super) fn inside_quotes(text: &str) -> Option<&str> {
     QUOTES.iter().find_map(|(open, close)| text.trim().strip_prefix(*open)?.strip_suffix(*close))
 }
 
-/// The letter case changes only if the word is invalid as it is, because it can matter: `--keep 1M` is a month, and `1m` a minute.
+/// Cleans up a single word. The letter case changes only if the word is invalid as typed, because case can
+/// matter: `--keep 1M` is a month, and `1m` a minute.
 fn word(setting: &Arg, typed: &str) -> OsString {
     let word = unquoted(typed);
     let lower = word.to_ascii_lowercase();
@@ -173,7 +175,7 @@ fn list<'a>(typed: &'a str, kind: ItemKind, doubts: &mut Vec<String>) -> Vec<&'a
     let mut items = Vec::new();
     for item in typed.split(',') {
         let is_path = kind == ItemKind::AddressOrPath && item.contains('/');
-        // Spaces after the comma are not a part of a path, unless there is a folder with such a name.
+        // Spaces after the comma are not a part of a path, unless there is a directory with such a name.
         let item = match is_path {
             true if Path::new(item).parent().is_some_and(Path::is_dir) => item,
             true => item.trim_start(),

@@ -11,7 +11,8 @@ use super::{Flag, Given, Notes, Origin, is_in_file, most_similar, redis_names, s
 
 /// The beginning of the names of all settings in the environment.
 const PREFIX: &str = "QUORATE_";
-/// The variables that belong to no flag, and that no help names. A server sets the last one when it restarts itself.
+/// The variables that belong to no flag, and that no help names. A server sets `QUORATE_READY_SAID` when it
+/// restarts itself.
 const WITHOUT_FLAG: [&str; 3] = ["QUORATE_LOG", "QUORATE_S3_STYLE", "QUORATE_READY_SAID"];
 /// How similar a known name must be to be suggested, from 0 to 1.
 const SIMILARITY_MIN: f64 = 0.8;
@@ -20,9 +21,9 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// A variable that looks like a setting, and has no effect.
 #[derive(Clone, Debug)]
 pub struct UnknownVariable {
-    /// Names it, and the setting that was probably meant.
+    /// A warning that names the variable, and the setting that was probably meant.
     pub warning: String,
-    /// Whether only a typing error separates it from a setting of this command.
+    /// Whether the name differs from a setting of this command only by a typing error.
     pub is_misspelled: bool,
 }
 
@@ -41,14 +42,15 @@ pub(super) fn given<'a>(
     if !is_empty || is_path || values::needs_an_address(setting) {
         return Some(given);
     }
-    // These name certificates, keys, passwords and data. If a template has lost one of them, the default is less safe.
+    // These settings name certificates, keys, passwords and data. If a template has lost such a value, the
+    // default is less safe.
     if in_file.is_none() && (kind == ValueKind::Path || setting.get_long() == Some("require-tls")) {
         let name = name.to_string_lossy();
         doubts.push(format!(
             "{name} is empty, so it counts as not set. Give it a value, or remove it if that is intended"
         ));
     }
-    // For some lists, the empty one is a valid value, and so it wins over the file.
+    // For some settings, the empty list is a valid value, and so overrides the file.
     let is_value = matches!(kind, ValueKind::List(_)) && values::parse(setting, &given.text).is_ok();
     let hidden = in_file.filter(|_| is_value)?;
     doubts.push(format!("{given}: the list is empty, and replaces {hidden}. Remove one of them"));
@@ -94,7 +96,8 @@ fn variable_of(setting: &Arg) -> Option<&str> {
     setting.get_env().and_then(OsStr::to_str)
 }
 
-/// A password has no flag, because other users can read command lines. The help for its file names its variable.
+/// The variables that the help of a setting names. A password has no flag, because other users can read
+/// command lines. The help of its file names the variable instead.
 fn names_in_help(setting: &Arg) -> Vec<String> {
     let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
     let words = help.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
@@ -111,7 +114,7 @@ fn is_from_kubernetes(name: &str, value: &str) -> bool {
         || (name.ends_with("_PORT") && value.contains("://"))
 }
 
-/// `None` if this name is not meant for us.
+/// The warning about an unknown variable. `None` if the name does not look like a setting of Quorate.
 fn unknown(name: &str, known: &BTreeSet<String>, settings: &[&Arg]) -> Option<UnknownVariable> {
     if let Some(name) = name.strip_prefix(BYTE_ORDER_MARK) {
         let warning = format!(
@@ -139,7 +142,8 @@ fn unknown(name: &str, known: &BTreeSet<String>, settings: &[&Arg]) -> Option<Un
     Some(UnknownVariable { warning: format!("there is no setting {shown}: {advice}"), is_misspelled })
 }
 
-/// `QUORATE_LISTEN` is the variable of a server. It has no effect on the flag `--listen` of a proxy.
+/// Warns about a variable of another command. For example, `QUORATE_LISTEN` belongs to the server, and has no
+/// effect on `--listen` of a proxy.
 fn meant_for_other_command((setting, typed): &Flag<'_>, known: &BTreeSet<String>) -> Option<UnknownVariable> {
     let own = variable_of(setting).filter(|own| typed.is_empty() && std::env::var_os(own).is_none())?;
     let other = format!("{PREFIX}{}", setting.get_long()?.to_ascii_uppercase().replace('-', "_"));

@@ -29,7 +29,7 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// Commands in a batch at most; 0 if not even one fits.
+/// The most commands in a batch; 0 if not even one command fits.
 pub(crate) fn batch_max(value_bytes: usize) -> usize {
     (BATCH_BYTES_MAX / (value_bytes + OPERATION_BYTES)).min(OPERATIONS_MAX)
 }
@@ -40,10 +40,10 @@ pub(crate) struct Etcd {
     stream: u32,
     /// The operations of the batch, as protobuf messages.
     operations: Vec<(Kind, Vec<u8>)>,
-    /// Commands of the call under way.
+    /// The number of commands in the call that is in flight.
     called: usize,
     reads: bool,
-    /// The response so far.
+    /// The bytes of the response that have arrived.
     response: BytesMut,
     /// Bytes received since the last `WINDOW_UPDATE`.
     received: u32,
@@ -53,7 +53,8 @@ impl Etcd {
     /// Writes what opens the connection into `out`.
     pub(crate) fn new(authority: String, out: &mut BytesMut) -> Self {
         out.put_slice(PREFACE);
-        // SETTINGS_INITIAL_WINDOW_SIZE, then the same for the whole connection: the server never has to wait for us.
+        // Set the largest window for streams (SETTINGS_INITIAL_WINDOW_SIZE) and for the connection, so that
+        // the server never waits for us.
         let mut settings = [0, 4, 0, 0, 0, 0];
         settings[2..].copy_from_slice(&WINDOW_BYTES_MAX.to_be_bytes());
         frame(SETTINGS, 0, 0, &settings, out);
@@ -82,7 +83,7 @@ impl Etcd {
         self.stream += 2;
     }
 
-    /// The call has ended: a refused one has no message.
+    /// The reply of a call that has ended. A refused call has no message.
     fn reply(&mut self) -> Reply {
         if self.response.is_empty() {
             return Reply::Error("REFUSED etcd refused the call".to_owned());
@@ -192,7 +193,7 @@ mod tests {
             frame(DATA, 0, 1, &[&[0, 0, 0, 0, message.len() as u8], message].concat(), &mut input);
         }
         frame(HEADERS, END_HEADERS | END_STREAM, 1, b"", &mut input);
-        // However the stream is cut.
+        // Deliver one byte at a time: the result must not depend on how the stream is split.
         let mut part = BytesMut::new();
         for byte in input {
             part.put_u8(byte);

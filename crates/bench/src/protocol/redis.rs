@@ -17,13 +17,13 @@ const WAIT_MS: &str = "5000";
 
 pub(crate) struct Redis {
     decoder: ReplyDecoder,
-    /// How many replies each command still gets. The last one counts.
+    /// How many replies each command still gets. Only the last reply is its result.
     expected: VecDeque<u8>,
     /// Replicas that must confirm each batch before it counts as answered; 0 sends no `WAIT`.
     replicas: u32,
-    /// Commands of this batch.
+    /// The number of commands in this batch.
     batch: usize,
-    /// Their replies until `WAIT` is answered.
+    /// The replies of the batch, held back until `WAIT` is answered.
     held: Vec<Reply>,
 }
 

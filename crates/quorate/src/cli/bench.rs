@@ -1,4 +1,4 @@
-//! `quorate bench`: starts the program `quorate-bench`, which measures how fast servers answer.
+//! `quorate bench`: starts the separate binary `quorate-bench`, which measures how fast servers answer.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -11,7 +11,7 @@ use super::Failed;
 
 const PROGRAM: &str = "quorate-bench";
 
-/// `bench`.
+/// The arguments of `quorate bench`.
 #[derive(Args, Debug)]
 #[command(disable_help_flag = true)]
 pub(crate) struct BenchArgs {
@@ -20,7 +20,7 @@ pub(crate) struct BenchArgs {
     arguments: Vec<OsString>,
 }
 
-/// Returns only if the program cannot be started.
+/// Replaces this process with `quorate-bench`. Returns only if that binary cannot be started.
 pub(crate) fn bench(args: &BenchArgs) -> Result<(), Failed> {
     let own = std::env::current_exe().unwrap_or_default();
     let beside = own.with_file_name(PROGRAM);

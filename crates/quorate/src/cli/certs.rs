@@ -31,31 +31,32 @@ pub(crate) struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Writes a new cluster key. With it, anyone can run a server of the cluster, so keep it secret
+    /// Writes a new cluster key. Keep it secret: anyone who has the key can run a server of the cluster
     Init {
         /// The file to create
         #[arg(default_value = "cluster.key")]
         file: PathBuf,
     },
-    /// Writes the certificate of one server, for clusters whose key is not on the servers
+    /// Writes the certificate of one server, so that the cluster key need not be on that server
     Issue(IssueArgs),
-    /// Writes a certificate for clients, for servers with --client-ca
+    /// Writes a client certificate, which servers with --client-ca require
     Client(ClientArgs),
-    /// Prints the certificate of the authority. With it, clients recognise the servers
+    /// Prints the certificate of the cluster's authority, with which clients verify the servers
     Ca {
-        /// The key of the cluster
+        /// The cluster key, from `quorate certs init`
         #[arg(long, value_name = "FILE", default_value = "cluster.key")]
         cluster_key: PathBuf,
     },
 }
 
-/// The source and the destination of a new certificate.
+/// The key that signs a certificate, and the directory for the result.
 #[derive(Args, Debug)]
 struct CertificateArgs {
-    /// The key of the cluster, from `quorate certs init`
+    /// The cluster key, from `quorate certs init`
     #[arg(long, value_name = "FILE", default_value = "cluster.key")]
     cluster_key: PathBuf,
-    /// The folder to create for the certificate (tls.crt), its private key (tls.key) and that of the authority (ca.crt)
+    /// The directory to create for the certificate (tls.crt), its private key (tls.key) and the certificate
+    /// of the authority (ca.crt)
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     /// How many days the certificate is valid
@@ -73,7 +74,7 @@ struct ClientArgs {
 
 #[derive(Args, Debug)]
 struct IssueArgs {
-    /// Number of the server
+    /// Node id of the server
     #[arg(value_name = "N", value_parser = parse_id)]
     node: NodeId,
     #[command(flatten)]

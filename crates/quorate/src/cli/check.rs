@@ -7,7 +7,7 @@ use quorate_basis::settings::Notes;
 
 use super::{Failed, print};
 
-/// Prints a line for each check of a server. Fails if one of them does.
+/// Prints a line for each check of a server. Fails if a check fails.
 pub(crate) fn check(config: &ServeConfig) -> Result<(), Failed> {
     let mut report = CheckReport::begin(&config.notes)?;
     report.environment(true)?;
@@ -18,7 +18,7 @@ pub(crate) fn check(config: &ServeConfig) -> Result<(), Failed> {
     report.finish(config.strict)
 }
 
-/// Prints results as they come, and counts those that are not good.
+/// Prints results as they come, and counts failures and warnings.
 pub(super) struct CheckReport<'a> {
     notes: &'a Notes,
     failures: usize,
@@ -36,7 +36,8 @@ impl<'a> CheckReport<'a> {
         Ok(report)
     }
 
-    /// Reports unknown variables. With `fails_on_misspelling`, a typing error in the name of a setting is more than a warning.
+    /// Reports unknown environment variables. With `fails_on_misspelling`, a misspelled setting is a failure
+    /// instead of a warning.
     pub(super) fn environment(&mut self, fails_on_misspelling: bool) -> io::Result<()> {
         const NAME: &str = "environment";
         if self.notes.unknown_variables.is_empty() {

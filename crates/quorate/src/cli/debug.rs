@@ -37,8 +37,9 @@ pub(crate) struct DebugArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Collects the state, the settings, the latest log lines and the last hour of all servers of all groups in a file. It contains no keys,
-    /// values or passwords, but names of users and addresses of clients
+    /// Writes a file for a bug report, with the state, the settings, the latest log lines and the last hour's
+    /// history of every server in every group. The file contains no keys, values or passwords, but it has
+    /// user names and client addresses
     Bundle(BundleArgs),
 }
 
@@ -79,7 +80,7 @@ pub(crate) fn debug(args: DebugArgs) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The answers of one server, and the addresses of others that it knows.
+/// The replies of one server, and the addresses of the other servers that it knows.
 fn collect(server: &Address, wait: Duration) -> (Value, Vec<Address>) {
     let mut connection = match ServerConnection::open(server, wait) {
         Ok(connection) => connection,
@@ -106,7 +107,8 @@ fn collect(server: &Address, wait: Duration) -> (Value, Vec<Address>) {
     (json!(answers), others)
 }
 
-/// Texts with several lines become lists, and JSON within a text becomes a part of the file.
+/// Converts a reply to JSON. A text with several lines becomes a list, and a text that is JSON is embedded as
+/// JSON.
 fn readable(answer: &Frame) -> Value {
     let value = to_json(answer);
     let Some(text) = value.as_str() else { return value };

@@ -1,5 +1,5 @@
-//! `quorate demo`: a cluster of three servers on this machine, each a child process. With several groups, each "server" is a machine's worth of
-//! processes: one for each group, and a proxy.
+//! `quorate demo`: a cluster of three servers on this machine, each a child process. With sharding, each
+//! "server" of the demo stands for a whole machine: one process for each group, and a proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -26,10 +26,9 @@ use super::{Failed, LOOK_EVERY, ask, complain, groups, print};
 const HOST: &str = "127.0.0.1";
 const SERVERS: u16 = 3;
 const PORT_DEFAULT: u16 = 6379;
-/// A server's port for the other servers is its port for clients plus this, or minus this if there is no such
-/// port.
+/// A server's peer port is its client port plus this distance, or minus it if the sum would exceed 65535.
 const PEER_PORT_DISTANCE: u16 = 10_000;
-/// The same for the port of the console.
+/// The distance from a server's client port to the port of its console.
 const HTTP_PORT_DISTANCE: u16 = 11_000;
 /// How long the cluster may take to serve: the servers may have to read much data.
 const SERVING_WAIT: Duration = Duration::from_secs(120);
@@ -38,26 +37,28 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 /// Lines of the servers' logs that wait to be shown.
 const LINES_WAITING_MAX: usize = 1_024;
 
-/// `demo`.
+/// The arguments of `quorate demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// The servers listen on the ports N, N+1 and N+2. They use the ports that are 10000 higher among themselves, and those that are
-    /// 11000 higher for the console (lower, if there is no such port)
+    /// The servers accept clients on the ports N, N+1 and N+2. They use the ports that are 10000 higher among
+    /// themselves, and those that are 11000 higher for the console (lower instead, if a port would exceed
+    /// 65535)
     #[arg(long, value_name = "N", default_value_t = PORT_DEFAULT, value_parser = clap::value_parser!(u16).range(1..=65_533))]
     port: u16,
-    /// Data folder, created if missing
+    /// Directory for the data of all servers, created if missing
     #[arg(long, value_name = "DIR", default_value = "./quorate-demo")]
     data: PathBuf,
-    /// Groups that share the keys. With more than one, proxies listen on those ports, and each group adds 10 times its number to all of them
+    /// Number of groups (shards). With more than one, proxies listen on the ports of --port, and each group
+    /// adds 10 times its number to all ports
     #[arg(long, value_name = "N", value_parser = groups::parser(), default_value = "1")]
     groups: u8,
 }
 
-/// What a server does while the demo runs.
+/// An event while the demo runs.
 enum News {
-    /// It writes a line to its log.
+    /// This server has written a line to its log.
     Line(u16, String),
-    /// Its process with this id ends.
+    /// The process of this server with this process id has ended.
     Ended(u16, Option<u32>),
     /// The user has typed this line.
     Typed(String),
@@ -82,7 +83,7 @@ struct Demo {
 }
 
 impl Demo {
-    /// Starts the servers, or none of them if a port is taken.
+    /// Starts the servers. Starts none if a port is in use.
     fn start(args: &DemoArgs) -> anyhow::Result<Self> {
         let binary = std::env::current_exe().context("the path of this program")?;
         let ports = (0..SERVERS).map(|at| args.port + at);
@@ -96,7 +97,7 @@ impl Demo {
         let (report, news) = channel(LINES_WAITING_MAX);
         let mut demo = Self {
             port: args.port,
-            // The number of groups cannot change.
+            // The number of groups of a cluster cannot change, so each number gets its own directory.
             data: if args.groups > 1 {
                 args.data.join(format!("{}-groups", args.groups))
             } else {
@@ -192,7 +193,7 @@ impl Demo {
         result
     }
 
-    /// Waits until the cluster serves, explains how to use it, and writes down its log.
+    /// Waits until the cluster serves, prints instructions, and then writes the servers' log lines to a file.
     async fn watch(&mut self) -> anyhow::Result<()> {
         print(format!("Starting three servers with data in {}.\n", self.data.display()))?;
         let mut held = Vec::new();
@@ -206,16 +207,16 @@ impl Demo {
         held.iter().try_for_each(|line| log.write_all(line.as_bytes())).context("the log of the servers")?;
         print(self.instructions())?;
         let report = self.report.clone();
-        // It waits for a line until the process ends, which a task of the runtime would prevent.
+        // Use a thread: a runtime task that blocks on standard input would keep the process from ending.
         std::thread::spawn(move || read_lines(&report));
         while let Some(news) = self.news.recv().await {
             match news {
                 News::Line(id, line) => {
-                    // If the disk is full, the servers say it too.
+                    // If the disk is full, the servers report that too.
                     let _ = log.write_all(prefixed(id, &line).as_bytes());
                 }
                 News::Typed(line) => self.typed(line.trim())?,
-                // The other processes of a server end with the first one.
+                // When one process of a server ends, `reap` has already removed its other processes.
                 News::Ended(id, process) if !self.has_process(id, process) => {}
                 News::Ended(id, process) if self.killed.contains(&id) => {
                     self.reap(id, process).await;
@@ -242,7 +243,7 @@ impl Demo {
                     News::Line(id, line) => held.push(prefixed(id, &line)),
                     News::Typed(_) => {}
                     News::Ended(id, process) => {
-                        // Its last lines may not have arrived yet.
+                        // The last log lines of the server may not have arrived yet.
                         sleep(LOOK_EVERY).await;
                         while let Ok(News::Line(id, line)) = self.news.try_recv() {
                             held.push(prefixed(id, &line));
@@ -257,7 +258,7 @@ impl Demo {
         Ok(())
     }
 
-    /// Kills the server with this number, or starts it again.
+    /// Kills the server whose id the user has typed, or restarts it if it is down.
     fn typed(&mut self, line: &str) -> anyhow::Result<()> {
         let Some(id) = line.parse().ok().filter(|id| (1..=SERVERS).contains(id)) else {
             return Ok(print(format!("Type a number from 1 to {SERVERS} to kill that server.\n"))?);
@@ -279,14 +280,14 @@ impl Demo {
         self.servers.get(&id).is_some_and(|children| children.iter().any(|child| child.id() == process))
     }
 
-    /// Says how this process has ended, and ends the others of its server.
+    /// Returns how this process has ended, and kills the other processes of its server.
     async fn reap(&mut self, id: u16, process: Option<u32>) -> String {
         let mut how = "gone".to_owned();
         for mut child in self.servers.remove(&id).unwrap_or_default() {
             if child.id() == process {
                 how = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
             } else {
-                // If this fails, it has ended already.
+                // If this fails, the process has already ended.
                 let _ = child.kill().await;
             }
         }
@@ -297,7 +298,7 @@ impl Demo {
         self.data.join("log")
     }
 
-    /// Commands to copy: each works as it is.
+    /// The instructions for the user. Each command in them works when it is copied.
     fn instructions(&self) -> String {
         let ports: Vec<String> = (0..SERVERS).map(|at| (self.port + at).to_string()).collect();
         let binary = shell_word(&self.binary);
@@ -340,14 +341,14 @@ impl Demo {
         text
     }
 
-    /// The servers stop when their standard input ends.
+    /// Stops the servers by closing their standard input.
     async fn stop(&mut self) {
         for child in self.servers.values_mut().flatten() {
             drop(child.stdin.take());
         }
         for child in self.servers.values_mut().flatten() {
             if timeout(STOP_WAIT, child.wait()).await.is_err() {
-                // If this fails, it is killed when it is dropped.
+                // If this fails, the process is killed when it is dropped.
                 let _ = child.start_kill();
             }
         }
@@ -363,7 +364,7 @@ fn read_lines(report: &Sender<News>) {
     }
 }
 
-/// Passes on a server's log, or tells `end` when its standard output ends.
+/// Without `end`, forwards the lines of a server's log. With `end`, sends that event when the stream closes.
 async fn follow(id: u16, stream: impl AsyncRead + Unpin, report: Sender<News>, end: Option<News>) {
     let mut lines = BufReader::new(stream).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -400,7 +401,8 @@ fn check_free(port: u16, first: u16, binary: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Whether this server answers a read: for that, the cluster needs a leader. The data may come from a cluster with passwords.
+/// Whether this server answers a read, which needs a leader. `NOAUTH` counts too, because the data may come
+/// from a cluster with passwords.
 fn serves(port: u16) -> bool {
     let server = Address { host: HOST.to_owned(), port };
     match ask(&server, &["DBSIZE"], Duration::from_millis(500)) {
@@ -418,7 +420,7 @@ fn prefixed(id: u16, line: &str) -> String {
     format!("[{id}] {line}\n")
 }
 
-/// Writes to standard error. If that fails, there is no other place for it.
+/// Writes to standard error. A failure is ignored, because it cannot be reported.
 fn show(line: &str) {
     let _ = io::stderr().lock().write_all(line.as_bytes());
 }

@@ -1,4 +1,5 @@
-//! `quorate completions` and `quorate man`: files for packages, made from the definitions of the commands.
+//! `quorate completions` and `quorate man`: generates shell completions and manual pages from the definitions
+//! of the subcommands.
 
 use std::path::PathBuf;
 
@@ -10,13 +11,13 @@ use super::{Failed, print};
 
 #[derive(Args, Debug)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// The shell for which to print the script
     shell: Shell,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
-    /// The folder to write the pages to
+    /// The directory in which to write the manual pages
     folder: PathBuf,
 }
 

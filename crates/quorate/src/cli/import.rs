@@ -1,4 +1,5 @@
-//! `quorate import`, which compares the commands of the applications with those that the server has.
+//! `quorate import`: gives the import the server's table of commands, so that `--check` can compare it with
+//! the commands that applications use.
 
 use quorate_migration::import::preflight::KnownCommands;
 use quorate_migration::import::{self, ImportArgs};

@@ -10,7 +10,7 @@ use quorate_client::{Cause, Failure, Why};
 
 use super::{Failed, Target, complain, print};
 
-/// How long to wait for the end of the session after its command.
+/// How long to wait for the session to close after the command.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Exit code of `get`: the key does not exist.
 const EXIT_NO_KEY: u8 = 4;
@@ -18,7 +18,7 @@ const EXIT_NO_KEY: u8 = 4;
 /// `put KEY VALUE` and `append KEY VALUE`.
 #[derive(Args, Debug)]
 pub(crate) struct WriteArgs {
-    /// The key
+    /// The key to write
     key: String,
     /// The value; `-` reads it from standard input
     #[arg(allow_negative_numbers = true)]
@@ -30,7 +30,7 @@ pub(crate) struct WriteArgs {
 /// `get KEY` and `del KEY`.
 #[derive(Args, Debug)]
 pub(crate) struct KeyArgs {
-    /// The key
+    /// The name of the key
     key: String,
     #[command(flatten)]
     target: Target,
@@ -75,7 +75,7 @@ fn write(target: &Target, call: impl FnOnce(&Clerk) -> Result<String, Failure>) 
     // Otherwise each command would leave a session behind for an hour. The write counts even if this fails.
     let _ = clerk.close(CLOSE_WAIT_MAX);
     if let Err(error) = print(format!("{answer}\n")) {
-        // The write is done: with another exit code a script would do it twice.
+        // The write has succeeded. With a failing exit code, a script would repeat it.
         complain(&format!("done, but the answer {answer} could not be written: {error}"));
     }
     Ok(())

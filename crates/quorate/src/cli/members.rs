@@ -18,10 +18,10 @@ pub(super) use report::Begun;
 use report::HEADINGS;
 pub(super) use report::{Member, Report};
 
-/// How long a server may take to say which addresses it uses for the others.
+/// How long a server may take to report which peer addresses it uses.
 const ASK_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// `members`.
+/// The arguments of `quorate members`.
 #[derive(Args, Debug)]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long a change may make no progress, such as 10s or 500ms")))]
 pub(crate) struct MembersArgs {
@@ -42,54 +42,54 @@ enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Adds a server that was started with --join; it votes once it has caught up
+    /// Adds a server that was started with --join. The server votes once it has caught up
     Add {
-        /// Number of the server
+        /// Node id of the server to add
         id: NonZeroU64,
-        /// Its address for the other servers
+        /// The server's peer address, at which the other servers reach it
         #[arg(value_name = "HOST:PORT")]
         address: Address,
     },
-    /// Removes a server
+    /// Removes a server from the cluster
     Remove {
-        /// Number of the server
+        /// Node id of the server to remove
         id: NonZeroU64,
     },
-    /// Replaces a server, dead or alive, by one that was started with --join
+    /// Replaces a server, dead or alive, by a server that was started with --join
     Replace {
-        /// Number of the server to remove
+        /// Node id of the server to remove
         old: NonZeroU64,
-        /// Number of the new server
+        /// Node id of the new server
         new: NonZeroU64,
-        /// Address of the new server for the other servers
+        /// The new server's peer address, at which the other servers reach it
         #[arg(value_name = "HOST:PORT")]
         address: Address,
     },
-    /// Lets a server continue with an empty data folder after its old one was lost
+    /// Lets a server that has lost its data directory rejoin with an empty directory
     Rebuild {
-        /// Number of the server
+        /// Node id of the server to rebuild
         id: NonZeroU64,
     },
-    /// Gives a learner a vote, once it has caught up
+    /// Turns a learner into a voter, once it has caught up
     Promote {
-        /// Number of the server
+        /// Node id of the learner
         id: NonZeroU64,
     },
-    /// Takes away a server's vote; it still receives all data
+    /// Turns a voter into a learner, which still receives all data but does not vote
     Demote {
-        /// Number of the server
+        /// Node id of the voter
         id: NonZeroU64,
     },
-    /// Makes another server the leader
+    /// Transfers the leadership to another server
     Transfer {
-        /// Number of the server; by default the one that holds most of the log
+        /// Node id of the next leader [default: the server that has most of the log]
         id: Option<NonZeroU64>,
     },
-    /// Changes the address that the other servers use for a server
+    /// Changes the peer address of a server, at which the other servers reach it
     SetAddress {
-        /// Number of the server
+        /// Node id of the server
         id: NonZeroU64,
-        /// Its new address
+        /// The new peer address
         #[arg(value_name = "HOST:PORT")]
         address: Address,
     },
@@ -104,11 +104,11 @@ enum Goal {
     Gone(u64),
     /// The second server has replaced the first.
     Replaced(u64, u64),
-    /// This server runs with its new folder.
+    /// This server runs with its new data directory.
     Rebuilt(u64),
     /// This server is a learner.
     Learner(u64),
-    /// This server leads; without a number, another one than before.
+    /// This server is the leader. With `None`, any server but the previous leader will do.
     Leads(Option<u64>),
     /// This server has this address.
     Address(u64, String),
@@ -129,7 +129,7 @@ pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
     change(&mut leader, &request, &goal, target.timeout)
 }
 
-/// The request for the leader, and what is true afterwards; `None` for a list.
+/// The request for the leader, and the goal that it reaches. `None` for `members list`.
 fn request(command: &MembersCommand) -> Option<(String, Goal)> {
     Some(match command {
         MembersCommand::List { .. } => return None,
@@ -151,7 +151,7 @@ fn request(command: &MembersCommand) -> Option<(String, Goal)> {
     })
 }
 
-/// Prints one line for each member. For a program that reads them, headings are left out and notes go to
+/// Prints one line for each member. If the output is not a terminal, headings are left out and notes go to
 /// standard error.
 fn list(leader: &mut Leader) -> Result<(), Failed> {
     let report = leader.report()?;
@@ -166,7 +166,7 @@ fn list(leader: &mut Leader) -> Result<(), Failed> {
     Ok(print(format!("{}{}\n", table(&rows), notes.join("\n")))?)
 }
 
-/// Says where a server's own `--peers` gives another address for a member than the cluster does.
+/// A note for each member whose address a server overrides with its own `--peers`.
 fn overridden_addresses(report: &Report, only: Option<u64>) -> Vec<String> {
     let mut notes = Vec::new();
     for (server, address) in report.clients_up() {
@@ -183,7 +183,7 @@ fn overridden_addresses(report: &Report, only: Option<u64>) -> Vec<String> {
     notes
 }
 
-/// Lets another server lead.
+/// Transfers the leadership to another server, and waits until that is done.
 pub(super) fn transfer(leader: &mut Leader, patience: Duration) -> Result<(), Failed> {
     change(leader, &["MEMBERS".to_owned(), "TRANSFER".to_owned()], &Goal::Leads(None), patience)
 }
@@ -211,8 +211,8 @@ fn change(leader: &mut Leader, request: &[String], goal: &Goal, patience: Durati
 fn send(leader: &mut Leader, request: &[String], goal: &Goal, before: &Report) -> Result<Begun, Failed> {
     match leader.ask(request) {
         Ok(reply) => Begun::parse(&reply).map_err(Failed::unknown),
-        // The request was sent twice. The first one was carried out, so now the leader does not know this
-        // server.
+        // The request was retried. The first attempt has removed the server, so the leader no longer knows
+        // it.
         Err(failed) if failed.is_unknown() && is_removed(leader, goal, before) => Ok(Begun::default()),
         Err(failed) => Err(failed),
     }

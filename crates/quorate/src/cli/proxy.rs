@@ -1,4 +1,4 @@
-//! `quorate proxy`: a Redis server that is always there, beside an application.
+//! `quorate proxy`: runs beside an application, and looks like one Redis server that survives failovers.
 
 mod check;
 
@@ -26,16 +26,17 @@ use super::{Access, Failed, LOGIN, TLS};
 /// The number of clients that stands for no limit. The limit of open files is reached earlier.
 const CLIENTS_MAX: usize = 1 << 24;
 
-/// The proxy knows only the servers that are named.
+/// The help of `--servers`. Unlike the tools, the proxy uses only the servers that are named.
 const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no others. It starts even if none of them is up, and then waits";
 
-/// `proxy`.
+/// The arguments of `quorate proxy`.
 #[derive(Args, Debug)]
 #[command(mut_arg("servers", |servers| servers.help(SERVERS_HELP)))]
 pub(crate) struct ProxyArgs {
     #[command(flatten)]
     access: Access,
-    /// The address for the application, or the path of a Unix socket that only this user can open
+    /// Addresses at which the application connects to the proxy. A path names a Unix socket that only this
+    /// user can open
     #[arg(
         long,
         value_name = "HOST:PORT|PATH,…",
@@ -44,26 +45,30 @@ pub(crate) struct ProxyArgs {
         value_delimiter = ','
     )]
     listen: Vec<String>,
-    /// With --groups, where clients of Redis Cluster connect. For each group, the proxy also listens on this port plus 10 times its number
+    /// In a sharded cluster (--groups): the address for Redis Cluster clients. For each group, the proxy also
+    /// listens on this port plus 10 times the number of the group
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PROXY_CLUSTER_LISTEN")]
     cluster_listen: Option<Address>,
-    /// With --groups, a folder with a certificate for clients (tls.crt, tls.key; see `quorate certs issue`). Clients on other machines must
-    /// then use TLS
+    /// In a sharded cluster (--groups): directory with the certificate that the proxy shows to clients
+    /// (tls.crt, tls.key; see `quorate certs issue`). Clients on other machines must then use TLS
     #[arg(long, value_name = "DIR", env = "QUORATE_PROXY_TLS_CERTS")]
     tls_certs: Option<PathBuf>,
-    /// How long a command is sent again if no server answers. Then it fails with INDOUBT, because it may have run
+    /// How long a command is retried if no server answers. After that, the command fails with INDOUBT,
+    /// because it may have run
     #[arg(long, value_name = "DURATION", env = "QUORATE_PROXY_WAIT", default_value = "30s", value_parser = parse_duration)]
     wait: Duration,
-    /// Clients at the same time; others wait until one leaves. 0: as many as the limit of open files allows
+    /// Maximum number of simultaneous clients. Further clients wait until a client leaves. 0: as many as the
+    /// limit of open files allows
     #[arg(long, value_name = "COUNT", env = "QUORATE_PROXY_CLIENTS_MAX", default_value_t = 10_000)]
     clients_max: usize,
-    /// Maximum memory for the commands and answers of all clients together. Beyond it, the largest clients are disconnected. 0: no limit
+    /// Maximum memory for the commands and replies of all clients together. Beyond this limit, the clients
+    /// that use the most are disconnected. 0: no limit
     #[arg(long, value_name = "BYTES", env = "QUORATE_PROXY_CLIENT_MEMORY_MAX", value_parser = parse_bytes, default_value = "1GiB")]
     client_memory_max: u64,
-    /// Serves /livez, /readyz and /metrics
+    /// Address of the HTTP port that serves /livez, /readyz and /metrics
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PROXY_HTTP_LISTEN")]
     http_listen: Option<Address>,
-    /// The format of the log
+    /// The format of the log lines
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", default_value = "text")]
     log_format: LogFormat,
     /// Tests the settings, certificates, ports and names, and does not start the proxy
@@ -72,7 +77,7 @@ pub(crate) struct ProxyArgs {
     /// With --check, also fails if there are warnings
     #[arg(long, requires = "check")]
     strict: bool,
-    /// Stops when standard input ends: `demo` uses it so that its proxies never outlive it
+    /// Stops when standard input ends. `quorate demo` sets this flag so that its proxies never outlive it
     #[arg(long, hide = true)]
     exit_on_stdin_close: bool,
 }
@@ -86,7 +91,8 @@ impl ProxyArgs {
         plain.map(|address| ("listen", address)).chain(cluster).collect()
     }
 
-    /// Finds the ports that other machines cannot reach. The work resolves names, so it can take seconds.
+    /// Returns a function that warns about ports which other machines cannot reach. The function resolves
+    /// names, so it can take seconds.
     fn port_warnings(&self, notes: &Notes) -> impl FnOnce() -> Vec<String> + use<> {
         let (mut ports, servers, notes) = (self.client_ports(), self.access.servers.clone(), notes.clone());
         ports.extend(self.http_listen.clone().map(|address| ("http-listen", address)));
@@ -121,7 +127,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
     if let Some(warning) = check_for_groups(&args, groups)? {
         warn!(name: "setting", "{warning}");
     }
-    // Each client can need a connection to a server of each group, too.
+    // Each client may also need one connection to each group.
     let sockets = 1 + usize::from(groups);
     let wanted = if args.clients_max == 0 { CLIENTS_MAX } else { args.clients_max.min(CLIENTS_MAX) };
     let clients_max = open_files::raise_limit(sockets * wanted).div_ceil(sockets);
@@ -165,7 +171,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
     let result = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        // Tools that rotate logs send it. Without a handler, the process would end.
+        // Tools that rotate logs send SIGHUP. Without a handler, the process would end.
         drop(signal(SignalKind::hangup())?);
         let stop = async {
             tokio::select! {
@@ -190,7 +196,7 @@ async fn end_of_input() {
     let _ = has_ended.await;
 }
 
-/// Checks the settings that concern several groups. Returns a warning if connections are not encrypted.
+/// Checks the settings that concern sharding. Returns a warning if connections are not encrypted.
 fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<String>> {
     if args.access.group.is_some() {
         bail!("a proxy serves all groups: leave out --group");
@@ -223,7 +229,7 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<Strin
     }
 }
 
-/// Reads the folder of `--tls-certs`.
+/// Reads the directory of `--tls-certs`.
 fn for_clients(folder: &Path) -> anyhow::Result<Arc<ServerConfig>> {
     let read = || {
         let key =
@@ -242,7 +248,8 @@ fn read_all(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
     files.iter().map(|file| std::fs::read(file).ok()).collect()
 }
 
-/// Reads an address of `--listen`. Who reaches the proxy has its rights, so it must be this machine if the proxy logs in.
+/// Parses an address of `--listen`. If the proxy logs in, every client gets the proxy's permissions, so the
+/// address must be local.
 fn parse_listen(text: &str) -> anyhow::Result<Listen> {
     if text.contains('/') {
         return Ok(Listen::Unix(PathBuf::from(text)));

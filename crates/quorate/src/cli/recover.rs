@@ -1,5 +1,5 @@
 //! `quorate recover`: starts a new cluster with the data of one server, after a majority of its cluster was
-//! lost for good.
+//! permanently lost.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::PathBuf;
@@ -28,16 +28,16 @@ Do this only if a majority is lost for good. If a server can still come back wit
 If several servers are left, compare them with `quorate recover --data DIR --show`, and use the one whose last entry has the
 highest term and, within that term, the highest index. The others join the new cluster with empty folders.";
 
-/// `recover`.
+/// The arguments of `quorate recover`.
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
-    /// The data folder of a server that is left; the server must be stopped
+    /// The data directory of a surviving server. The server must be stopped
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Does not ask for confirmation
+    /// Does not ask for confirmation. The recovery can lose acknowledged writes
     #[arg(long, conflicts_with = "show")]
     yes_lose_data: bool,
-    /// Only shows what the folder contains
+    /// Only shows what the data directory contains, and changes nothing
     #[arg(long)]
     show: bool,
     /// Prints JSON, one object on each line
@@ -80,7 +80,7 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
     }
 }
 
-/// What the folder contains, and what it means to go on with that.
+/// Describes what the data directory contains, and the risks of continuing with it.
 fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
     let (folder, machine) = (survivor.folder(), survivor.machine());
     let snapshot = match folder.snapshot.index.0 {
@@ -116,7 +116,7 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
     )
 }
 
-/// The same for programs. No value needs to be escaped.
+/// Describes the data directory as JSON. No value needs to be escaped.
 fn in_json(survivor: &Survivor) -> String {
     let (folder, machine) = (survivor.folder(), survivor.machine());
     let (last, snapshot) = (folder.last(), folder.snapshot);

@@ -1,4 +1,5 @@
-//! `quorate restore`: turns a backup into the data folder of one founding server of a new cluster.
+//! `quorate restore`: turns a backup into the data directory of one founding server of a new cluster. From an
+//! archive, it restores a point in time: as a backup file, or as single keys in a running cluster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,45 +26,51 @@ use super::{
     EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Target, archive, backup_file, complain, old_backup, print,
 };
 
-/// `restore`.
+/// The arguments of `quorate restore`.
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The backup to read: a path, or `s3://BUCKET/FILE`. With --at or --before, the folder of `quorate backup --continuous`
+    /// The backup to read: a path, or `s3://BUCKET/FILE`. With --out or --only, the archive: the directory of
+    /// `quorate backup --continuous`
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
-    /// The data folder to create: missing or empty
+    /// The data directory to create from the backup. It must be missing or empty
     #[arg(long, value_name = "DIR", required_unless_present_any = ["out", "only"], requires = "id")]
     data: Option<PathBuf>,
-    /// Number of the server that will use the folder: 1 or more
+    /// Node id of the server that will use the data directory: 1 or more
     #[arg(long, value_name = "N", value_parser = parse_id)]
     id: Option<NodeId>,
-    /// Goes back to this moment, such as "2026-12-22 10:15:03", in UTC unless a zone follows. Needs --out or --only
+    /// Point-in-time recovery: restores the state at this time, such as "2026-12-22 10:15:03". The time is in
+    /// UTC unless a zone follows. Needs --out or --only
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["before", "data"])]
     at: Option<u64>,
-    /// Goes back to the moment before this command; `quorate history` shows its position. Needs --out or --only
+    /// Point-in-time recovery: restores the state just before the command at this position, as
+    /// `quorate history` shows it. Needs --out or --only
     #[arg(long, value_name = "POSITION", value_parser = parse_position, conflicts_with = "data")]
     before: Option<WritePlace>,
     /// The command that decrypts the archive, such as "age --decrypt --identity backup.key"
     #[arg(long, value_name = "COMMAND")]
     decrypt: Option<String>,
-    /// The backup to write for that moment. Create the data folder of each server from it
+    /// Writes the restored state to this backup file, from which you then create the data directory of each
+    /// server
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     out: Option<PathBuf>,
-    /// Puts only these keys back, such as `user:*`, into the cluster that runs. At first, it only shows what would change
+    /// Restores only the keys that match this pattern, such as `user:*`, into the running cluster. Without
+    /// --yes, it only shows what would change
     #[arg(long, value_name = "PATTERN", conflicts_with_all = ["data", "out"])]
     only: Option<String>,
-    /// With --only, changes the cluster
+    /// With --only: really changes the keys in the cluster
     #[arg(long, requires = "only")]
     yes: bool,
-    /// With --only, leaves keys alone that exist now: only missing ones come back
+    /// With --only: restores only the keys that are missing, and leaves existing keys alone
     #[arg(long, requires = "only", conflicts_with = "delete")]
     missing: bool,
-    /// With --only, also deletes keys that did not exist at that moment
+    /// With --only: also deletes the matching keys that did not exist at the restored point in time
     #[arg(long, requires = "only")]
     delete: bool,
     #[command(flatten)]
     target: Target,
-    /// Whether `--servers` was given. Then, what is not in the archive yet comes from there
+    /// Whether `--servers` was given. If so, entries that are not in the archive yet are read from the
+    /// servers
     #[arg(skip)]
     pub(crate) has_servers: bool,
 }
@@ -87,7 +94,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
     let of_group = |group| {
         let access = if access.group.is_some() { access.clone() } else { access.of_group(group)? };
         let target = Target { access, timeout: args.target.timeout };
-        // With --group, the path may also be that of its own backup.
+        // With --group, the path may also name the backup of that group directly.
         Part { args, target, group: (count > 1).then_some((group, count)) }.restore()
     };
     if access.group.is_none() && args.at.is_none() && args.data.is_none() {
@@ -109,7 +116,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
 struct Part<'a> {
     args: &'a RestoreArgs,
     target: Target,
-    /// Its number, and that of all groups.
+    /// The number of this group, and the number of groups.
     group: Option<(u8, u8)>,
 }
 
@@ -143,7 +150,7 @@ impl Part<'_> {
     }
 }
 
-/// Builds the state of a moment.
+/// Builds the state at the chosen point in time from the archive.
 fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     let (args, from) = (part.args, part.args.from.to_string_lossy());
     let from = part.group.map_or_else(|| from.to_string(), |(group, _)| groups::place_of(group, &from));
@@ -172,7 +179,7 @@ fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     Ok(machine)
 }
 
-/// Writes a state as a backup. `is_all`: there is no other group.
+/// Writes a state as a backup. `is_all` means that the cluster is not sharded.
 fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let context = || format!("{}; nothing was written", out.display());
@@ -215,7 +222,7 @@ fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), F
     let restored = storage::restore(&disk, &file, (id, incarnation), &mut |done, all| progress.at(done, all));
     drop(progress);
     let (origin, _lock) = restored.map_err(|error| {
-        // The folder is complete if only the last sync failed.
+        // The data directory is complete if only the last sync failed.
         let is_complete = matches!(storage::check(&*disk), Err(RestoreFolderError::NotEmpty { .. }));
         let code = if is_complete { EXIT_UNKNOWN } else { EXIT_NOT_EXECUTED };
         Failed { text: format!("{}: {error}", folder()), code }

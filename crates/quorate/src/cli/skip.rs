@@ -1,4 +1,5 @@
-//! `quorate skip`: the operator decides that a write which ends servers does not run, although not all of them have promised it.
+//! `quorate skip`: the operator decides that the group skips a quarantined write, although not all members
+//! have promised that they have shown no effect of it.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -16,13 +17,13 @@ const WAIT: Duration = Duration::from_secs(10);
 /// Confirms the decision.
 const CONFIRMATION: &str = "skip it";
 
-/// `skip`.
+/// The arguments of `quorate skip`.
 #[derive(Args, Debug)]
 pub(crate) struct SkipArgs {
-    /// Data folder of a running server on this machine that has stopped before the write
+    /// Data directory of a server that runs on this machine and has quarantined the write
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA")]
     data: PathBuf,
-    /// Does not ask for confirmation
+    /// Does not ask for confirmation. If a server has already applied the write, its result is lost
     #[arg(long)]
     yes_lose_data: bool,
 }

@@ -9,7 +9,7 @@ use quorate_resp::Frame;
 
 use super::{Failed, STATUS_WAIT_MAX, Target, ask, ask_info, complain, pause, print};
 
-/// `snapshot`.
+/// The arguments of `quorate snapshot`.
 #[derive(Args, Debug)]
 #[command(mut_arg("servers", |servers| servers.help("Client addresses of the servers that take a snapshot")))]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long a server may make no progress")))]

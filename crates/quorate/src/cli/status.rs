@@ -21,19 +21,19 @@ use super::{
     table,
 };
 
-/// For this long, a new leader does not know how far the others are.
+/// For this long, a new leader may not know how far its followers are.
 const SETTLING_MAX: Duration = Duration::from_secs(1);
 
 /// For this long, servers may still report a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Problems of the cluster. They can be over by the time that it serves.
+/// Problems of the cluster as a whole. A server may still report them when the cluster serves again.
 const OF_CLUSTER: [Kind; 4] = [Kind::NoMajority, Kind::NoLeader, Kind::ServersMissing, Kind::ServersApart];
 
 /// The beginning of the error if this client does not trust the certificate of a server.
 const BAD_CERTIFICATE: &str = "invalid peer certificate";
 
-/// Time between two looks of `--watch`.
+/// The time between two updates of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// Moves the cursor of a terminal to the top left corner, and deletes everything after it.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -54,7 +54,7 @@ const COLUMNS: [(&str, &str); 12] = [
     ("STANDING", "quorate_standing"),
 ];
 
-/// `status`.
+/// The arguments of `quorate status`.
 #[derive(Args, Debug)]
 #[command(mut_arg("servers", |servers| servers.help("Client addresses of the servers to show")))]
 #[command(mut_arg("timeout", |timeout| timeout.help("How long each server may take to answer, at most 2s")))]
@@ -91,7 +91,8 @@ pub(crate) fn status(args: &StatusArgs) -> ExitCode {
     }
 }
 
-/// What the leader says about the members, if the cluster serves. The leader itself may have no free connection.
+/// The outer result says whether the cluster serves. The inner result is the leader's report on the members,
+/// which fails if the leader has no free connection.
 type Serving = Result<Result<Report, Failed>, Failed>;
 
 /// Asks all of these servers at the same time.
@@ -103,7 +104,7 @@ fn ask_infos(servers: &[Address], wait: Duration) -> Vec<Result<Info, String>> {
     })
 }
 
-/// What each server says about itself, and the leader about all. `infos` are the first answers.
+/// Collects the `INFO` of each server, and the leader's report. `infos` are the first replies to `INFO`.
 fn ask_all(
     servers: &[Address],
     mut infos: Vec<Result<Info, String>>,
@@ -131,7 +132,7 @@ fn ask_all(
     }
 }
 
-/// The members that are up, answer, and were not asked yet.
+/// Asks the members that are up but have not been asked yet. Returns the `INFO` of those that answer.
 fn unasked(report: &Report, infos: &[Result<Info, String>], wait: Duration) -> Vec<(Address, Info)> {
     let members = report.members.iter().filter(|member| member.health == "up");
     let servers: Vec<Address> =
@@ -147,7 +148,7 @@ fn has_answered(infos: &[Result<Info, String>], id: u64) -> bool {
 /// The text to print, and whether the cluster serves.
 fn look(args: &StatusArgs, wait: Duration) -> (String, bool) {
     let Target { access, .. } = &args.target;
-    // With one group, nothing else is asked.
+    // Unless the cluster is sharded, these replies are all that is needed.
     let infos = access.groups.is_none().then(|| ask_infos(&access.servers, wait));
     let are_several = infos
         .as_ref()
@@ -163,7 +164,7 @@ fn look(args: &StatusArgs, wait: Duration) -> (String, bool) {
     }
 }
 
-/// The same for one group.
+/// The text to print for one group, and whether that group serves.
 fn look_at_one(
     servers: &[Address],
     infos: Vec<Result<Info, String>>,
@@ -180,7 +181,7 @@ fn look_at_one(
         }
         have_all_answered = report.members.iter().all(|member| has_answered(&infos, member.id));
     }
-    // A read succeeds although all writes are refused.
+    // A read succeeds even while all writes are refused, so look for that problem separately.
     let refusal = infos.iter().flatten().find_map(|info| {
         let mut problems = info.problems();
         problems.find(|(name, _)| *name == Kind::DataRefused.name()).map(|(_, text)| text.to_owned())
@@ -252,7 +253,7 @@ fn read(mut leader: Leader) -> Serving {
     }
 }
 
-/// The members that are up, and do not answer this client. The others do not notice that.
+/// Describes the members that are up but do not answer this client. The other servers cannot notice that.
 fn refusing(report: &Report, servers: &[Address], infos: &[Result<Info, String>]) -> String {
     let members =
         report.members.iter().filter(|member| member.health == "up" && !has_answered(infos, member.id));
@@ -304,7 +305,8 @@ fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> St
     text
 }
 
-/// `disk-low on server 2; limits-differ on servers 1 and 3`. The verdict names a missing server itself.
+/// Lists the problems, such as `disk-low on server 2; limits-differ on servers 1 and 3`. A missing server is
+/// left out, because the verdict already names it.
 fn problems(infos: &[Result<Info, String>], are_all_up: bool) -> String {
     let mut servers: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for info in infos.iter().flatten() {
@@ -318,7 +320,8 @@ fn problems(infos: &[Result<Info, String>], are_all_up: bool) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
-/// No server tells this client anything, because it has not logged in, does not trust them, or expects another group. The cluster may serve others.
+/// The reason if every server refuses this client: it has not logged in, does not trust their certificates,
+/// or expects another group. The cluster may still serve other clients.
 fn refusal_of_client(infos: &[Result<Info, String>]) -> Option<String> {
     if infos.iter().any(Result::is_ok) {
         return None;
@@ -344,8 +347,8 @@ fn refusal_of_client(infos: &[Result<Info, String>]) -> Option<String> {
     Some(format!("the servers refuse this client: {refusal}. See --ca, --user and --password-file"))
 }
 
-/// Why the cluster does not serve. A member knows it best, then any other server, and last the error of the
-/// read.
+/// Why the cluster does not serve. Prefers the explanation of a member, then that of any other server, and
+/// last the error of the read.
 fn reason(servers: &[Address], infos: &[Result<Info, String>], error: &str) -> String {
     let mut answers: Vec<&Info> = infos.iter().flatten().collect();
     if answers.is_empty() {
@@ -362,7 +365,7 @@ fn reason(servers: &[Address], infos: &[Result<Info, String>], error: &str) -> S
     notices.next().unwrap_or(error).to_owned()
 }
 
-/// Whether this is the answer of a server, and not an error of the connection.
+/// Whether this text is an error reply of a server, and not an error of the connection.
 fn has_class(text: &str) -> bool {
     let class = text.split(' ').next().unwrap_or_default();
     class.len() > 2 && class.bytes().all(|byte| byte.is_ascii_uppercase())

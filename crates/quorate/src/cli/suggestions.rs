@@ -1,12 +1,12 @@
-//! Every command that a message suggests must work when it is copied. This test finds them in the source code
-//! of all crates and parses them as the program would.
+//! Every command that a message suggests must work when it is copied. This test finds those commands in the
+//! source code of all crates, and parses them as the binary would.
 
 use std::path::{Path, PathBuf};
 
 use crate::Cli;
 use clap::CommandFactory as _;
 
-/// What stands for each placeholder of a format string.
+/// A sample value for each placeholder of a format string.
 fn sample(placeholder: &str) -> &'static str {
     match placeholder {
         "id" | "group" | "old" | "new" | "node" => "3",

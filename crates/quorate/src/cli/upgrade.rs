@@ -1,5 +1,5 @@
-//! `quorate upgrade`: leads through an upgrade. The operator installs the new program on one server after the other, and
-//! this command says on which one, and waits until it is back.
+//! `quorate upgrade`: guides a rolling upgrade. The operator installs the new binary on one server after
+//! another. This command names the next server, and waits until that server is back.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// For this long, servers may still report a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// `upgrade`.
+/// The arguments of `quorate upgrade`.
 #[derive(Args, Debug)]
 #[command(mut_arg("timeout", |timeout| {
     timeout.default_value("1h").help("How long to wait for the server that is upgraded, such as 10m")
@@ -32,13 +32,15 @@ pub(crate) struct UpgradeArgs {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
-    /// Names the next server to upgrade, moves leadership away from it, and waits until it is back
+    /// Names the next server to upgrade, transfers the leadership away from that server, and waits until the
+    /// server is back
     Next {
-        /// The version to install; by default the newest one that a server or this program has
+        /// The version to install [default: the newest version of any server or of this binary]
         #[arg(long, value_name = "VERSION")]
         to: Option<String>,
     },
-    /// Allows the servers to use new formats. Afterwards, the older version cannot come back
+    /// Raises the format level, so that the servers can use new formats. After this step, a downgrade is no
+    /// longer possible
     Finish,
 }
 
@@ -66,7 +68,7 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
     };
     let id = member.id;
     let begun = Instant::now();
-    // A server that has just returned is missed by the others until they have heard it.
+    // The other servers report a restarted server as missing until they have heard from it.
     let problem = loop {
         match problem_of_others(leader, id)? {
             Some(_) if begun.elapsed() < REPORTS_WAIT_MAX => pause(),
@@ -94,7 +96,7 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
     ))?)
 }
 
-/// A problem of a voter other than this server because of which a restart could stop the cluster.
+/// A problem of another voter that could make the restart of server `id` stop the cluster.
 fn problem_of_others(leader: &mut Leader, id: u64) -> Result<Option<String>, Failed> {
     let Frame::Bulk(json) = leader.ask(&["SERVERS"])? else { return Ok(None) };
     let view: Value =
@@ -112,19 +114,19 @@ fn problem_of_others(leader: &mut Leader, id: u64) -> Result<Option<String>, Fai
     Ok(problems.next())
 }
 
-/// The newest version that a server or this program has.
+/// The newest version of any server or of this binary.
 fn newest(report: &Report) -> String {
     let versions = report.members.iter().map(|member| &*member.version).chain([env!("CARGO_PKG_VERSION")]);
     versions.max_by_key(|version| numbers(version)).unwrap_or_default().to_owned()
 }
 
-/// `0.10.2` is newer than `0.9.0`.
+/// The numbers of a version, for comparisons: `0.10.2` is newer than `0.9.0`.
 fn numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
-/// A server with another version than `to`, or with an older format level than another program of that version. The leader is the last one,
-/// so that leadership moves only once.
+/// The next server to upgrade: a server whose version is not `to`, or that supports a lower format level than
+/// another binary of that version. The leader comes last, so that the leadership moves only once.
 fn choose<'a>(report: &'a Report, to: &str) -> Option<&'a Member> {
     let own_level = (to == env!("CARGO_PKG_VERSION")).then_some(u64::from(LEVEL_MAX));
     let upgraded = report.members.iter().filter(|member| member.version == to);
@@ -134,12 +136,12 @@ fn choose<'a>(report: &'a Report, to: &str) -> Option<&'a Member> {
     others.min_by_key(|member| (member.id == report.leader, member.id))
 }
 
-/// Waits until this server is back with another program, and returns the version of that program.
+/// Waits until this server is back with another binary, and returns the version of that binary.
 fn wait_for(leader: &mut Leader, before: &Member, patience: Duration) -> Result<String, Failed> {
     let begun = Instant::now();
     let mut was_down = false;
     loop {
-        // While it restarts, there may be no leader for a moment.
+        // While the server restarts, there may briefly be no leader.
         if let Ok(report) = leader.report()
             && let Some(now) = report.member(before.id)
         {

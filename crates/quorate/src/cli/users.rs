@@ -1,4 +1,4 @@
-//! `quorate users`: what the owner of a server does without a password.
+//! `quorate users`: sets a password through the owner's socket in the data directory, which needs no login.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const PASSWORD_BITS: usize = 128;
 /// How long to wait for a leader, for the hash of the password, and until the cluster has stored it.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// `users`.
+/// The arguments of `quorate users`.
 #[derive(Args, Debug)]
 pub(crate) struct UsersArgs {
     #[command(subcommand)]
@@ -29,8 +29,9 @@ pub(crate) struct UsersArgs {
 
 #[derive(Subcommand, Debug)]
 enum UsersCommand {
-    /// Gives a user a new password. Needs no old one, but runs only on the machine of a server, as the user who runs it or
-    /// as root. Creates the user admin, who may do everything, if it does not exist
+    /// Sets the password of a user without the old password. Run it on the machine of a server, as the system
+    /// user that runs the server or as root. If the user admin does not exist, it is created with all
+    /// permissions
     Passwd(PasswdArgs),
 }
 
@@ -39,10 +40,10 @@ struct PasswdArgs {
     /// Name of the user
     #[arg(default_value = ADMIN)]
     name: String,
-    /// Data folder of a running server on this machine
+    /// Data directory of a server that runs on this machine
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA")]
     data: PathBuf,
-    /// File with the new password, or - for standard input [default: chooses a password and prints it]
+    /// File with the new password, or - for standard input [default: generates a password and prints it]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }

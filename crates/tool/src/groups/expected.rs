@@ -1,5 +1,6 @@
-//! A tool finds a group by adding to the ports of `--servers`. If these are already the ports of a group, or if the number of groups is
-//! wrong, another group answers, and its data would be saved or changed under the wrong name. So each connection checks the group.
+//! Checks on each connection that the server belongs to the expected group. A tool finds a group by adding an
+//! offset to the ports of `--servers`. If those are already the ports of a group, or if the number of groups
+//! is wrong, another group answers. Its data would then be saved or changed under the wrong name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +16,8 @@ use crate::ServerConnection;
 /// The text of the error about a wrong group begins with these words.
 pub const WRONG_GROUP: &str = "wrong group";
 
-/// The groups that this process expects at each address. If there are two, the ports of two machines overlap, and one is wrong.
+/// The groups that this process expects at each address. Two groups at one address mean that the ports of two
+/// machines overlap, and one expectation is wrong.
 static EXPECTED: Mutex<BTreeMap<Address, BTreeSet<Expected>>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +62,7 @@ impl fmt::Display for WrongGroup {
     }
 }
 
-/// These servers must belong to this group.
+/// Records that these servers must belong to this group.
 pub(super) fn note(servers: &[Address], group: u8, groups: Option<u8>) {
     let mut expected = EXPECTED.lock().unwrap_or_else(PoisonError::into_inner);
     for server in servers {
@@ -87,12 +89,13 @@ fn ask_group(connection: &mut ServerConnection, wait: Duration) -> io::Result<Fo
     {
         return Ok(Found { group: group.unsigned_abs(), groups: groups.unsigned_abs() });
     }
-    // A server that has no state yet knows its group from its settings. A program that is older than groups names none.
+    // A server that has no state yet knows its group from its settings. A version that predates sharding
+    // reports no group.
     let info = connection.info(wait)?;
     Ok(Found { group: info.number("quorate_group").max(1), groups: info.number("quorate_groups").max(1) })
 }
 
-/// Whether a connection has failed for this reason. Trying again does not help then.
+/// Whether a connection has failed because the server belongs to another group. A retry does not help then.
 pub fn is_wrong_group(error: &io::Error) -> bool {
     error.get_ref().is_some_and(<dyn std::error::Error + Send + Sync>::is::<WrongGroup>)
 }

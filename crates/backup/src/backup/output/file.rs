@@ -1,4 +1,4 @@
-//! A backup in a file. It ends in `.part` until it is complete.
+//! A backup in a file. The name ends in `.part` until the backup is complete.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use super::super::super::place::names_in;
 use super::super::series;
 use super::{Failed, Received};
 
-/// Bytes between two syncs, so that the last one is short.
+/// Bytes between two syncs, so that the final sync is short.
 const SYNC_STEP_BYTES: u64 = 16 << 20;
 const PART: &str = ".part";
 
@@ -25,7 +25,8 @@ pub(in super::super) struct BackupFile {
 }
 
 impl BackupFile {
-    /// `None` if another process writes a backup to this path. What an earlier try left behind is replaced.
+    /// Creates the `.part` file, and replaces that of an earlier attempt. `None` if another process is
+    /// writing a backup to this path.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, Failed> {
         let mut part = path.to_owned().into_os_string();
         part.push(PART);
@@ -83,7 +84,7 @@ impl BackupFile {
 
     fn check(&mut self, received: &Received) -> anyhow::Result<()> {
         self.file.sync_all()?;
-        // Otherwise the bytes would come from memory. If this is not possible, they do.
+        // Drop the cached pages, so that the check reads from the disk. If this fails, it reads from memory.
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
         io::Seek::rewind(&mut self.file)?;
         received.compare(&self.path.display().to_string(), &mut self.file)
@@ -95,7 +96,7 @@ impl BackupFile {
     }
 }
 
-/// Deletes the oldest backups in the folder, and what interrupted ones have left behind.
+/// Deletes the oldest backups in the directory, and the `.part` files of interrupted backups.
 pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()> {
     let names: Vec<String> = names_in(folder)?.collect::<io::Result<_>>()?;
     let is_part = |name: &&String| name.strip_suffix(PART).is_some_and(series::is_name);
@@ -120,7 +121,7 @@ pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()>
     Ok(())
 }
 
-/// Some file systems have no locks. Then backups must not run at the same time.
+/// Locks the file. Some file systems have no locks, and on those, backups must not run at the same time.
 fn lock(file: &File) -> Result<(), TryLockError> {
     match file.try_lock() {
         Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => Ok(()),

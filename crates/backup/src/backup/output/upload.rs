@@ -7,7 +7,7 @@ use super::super::super::{pause, s3::Location, s3::Upload};
 use super::super::series;
 use super::{Failed, Received, complain};
 
-/// Finds out whether the store accepts the backup, before a server prepares it.
+/// Begins the upload. This shows whether the store accepts the backup, before a server prepares it.
 pub(super) fn begin(location: &Arc<Location>, wanted: Option<&str>) -> anyhow::Result<Upload> {
     let mut name = wanted.map_or_else(series::new_name, str::to_owned);
     // Another backup may have begun in the same second.
@@ -33,7 +33,7 @@ pub(super) fn finish(upload: &mut Upload, received: &Received) -> Result<(), Fai
     let completed = upload.complete();
     let Upload { location, name, .. } = &*upload;
     let tag = completed.as_ref().ok().map(String::as_str);
-    // If only the answer was lost, the backup is there all the same.
+    // If only the reply was lost, the backup is stored nevertheless.
     let mut written = match (location.read(name, tag), &completed) {
         (Ok(written), _) => written,
         (Err(_), Err(error)) => {

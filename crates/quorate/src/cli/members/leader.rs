@@ -1,4 +1,4 @@
-//! Finds the leader of the cluster, and asks it.
+//! Finds the leader of the cluster, and sends it requests.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +11,17 @@ use super::Report;
 /// `MOVED` replies to follow without a pause. Two servers may each believe that the other one leads.
 const REDIRECTS_MAX: u32 = 3;
 
-/// The leader, whichever server that is at the moment.
+/// A connection to whichever server is currently the leader.
 pub(crate) struct Leader {
     servers: Vec<Address>,
     next: usize,
-    /// To the server that answered last.
+    /// The connection to the server that answered last.
     connection: Option<(Address, ServerConnection)>,
     patience: Duration,
 }
 
 impl Leader {
-    /// `servers` are some servers of the cluster. It learns about the others.
+    /// `servers` are some servers of the cluster. The remaining servers are learned from their replies.
     pub(crate) fn new(servers: Vec<Address>, patience: Duration) -> Self {
         Self { servers, next: 0, connection: None, patience }
     }
@@ -34,7 +34,8 @@ impl Leader {
         }
     }
 
-    /// A server that waits to join cannot answer, but it knows the members.
+    /// Learns the members from this server. A server that waits to join cannot answer requests, but it knows
+    /// the members.
     fn learn_from(&mut self, server: &Address) {
         if let Ok(info) = ask_info(server, self.patience.min(STATUS_WAIT_MAX)) {
             let addresses = info.text("quorate_client_addresses").split(',');
@@ -71,7 +72,7 @@ impl Leader {
                         ["TRYAGAIN" | "LOADING" | "CLUSTERDOWN", ..] if tried < self.servers.len() => {
                             self.learn_from(&server);
                         }
-                        // The second means that another server may have a free connection.
+                        // After "max number of clients", another server may have a free connection.
                         ["TRYAGAIN" | "LOADING" | "CLUSTERDOWN", ..]
                         | ["ERR", "max", "number", "of", "clients", ..] => {}
                         _ if may_be_executed => {
@@ -88,7 +89,7 @@ impl Leader {
                     error.to_string()
                 }
             };
-            // The answer of the leader explains more than that of a server that only names it.
+            // The leader's reply explains more than a redirect to the leader.
             if reason.is_empty() || !why.starts_with("MOVED ") {
                 reason = format!("{server}: {why}");
             }
@@ -109,7 +110,7 @@ impl Leader {
         }
     }
 
-    /// An error comes with whether the request may have been sent.
+    /// Sends the request to one server. An error also says whether the request may have been sent.
     fn call<A: AsRef<[u8]>>(
         &mut self,
         server: &Address,

@@ -27,7 +27,7 @@ pub(crate) struct Report {
     pub(crate) commit: u64,
     /// The change that is under way, as a sentence; empty if there is none.
     pub(crate) change: String,
-    /// The server that is about to lead; 0 if there is none.
+    /// The server to which the leadership is being transferred; 0 if there is none.
     pub(crate) transfer: u64,
     pub(crate) members: Vec<Member>,
     pub(crate) voters: u64,
@@ -43,14 +43,14 @@ pub(crate) struct Member {
     pub(crate) vote: String,
     /// `up`, `behind`, `down` or `refused`.
     pub(crate) health: String,
-    /// The last log index that is durable there.
+    /// The last log index that is durable on the member.
     pub(crate) match_index: u64,
     pub(crate) snapshot_sent: u64,
     pub(crate) snapshot_bytes: u64,
     pub(crate) address: String,
-    /// The version of its program; empty if unknown.
+    /// The member's version of Quorate; empty if unknown.
     pub(crate) version: String,
-    /// The newest format level that its program supports; `None` if the leader does not say it.
+    /// The highest format level that the member supports; `None` if the leader does not report it.
     pub(crate) level_max: Option<u64>,
     pub(crate) fields: Fields,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Member {
 pub(crate) struct Fields(BTreeMap<String, Frame>);
 
 impl Fields {
-    /// A map in RESP2 is a list of names and values in turn.
+    /// Parses a map, which RESP2 sends as a list of alternating names and values.
     fn parse(frame: &Frame) -> Result<Self, String> {
         let malformed = || format!("malformed answer to MEMBERS: {frame:?}");
         let Frame::Array(items) = frame else { return Err(malformed()) };
@@ -144,7 +144,7 @@ impl Report {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The command that lets in the server with this number, if it waits.
+    /// The command that admits the server with this node id, if that server waits to join.
     pub(crate) fn command(&self, id: u64) -> Option<String> {
         self.waiting.iter().find(|waiting| waiting.number("id") == id).map(|waiting| waiting.text("command"))
     }
@@ -154,13 +154,13 @@ impl Report {
         self.members.iter().filter_map(Member::client).collect()
     }
 
-    /// Likewise of all members that are not down, with their numbers.
+    /// The node ids and client addresses of all members that are not down.
     pub(super) fn clients_up(&self) -> Vec<(u64, Address)> {
         let up = self.members.iter().filter(|member| member.health != "down");
         up.filter_map(|member| Some((member.id, member.client()?))).collect()
     }
 
-    /// Everything that is not about one member.
+    /// The lines about the cluster as a whole: the quorum, changes under way, and waiting servers.
     pub(super) fn notes(&self) -> Vec<String> {
         let Self { term, voters, quorum, .. } = self;
         let is_up =
@@ -231,7 +231,7 @@ impl Member {
     }
 }
 
-/// `0.3s`.
+/// Formats a duration such as `0.3s`.
 fn seconds(milliseconds: u64) -> String {
     format!("{}.{}s", milliseconds / 1_000, milliseconds % 1_000 / 100)
 }

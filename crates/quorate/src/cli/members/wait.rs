@@ -11,24 +11,24 @@ use super::report::{Begun, Member, Report};
 use super::{Failed, Goal, Leader, send};
 use crate::cli::{complain, pause};
 
-/// The leader notices within this time that a server was down or has another data folder.
+/// The leader notices within this time that a server was down or has another data directory.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Time between two questions whether a new server can store the data.
+/// The time between two checks whether a joining server can store the snapshot.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Failures after which the command gives up. A single one can be followed by a success.
+/// The number of failures after which the command gives up. A single failure can be followed by a success.
 const FAILURES_MAX: u64 = 3;
 
-/// Notices that a new server receives the data again and again, because it cannot store them.
+/// Notices that a joining server receives the snapshot again and again, because it cannot store it.
 #[derive(Debug, Default)]
 struct Storage {
     asked: Option<Instant>,
-    /// What the server had failed to store before this command.
+    /// The server's count of failed snapshots when this command first asked.
     failed_before: Option<u64>,
 }
 
 impl Storage {
-    /// Why this server cannot store the data.
+    /// Why this server cannot store the snapshot, once it has failed [`FAILURES_MAX`] times.
     fn failure(&mut self, leader: &mut Leader, joiner: &Member) -> Option<String> {
         if self.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {
             return None;
@@ -49,16 +49,16 @@ impl Storage {
 enum Stage {
     /// The change is committed.
     Done,
-    /// The current step as a sentence, and its progress: two numbers.
+    /// The current step as a sentence, and its progress as done and total.
     UnderWay(String, Option<(u64, u64)>),
-    /// The leader that accepted the change was lost before a majority had it.
+    /// The leader that accepted the change has failed before a majority had the change.
     Lost,
     /// Another change was made since.
     Overtaken,
 }
 
-/// Waits until the goal is reached, or nothing has moved for as long as `patience`. `before` is the leader's
-/// report from before the change, `begun` its reply to the request.
+/// Waits until the goal is reached, or until there was no progress for `patience`. `before` is the leader's
+/// report from before the change, and `begun` its reply to the request.
 pub(super) fn wait(
     leader: &mut Leader,
     request: &[String],
@@ -109,8 +109,9 @@ pub(super) fn wait(
     }
 }
 
-/// Waits until the leader knows about the new folder of a server, because the command may come before the
-/// server has started. Gives up if the server runs with its old folder; the leader then explains what to do.
+/// Waits until the leader has noticed the new data directory of a server, because the command may be run
+/// before the server has started. Gives up if the server runs with its old directory. The leader then
+/// explains what to do.
 pub(super) fn await_new_folder(leader: &mut Leader, id: u64, patience: Duration) -> Result<(), Failed> {
     let begun = Instant::now();
     let mut progress = Progress::new(String::new(), &complain);
@@ -167,7 +168,7 @@ fn stage(report: &Report, goal: &Goal, before: &Report, index: u64) -> Stage {
     }
 }
 
-/// How far a server is that votes once it has caught up.
+/// The progress of a joining server, which votes once it has caught up.
 fn catching_up(joiner: &Member, commit: u64) -> Stage {
     let id = joiner.id;
     if joiner.health == "down" {
@@ -187,7 +188,7 @@ mod tests {
 
     type Row = (u64, &'static str, &'static str, u64);
 
-    /// Members are number, vote, health and match index.
+    /// Each member is a node id, a vote, a health and a match index.
     fn report((leader, index, change): (u64, u64, &str), members: &[Row]) -> Report {
         let member = |(id, vote, health, match_index): &Row| Member {
             id: *id,

@@ -15,7 +15,7 @@ use super::{ProxyArgs, check_for_groups, for_clients, parse_listen};
 use crate::cli::check::CheckReport;
 use crate::cli::{Failed, LOGIN, TLS};
 
-/// Prints a line for each check. Fails if one of them does.
+/// Prints a line for each check. Fails if a check fails.
 pub(super) fn check(args: &ProxyArgs, notes: &Notes) -> Result<(), Failed> {
     let groups = args.access.groups.unwrap_or(1);
     let mut report = CheckReport::begin(notes)?;
@@ -57,7 +57,8 @@ fn servers(args: &ProxyArgs, groups: u8) -> anyhow::Result<String> {
     Ok(format!("{groups} groups on {}", names.join(", ")))
 }
 
-/// All ports stay open until all are tested, because two settings may name the same.
+/// Tests that the ports are free. All ports stay open until the end, because two settings may name the same
+/// port.
 fn ports(args: &ProxyArgs, groups: u8) -> anyhow::Result<String> {
     let mut all = Vec::new();
     for text in &args.listen {
@@ -84,7 +85,8 @@ fn ports(args: &ProxyArgs, groups: u8) -> anyhow::Result<String> {
     ))
 }
 
-/// Does not create the socket. A proxy replaces one that an earlier process has left.
+/// Tests the path of a Unix socket without creating the socket. A stale socket is no problem, because the
+/// proxy replaces it.
 fn check_socket(path: &Path) -> anyhow::Result<()> {
     SocketAddr::from_pathname(path)?;
     ensure!(path.parent().is_some_and(Path::is_dir), "its folder does not exist");

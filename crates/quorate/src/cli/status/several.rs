@@ -1,4 +1,4 @@
-//! The status of several groups: one verdict, and then each group like a cluster of its own.
+//! The status of a sharded cluster: one verdict, and then each group as if it were a cluster of its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use super::users::{self, Users};
 use super::{ask_infos, look_at_one};
 use crate::cli::Target;
 
-/// What one group says.
+/// The status of one group.
 struct Look {
     text: String,
     is_serving: bool,
     /// Each user with its rules, if this client may see them.
     users: Option<Users>,
-    /// The machine of the leader, and the ids of the other servers with theirs.
+    /// The machine of the leader. `followers` has the node id and the machine of each follower.
     leader: Option<Address>,
     followers: Vec<(u64, Address)>,
 }
@@ -60,7 +60,7 @@ pub(super) fn look(target: &Target, count: u8, wait: Duration, is_json: bool) ->
     (text, is_serving)
 }
 
-/// `servers` are the addresses of a group on these machines.
+/// Gets the status of one group. `servers` are the addresses of that group on `machines`.
 fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_json: bool) -> Look {
     let mut infos = ask_infos(&servers, wait);
     let answered =
@@ -69,7 +69,7 @@ fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_j
         answered().find(|(_, info)| info.text("raft_role") == "leader").map(|(machine, _)| machine.clone());
     let followers = answered().filter(|(_, info)| info.text("raft_role") == "follower");
     let followers = followers.map(|(machine, info)| (info.number("raft_id"), machine.clone())).collect();
-    // A machine need not have every group, and the leader knows who is missing.
+    // A machine need not run every group, and the leader knows which members are missing.
     if leader.is_some() {
         (servers, infos) = servers
             .into_iter()
@@ -83,7 +83,8 @@ fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_j
     Look { text, is_serving, users, leader, followers }
 }
 
-/// A leader has about twice the work of a follower.
+/// Suggests a leadership transfer if one machine leads too many groups, because a leader has about twice the
+/// work of a follower.
 fn busy_machine(looks: &[Look]) -> Option<String> {
     let mut led: BTreeMap<String, usize> = BTreeMap::new();
     for leader in looks.iter().filter_map(|look| look.leader.as_ref()) {

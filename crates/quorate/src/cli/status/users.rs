@@ -1,4 +1,5 @@
-//! Compares the users of several groups, because a change of users can fail in one group after it has run in another.
+//! Compares the users of the groups of a sharded cluster, because a change of users can succeed in one group
+//! and fail in another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,17 +21,18 @@ pub(super) struct User {
 /// How a user differs between two groups, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Difference {
-    /// It has other rules, or it is missing.
+    /// The user has different rules, or is missing in one group.
     Rules,
     Passwords,
-    /// Its passwords were hashed with different salts, so they may be equal or not. Programs before version 0.3.0 chose a salt in each group.
+    /// The passwords were hashed with different salts, so they cannot be compared. Versions before 0.3.0
+    /// chose a salt in each group.
     Salts,
 }
 
 /// The names of the users with each kind of difference. It contains no hashes.
 pub(super) struct Comparison(BTreeMap<Difference, Vec<String>>);
 
-/// `None` if this client may not see the users.
+/// The users of this server. `None` if this client may not see them.
 pub(super) fn ask_for(server: &Address, wait: Duration) -> Option<Users> {
     let Ok(Frame::Array(lines)) = ask(server, &["ACL", "LIST"], wait) else { return None };
     lines.iter().map(|line| parse(&String::from_utf8_lossy(line.as_text()?))).collect()
