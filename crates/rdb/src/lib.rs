@@ -11,6 +11,8 @@
 //! | `types` | the layout of each type of value |
 //! | `writer` | writes a file |
 //!
+//! Servers write these versions of the format:
+//!
 //! | server | version of the file |
 //! |---|---|
 //! | Redis up to 2.4; 2.6 to 3.0; 3.2; 4.0 | up to 5; 6; 7; 8 |
