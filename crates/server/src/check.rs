@@ -16,15 +16,15 @@ use crate::config::ServeConfig;
 use crate::tls::Tls;
 use crate::users::first_user;
 
-/// Writes to measure the disk with, and the size of each in bytes.
+/// The number of syncs that measure the disk, and the bytes written before each sync.
 const SYNCS: usize = 50;
 const SYNC_BYTES: usize = 4_096;
-/// A disk whose slowest sync takes longer endangers elections.
+/// If the slowest sync takes longer than this, the disk can cause elections.
 const SYNC_MAX: Duration = Duration::from_millis(500);
 
 type Check = fn(&ServeConfig) -> anyhow::Result<String>;
 
-/// What each check has found, one after the other.
+/// Runs the checks one after the other, and yields the name and the result of each.
 pub fn check(config: &ServeConfig) -> impl Iterator<Item = (&'static str, anyhow::Result<String>)> {
     let checks: [(&str, Check); 9] = [
         ("certificates", certificates),
@@ -72,7 +72,7 @@ fn memory(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(format!("{limit} for data, and this machine has {}", Bytes(available)))
 }
 
-/// All ports stay open until all are tested, because two settings may name the same.
+/// All ports stay open until all are tested, because two settings may name the same port.
 fn ports(config: &ServeConfig) -> anyhow::Result<String> {
     let mut open: Vec<(&str, &Address, TcpListener)> = Vec::new();
     for (name, address) in config.ports() {
@@ -100,7 +100,7 @@ fn others(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(format!("the names of {} servers have addresses", all.len()))
 }
 
-/// A folder that cannot be read is left to the start, which examines all of it.
+/// A data directory that cannot be read passes this check: the start of the server examines it completely.
 fn folder(config: &ServeConfig) -> anyhow::Result<String> {
     let path = std::path::absolute(&config.data)?;
     let found = FileDisk::open_existing(&path).ok().and_then(|disk| identity::load(&disk).ok().flatten());
@@ -118,7 +118,7 @@ fn folder(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(format!("{path} was restored from a backup, and the new cluster needs such a folder on {servers}"))
 }
 
-/// The data folder, or the nearest folder above it that exists.
+/// The data directory, or its nearest ancestor that exists.
 fn existing(data: &Path) -> anyhow::Result<&Path> {
     data.ancestors()
         .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { folder })
@@ -148,7 +148,7 @@ fn speed(config: &ServeConfig) -> anyhow::Result<String> {
     let folder = existing(&config.data)?;
     let path = folder.join(format!(".quorate-check-{}", std::process::id()));
     let measured = measure(&path).with_context(|| path.display().to_string());
-    // The error of the measurement says more.
+    // An error of the measurement is more useful than an error of this cleanup.
     let _ = std::fs::remove_file(&path);
     let took = measured?;
     let (median, slowest) = (took[SYNCS / 2], took[SYNCS - 1]);
@@ -179,7 +179,7 @@ fn measure(path: &Path) -> std::io::Result<Vec<Duration>> {
     Ok(took)
 }
 
-/// Without asking other machines, only a clock that is behind the files can be recognised.
+/// This check asks no other machine, so it only detects a clock that is earlier than the times of the files.
 fn clock(config: &ServeConfig) -> anyhow::Result<String> {
     let now = SystemTime::now();
     let program = std::env::current_exe()?;

@@ -1,4 +1,5 @@
-//! The clients of this server: who they are, their sockets, and the limits that they share. `dispatch` serves them.
+//! The clients of this server: their identities, their sockets, and the limits that they share. `dispatch`
+//! runs their commands.
 
 pub(crate) mod client;
 pub(crate) mod connection;
@@ -18,7 +19,7 @@ use quorate_frontend::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 
-/// Messages to clients may always need this much, however low `--client-memory-max` is.
+/// The lowest memory limit for messages to clients. It applies however low `--client-memory-max` is.
 const MESSAGE_BYTES_MIN: usize = 16 << 20;
 /// The largest buffer for answers that is kept.
 const ANSWER_BYTES_KEPT_MAX: usize = 64 << 10;
@@ -26,24 +27,24 @@ const ANSWER_BYTES_KEPT_MAX: usize = 64 << 10;
 /// All client connections, and what they share.
 pub(crate) struct ClientSide {
     pub(crate) connections: Connections,
-    /// Reads from them, and writes to them.
+    /// Reads from the connections, and writes to them.
     pub(crate) sockets: Rc<Sockets>,
     pub(crate) places: Rc<Places>,
     pub(crate) session_shares: SessionShares,
-    /// Warnings about connections to the port for clients that are not what they should be.
+    /// Limits the rate of warnings about clients that misbehave.
     pub(crate) log: LogThrottle,
-    /// What their commands and answers do, …
+    /// The state of all connections, as `quorate-frontend` keeps it.
     states: RefCell<Clients>,
-    /// … and what follows from it.
+    /// The effects that `states` has produced, and that the server must still perform.
     pub(crate) output: RefCell<Output>,
-    /// The clients that were answered in this turn, …
+    /// The clients that were answered in this loop iteration. A field, so that its memory is reused.
     pub(crate) answered: RefCell<Vec<ConnectionId>>,
-    /// … and the answer to the current command. Fields, so that their memory is reused.
+    /// The answer to the current command. A field, so that its memory is reused.
     answer: RefCell<BytesMut>,
 }
 
 impl ClientSide {
-    /// See [`Connections::new`].
+    /// All connections together may use `memory_bytes_max` bytes; 0 is no limit.
     pub(crate) fn new(memory_bytes_max: u64, started: Instant) -> Self {
         let connections = Connections::new(memory_bytes_max);
         let mut states = Clients::default();
@@ -76,8 +77,8 @@ impl ClientSide {
         self.states.borrow_mut()
     }
 
-    /// Says what the running command has done. What follows from it happens with the answer, because until then nothing else may look
-    /// at its client.
+    /// Tells `states` what the running command has done. The effects are performed together with the answer,
+    /// because the command has its client borrowed until then.
     pub(crate) fn note(&self, input: Input<'_>) {
         self.states().step(input, &mut self.output.borrow_mut());
     }

@@ -1,4 +1,4 @@
-//! Runs the commands of clients: answers them, or turns them into operations for the replica.
+//! Runs the commands of clients: answers them, or converts them into operations for the replica.
 
 pub(crate) mod acl;
 mod backup;
@@ -56,7 +56,7 @@ pub(crate) struct Call<'a> {
     pub(crate) client: &'a mut Client,
     /// The command as it was sent, including its name, and for a subcommand the name of its container.
     pub(crate) arguments: &'a [Bytes],
-    /// What the command has waited for.
+    /// The results that the command has waited for.
     pub(crate) known: &'a Known,
     /// Receives the answer if the replica is not needed.
     pub(crate) out: &'a mut BytesMut,
@@ -67,7 +67,7 @@ pub(crate) struct Call<'a> {
 pub(crate) enum Outcome {
     /// The answer is in [`Call::out`].
     Answered,
-    /// It concerns the state of the client, or the replica must answer it.
+    /// The command concerns the connection state, or the replica must answer it.
     Ask(ClientRequest),
     /// The answer is in [`Call::out`], and the connection ends after it.
     Goodbye,
@@ -86,8 +86,8 @@ impl Outcome {
 /// in its body.
 const HTTP_WORDS: [&str; 2] = ["post", "host:"];
 
-/// Arguments of a command that takes no keys. No client needs more, and each may be answered with a page of
-/// text.
+/// The most arguments of a command that takes no keys. No client needs more, and the answer to each argument
+/// can be a page of text.
 const PLAIN_ARGUMENTS_MAX: usize = 1_024;
 
 /// The function that runs a command of this server's own table.
@@ -114,8 +114,8 @@ impl Call<'_> {
         &self.arguments[at]
     }
 
-    /// Must be called before the command is refused for lack of a permission. If the cluster does not answer, what this server
-    /// knows counts.
+    /// Must be called before the command is refused for lack of a permission: makes the command wait for the
+    /// latest changes to users. If the cluster does not answer, the users that this server knows apply.
     pub(crate) fn check_users(&self) -> Result<(), CommandError> {
         let is_certain = self.known.has_latest_users.is_some() || self.server.replica.loading().is_some();
         if is_certain { Ok(()) } else { Err(CommandError::Wait(Wait::Users)) }
@@ -192,7 +192,7 @@ pub(crate) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// There is no replica yet.
+/// Adapts the outcome of a command while the data directory is being loaded, and there is no replica to ask.
 fn while_loading(call: &Call<'_>, outcome: Outcome, error: CommandError) -> Result<Outcome, CommandError> {
     match outcome {
         Outcome::Ask(ClientRequest::Exec(exec)) if call.is_collecting() => {
@@ -206,7 +206,8 @@ fn while_loading(call: &Call<'_>, outcome: Outcome, error: CommandError) -> Resu
     }
 }
 
-/// The command that has failed, and whether it did not even begin. `None` if there is no such command.
+/// The name of the command that has failed, and whether it was rejected before it began. `None` if there is
+/// no such command.
 pub(crate) fn failed(arguments: &[Bytes], error: &CommandError, text: &str) -> Option<(&'static str, bool)> {
     let command = match (error, arguments) {
         (CommandError::Arity { .. }, [container, word, ..]) if table::container(container).is_some() => {

@@ -26,32 +26,34 @@ mod threads;
 
 /// The smallest `--log-max`: with less, a server does little but take snapshots.
 const LOG_MAX_BYTES_MIN: u64 = 1 << 20;
-/// `--log-tail` is this part of `--log-max` by default.
+/// By default, `--log-tail` is this part (1/n) of `--log-max`.
 const LOG_TAIL_PART: u64 = 32;
-/// Addresses of `--join` at most.
+/// The most addresses in `--join`.
 const JOIN_MAX: usize = 16;
 
 const _: () = assert!(LOG_BYTES_MAX == 1 << 30 && LOG_BYTES_MAX / LOG_TAIL_PART == LOG_TAIL_BYTES);
 
-/// The settings of a server. Flags win over environment variables, and those over the file of `--config`.
+/// The settings of a server. Flags override environment variables, which override the file of `--config`.
 #[derive(Args, Clone, Debug)]
 pub struct ServeConfig {
-    /// Number of this server: 1 or more, and different for each server
+    /// Node id of this server: 1 or more, and different for each server of its group
     #[arg(long, value_name = "N", env = "QUORATE_ID", value_parser = parse_id)]
     pub(crate) id: NodeId,
-    /// Data folder, created if missing
+    /// Data directory for the log, the snapshots and the identity of this server; created if missing
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA")]
     pub(crate) data: PathBuf,
-    /// Address for clients
+    /// Address on which this server accepts clients
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_LISTEN", default_value = "127.0.0.1:6379")]
     pub(crate) listen: Address,
-    /// Another address for clients. There, this server answers like a member of a Redis Cluster [default: none]
+    /// Additional address for clients of Redis Cluster. On this address, the server answers like a member of
+    /// a Redis Cluster [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_CLUSTER_LISTEN")]
     pub(crate) cluster_listen: Option<Address>,
-    /// Another address for clients. There, this server answers like a Redis Sentinel [default: none]
+    /// Additional address for clients of Redis Sentinel. On this address, the server answers like a Redis
+    /// Sentinel [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_SENTINEL_LISTEN")]
     pub(crate) sentinel_listen: Option<Address>,
-    /// Names of the master for which clients ask on that address
+    /// Master names that clients may ask for on the address of --sentinel-listen
     #[arg(
         long,
         value_name = "NAME,…",
@@ -61,10 +63,12 @@ pub struct ServeConfig {
         default_value = "mymaster"
     )]
     pub(crate) sentinel_names: Vec<String>,
-    /// Address for the other servers [default: the address of this server in --peers]
+    /// Address on which this server accepts the other servers [default: the address of this server in
+    /// --peers]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PEER_LISTEN")]
     peer_listen: Option<Address>,
-    /// All founding servers with their addresses for other servers: 1=HOST:PORT,2=HOST:PORT,…
+    /// All servers that found the cluster, each with its node id and its address for other servers:
+    /// 1=HOST:PORT,2=HOST:PORT,…
     #[arg(
         long,
         value_name = "ID=HOST:PORT,…",
@@ -74,38 +78,42 @@ pub struct ServeConfig {
         hide_default_value = true
     )]
     pub(crate) peers: BTreeMap<NodeId, Address>,
-    /// Joins a running cluster: addresses for other servers (as in --peers) of some members. The server waits
-    /// until `quorate members add` lets it in. Ignored once the server has joined a cluster
+    /// Joins a running cluster through these members, given by their addresses for other servers (as in
+    /// --peers). The server waits until `quorate members add` admits it. Ignored once the server has joined a
+    /// cluster
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_JOIN", value_delimiter = ',')]
     pub(crate) join: Vec<Address>,
-    /// Number of groups that share the keys. It cannot change later
+    /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
     groups: u8,
-    /// With --groups, the group of this server. It adds 10 times N to each port of these settings, and has the folder group-N in --data
+    /// In a sharded cluster (--groups), the group of this server. The server adds 10 times N to the ports in
+    /// its settings, and uses the directory group-N inside --data
     #[arg(long, value_name = "N", env = "QUORATE_GROUP", value_parser = clap::value_parser!(u8).range(1..))]
     group: Option<u8>,
-    /// Address that the other servers use for this one, if it differs from --peer-listen and --peers
+    /// Address that the other servers use to reach this server, if it differs from --peer-listen and --peers
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_PEER_ADVERTISE")]
     peer_advertise: Option<Address>,
-    /// Key file of the cluster, from `quorate certs init`: with it, the servers recognise each other. Not needed if all
-    /// servers run on this machine
+    /// Key file from `quorate certs init`, with which the servers of the cluster authenticate each other. Not
+    /// needed if all servers run on this machine
     #[arg(long, value_name = "FILE", env = "QUORATE_CLUSTER_KEY", conflicts_with = "peer_certs")]
     pub(crate) cluster_key: Option<PathBuf>,
-    /// Instead of --cluster-key: folder with this server's certificate (tls.crt, tls.key) and the authorities that it
-    /// trusts (ca.crt), from `quorate certs issue`, cert-manager or your own authority
+    /// Instead of --cluster-key: directory with this server's certificate (tls.crt, tls.key) and the
+    /// certificate authorities that the server trusts (ca.crt), from `quorate certs issue`, cert-manager or
+    /// your own authority
     #[arg(long, value_name = "DIR", env = "QUORATE_PEER_CERTS")]
     pub(crate) peer_certs: Option<PathBuf>,
-    /// Name that the certificates of all servers of this cluster contain
+    /// Name that the certificate of every server of this cluster must contain
     #[arg(long, value_name = "NAME", env = "QUORATE_PEER_NAME", default_value = PEER_NAME)]
     pub(crate) peer_name: String,
-    /// Folder with the certificate for clients (tls.crt, tls.key) [default: that for the other servers]
+    /// Directory with the certificate that this server shows to clients (tls.crt, tls.key) [default: the
+    /// certificate that it shows to other servers]
     #[arg(long, value_name = "DIR", env = "QUORATE_CLIENT_CERTS")]
     pub(crate) client_certs: Option<PathBuf>,
-    /// More names and addresses by which clients find this server. They become part of the certificate that it issues
-    /// with --cluster-key
+    /// Additional host names and IP addresses by which clients reach this server. They become part of the
+    /// certificate that the server issues to itself with --cluster-key
     #[arg(long, value_name = "HOST,…", env = "QUORATE_TLS_NAMES", value_delimiter = ',')]
     pub(crate) tls_names: Vec<String>,
-    /// Refuses clients that do not encrypt their connection
+    /// Refuses all clients that do not use TLS, including clients on this machine
     #[arg(
         long,
         value_name = "true|false",
@@ -118,10 +126,11 @@ pub struct ServeConfig {
         hide_default_value = true
     )]
     pub(crate) require_tls: bool,
-    /// Refuses clients without a certificate that one of the authorities in this file has signed
+    /// Refuses clients without a certificate that is signed by a certificate authority in this file
     #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CA")]
     pub(crate) client_ca: Option<PathBuf>,
-    /// Also accepts clients on other machines that do not encrypt their connection. Their passwords can be read on the way
+    /// Also accepts clients on other machines that do not use TLS. Their passwords can then be read on the
+    /// network
     #[arg(
         long,
         value_name = "true|false",
@@ -134,7 +143,8 @@ pub struct ServeConfig {
         hide_default_value = true
     )]
     pub(crate) plain_clients: bool,
-    /// Also answers clients on other machines while the default user needs no password
+    /// Also serves clients on other machines whose user has no password, such as the default user of a new
+    /// cluster
     #[arg(
         long,
         value_name = "true|false",
@@ -147,21 +157,22 @@ pub struct ServeConfig {
         hide_default_value = true
     )]
     pub(crate) no_passwords: bool,
-    /// File with the first password of the user admin. It counts only until users are changed for the first time; from then on,
-    /// the default user cannot log in
+    /// File with the first password of the user admin. Used only until the users are changed for the first
+    /// time. From then on, the default user cannot log in
     #[arg(long, value_name = "FILE", env = "QUORATE_ADMIN_PASSWORD_FILE")]
     pub(crate) admin_password_file: Option<PathBuf>,
     /// Address for the console, health checks and metrics over HTTP, such as 127.0.0.1:8080 [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_HTTP_LISTEN")]
     pub(crate) http_listen: Option<Address>,
-    /// Another address that serves only /metrics, for a network of its own [default: none]
+    /// Additional HTTP address that serves only /metrics, for example on a separate network [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_METRICS_LISTEN")]
     pub(crate) metrics_listen: Option<Address>,
-    /// Time between the signal to stop and the end of connections. /readyz answers 503 meanwhile, so that load balancers notice
+    /// Time that the server keeps serving after the signal to stop. Meanwhile /readyz answers 503, so that
+    /// load balancers can choose other servers
     #[arg(long, value_name = "DURATION", env = "QUORATE_STOP_DELAY", value_parser = parse_delay, default_value = "0s")]
     pub(crate) stop_delay: Duration,
-    /// During --stop-delay, sends clients that understand it to the other servers (`CLIENT MAINT_NOTIFICATIONS`). Only for clients
-    /// that connect to the servers themselves, not through a load balancer
+    /// During --stop-delay, redirects clients that support `CLIENT MAINT_NOTIFICATIONS` to the other servers.
+    /// Use it only if clients connect directly to the servers, not through a load balancer
     #[arg(
         long,
         value_name = "true|false",
@@ -174,7 +185,7 @@ pub struct ServeConfig {
         hide_default_value = true
     )]
     pub(crate) announce_stops: bool,
-    /// Address that clients are told for this server, if it differs from --listen
+    /// Address that clients are told to use for this server, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ADVERTISE")]
     pub(crate) advertise: Option<Address>,
     /// How long a request waits for a leader before it fails
@@ -192,33 +203,35 @@ pub struct ServeConfig {
         default_value = "20000"
     )]
     pub(crate) max_connections: usize,
-    /// Threads that read from clients and write to them, so that the main thread has more time for commands. They help with hundreds
-    /// of clients, if each has a core of its own. auto: none below 4 cores, otherwise half of the cores minus one, at most 8
+    /// Number of threads that read from clients and write to them, so that the main thread has more time for
+    /// commands. The threads help with hundreds of clients, if each thread has its own core. auto: none below
+    /// 4 cores, otherwise half of the cores minus one, at most 8
     #[arg(long, value_name = "N", env = "QUORATE_SOCKET_THREADS", value_parser = threads::parse, default_value = "0")]
     pub(crate) socket_threads: usize,
-    /// Maximum memory for keys, values and sessions, such as 8GiB. Beyond it, --memory-policy decides. 0: no limit
-    /// [default: half of this machine's memory, divided by --groups]
+    /// Maximum memory for keys, values and sessions, such as 8GiB. At this limit, --memory-policy decides
+    /// what happens. 0: no limit [default: half of this machine's memory, divided by --groups]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
-    /// What happens beyond --memory-max: commands that may add data fail with OOM (noeviction), or keys are
-    /// removed (allkeys-lru, volatile-lru, allkeys-random, volatile-random, volatile-ttl)
+    /// Behaviour when the data reaches --memory-max: commands that may add data fail with OOM (noeviction),
+    /// or keys are evicted (allkeys-lru, volatile-lru, allkeys-random, volatile-random, volatile-ttl)
     #[arg(long, value_name = "POLICY", env = "QUORATE_MEMORY_POLICY", default_value = "noeviction")]
     pub(crate) memory_policy: EvictionPolicy,
-    /// Maximum memory for all client connections together. Beyond it, the largest clients are disconnected.
-    /// 0: no limit [default: an eighth of this machine's memory, at most 1GiB]
+    /// Maximum memory for all client connections together. Above this limit, the clients that use most memory
+    /// are disconnected. 0: no limit [default: an eighth of this machine's memory, at most 1GiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_CLIENT_MEMORY_MAX", value_parser = parse_bytes)]
     client_memory_max: Option<u64>,
-    /// Disk space to keep free. With less, writes that add data fail with OOM. 0: none
+    /// Disk space to keep free. If less is free, writes that add data fail with OOM. 0: no reserve
     #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_RESERVE", value_parser = parse_bytes, default_value = "256MiB")]
     pub(crate) disk_reserve: u64,
-    /// Size of the log at which a snapshot replaces it; at least 1MiB [default: a 16th of this machine's memory, at most 1GiB]
+    /// Size of the Raft log at which a snapshot replaces the log; at least 1MiB [default: a 16th of this
+    /// machine's memory, at most 1GiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_MAX", value_parser = parse_bytes)]
     log_max: Option<u64>,
-    /// Part of the log to keep after a snapshot, for servers that are slightly behind [default: a 32nd of
-    /// --log-max]
+    /// Size of the end of the Raft log that is kept after a snapshot, for servers that are slightly behind
+    /// [default: a 32nd of --log-max]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_TAIL", value_parser = parse_bytes)]
     log_tail: Option<u64>,
-    /// Format of the log on standard error
+    /// Format of the log messages on standard error
     #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", default_value = "text")]
     pub log_format: LogFormat,
     /// Tests the settings, certificates, ports, the disk and the clock, and does not start the server
@@ -227,7 +240,7 @@ pub struct ServeConfig {
     /// With --check, also fails if there are warnings
     #[arg(long, requires = "check")]
     pub strict: bool,
-    /// TOML file with these settings, named like the flags: log-max = "1GiB"
+    /// TOML file with settings, whose keys are named like the flags: log-max = "1GiB"
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
     /// Stops when standard input ends: `demo` uses it so that its servers never outlive it
@@ -241,22 +254,22 @@ pub struct ServeConfig {
     pub notes: Notes,
 }
 
-/// What clients expect of a port. Each port has all limits and permissions.
+/// The kind of server that clients expect on a port. All limits and permissions apply on every port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PortKind {
     /// A Redis server.
     Plain,
-    /// A Redis Sentinel, which tells them where that is.
+    /// A Redis Sentinel, which tells clients the address of the master.
     Sentinel,
     /// A member of a Redis Cluster.
     Cluster,
 }
 
 impl ServeConfig {
-    /// Adds what no setting can know alone, and checks it. `matches` are the arguments of `cli`, which has the command `serve`.
+    /// Fills in the values that depend on several settings, and checks the settings against each other.
+    /// `matches` are the arguments of `cli`, which has the command `serve`.
     ///
-    /// # Errors
-    /// Settings that do not fit together.
+    /// # Errors Settings that do not fit together.
     pub fn complete(
         &mut self,
         cli: &mut Command,
@@ -264,7 +277,7 @@ impl ServeConfig {
         notes: Notes,
     ) -> Result<(), clap::Error> {
         self.notes = notes;
-        // The usage in an error needs the name of the program.
+        // The usage text in an error needs the name of the binary.
         cli.build();
         let names = cli.find_subcommand_mut("serve").zip(matches.subcommand_matches("serve"));
         let (serve, given) = names.expect("the command that was parsed");
@@ -273,7 +286,7 @@ impl ServeConfig {
         })
     }
 
-    /// `serve` and `given` are the command and what it was called with.
+    /// `serve` is the definition of the command, and `given` has its arguments.
     fn check(&mut self, serve: &Command, given: &ArgMatches) -> Result<(), String> {
         self.enter_group()?;
         let own = self.peers.get(&self.id);
@@ -350,8 +363,8 @@ impl ServeConfig {
         own.unwrap_or_else(|| self.peer_listen())
     }
 
-    /// The address that clients use for this server. If it listens on all addresses of its machine: the host
-    /// that the other servers use.
+    /// The address that clients use for this server. If the server listens on all addresses of its machine,
+    /// the host is the one that the other servers use.
     pub(crate) fn client_address(&self) -> Address {
         let mut address = self.advertise.as_ref().unwrap_or(&self.listen).clone();
         if address.is_unspecified() {
@@ -397,7 +410,8 @@ impl ServeConfig {
         self.require_tls || self.client_ca.is_some()
     }
 
-    /// All groups may run on this machine.
+    /// The default memory limits. They are divided by the number of groups, because all groups may run on
+    /// this machine.
     fn defaults(&self) -> memory::Defaults {
         memory::Defaults::of(*memory::AVAILABLE_BYTES / u64::from(self.groups))
     }
@@ -414,19 +428,22 @@ impl ServeConfig {
 
     /// Bytes of the log at which a snapshot replaces it.
     pub(crate) fn log_max(&self) -> u64 {
-        // Otherwise, the same `--log-tail` would be valid on one machine and not on another.
+        // If the default for this machine is not above `--log-tail`, use the largest default. Otherwise, the
+        // same `--log-tail` would be valid on one machine and not on another.
         let is_below_tail = self.log_tail.is_some_and(|tail| tail >= self.defaults().log);
         self.log_max.unwrap_or(if is_below_tail { LOG_BYTES_MAX } else { self.defaults().log })
     }
 
-    /// The most that [`Self::memory_max`] can be on this machine, and how much memory it has; 0 if that is unknown. Beside the data, a
-    /// server needs memory for the latest part of the log: up to an eighth of the data.
+    /// The highest [`Self::memory_max`] that fits this machine, and the memory of the machine; 0 if that is
+    /// unknown. Besides the data, a server needs memory for the latest part of the log: up to an eighth of
+    /// the data.
     pub(crate) fn memory_room() -> (u64, u64) {
         let available = memory::available_bytes();
         (available - available / 9, available)
     }
 
-    /// Free disk space that a server with so much data needs: for the next snapshot, and for the log until then and meanwhile.
+    /// The free disk space that a server with `data_bytes` of data needs: for the next snapshot, and for the
+    /// log until that snapshot is complete.
     pub(crate) fn disk_needed(&self, data_bytes: u64) -> u64 {
         self.disk_reserve.saturating_add(self.log_max().saturating_mul(2)).saturating_add(data_bytes)
     }
@@ -437,7 +454,8 @@ impl ServeConfig {
     }
 }
 
-/// A name of the master for clients of Sentinel. In messages to them, a space ends it.
+/// Parses a master name for clients of Sentinel. It must contain no space, because spaces separate the fields
+/// of `+switch-master`.
 fn parse_name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
         return Err("a name contains at least one letter, and no spaces".to_owned());

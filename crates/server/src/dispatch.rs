@@ -1,5 +1,8 @@
-//! Accepts clients, runs their commands in turns, and sends the answers. What an answer does to a client is decided in
-//! `quorate-frontend`; `effects` passes on what that core and the replica tell each other.
+//! Accepts clients, runs their commands, and sends the answers. Each client gets its fair share: a limited
+//! number of commands before the other clients run theirs.
+//!
+//! `quorate-frontend` decides how an answer changes the connection state. `effects` carries the messages
+//! between that crate and the replica.
 
 pub(crate) mod announcements;
 pub(crate) mod effects;

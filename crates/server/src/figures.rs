@@ -1,4 +1,5 @@
-//! What this server has counted and measured since its start. All other parts write here, and `watch` and `INFO` show it.
+//! The statistics of this server since its start. All other parts record them here, and `watch` and `INFO`
+//! show them.
 
 pub(crate) mod counters;
 pub(crate) mod disk_watch;

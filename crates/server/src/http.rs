@@ -140,7 +140,8 @@ async fn answer(server: &Rc<Server>, visitor: &Visitor<'_>, request: &Request<In
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n");
     }
     match request.uri().path() {
-        // The main loop answers this itself, so an answer means that it runs. Nothing else could be repaired by a restart.
+        // The main thread answers this itself, so an answer proves that it runs. A restart could repair no
+        // other problem.
         "/livez" => return text(StatusCode::OK, "alive\n"),
         "/readyz" => return ready(server, visitor),
         _ => {}
@@ -171,7 +172,8 @@ async fn answer(server: &Rc<Server>, visitor: &Visitor<'_>, request: &Request<In
     answer.await.unwrap_or_else(|refusal: Answer| refusal)
 }
 
-/// Whether this server can answer clients. Names the problems, but tells only clients on this machine more.
+/// Whether this server can answer clients. The answer names the problems, but gives their details only to
+/// clients on this machine.
 fn ready(server: &Server, visitor: &Visitor<'_>) -> Answer {
     if server.replica.leaving.has_begun() {
         return text(StatusCode::SERVICE_UNAVAILABLE, "stopping\n");
@@ -198,7 +200,7 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Answer {
     with_type(status, TEXT, text)
 }
 
-/// No answer may be stored: all except the files of the console change, and those change with the version.
+/// Builds an answer that must not be cached. Even the files of the console change, with each version.
 fn with_type(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
     const HEADERS: [(HeaderName, &str); 4] = [
         (CACHE_CONTROL, "no-store"),

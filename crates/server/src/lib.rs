@@ -1,23 +1,25 @@
-//! What `quorate serve` runs.
+//! The server process, `quorate serve`. It connects the replica and the frontend, which do no I/O, to
+//! sockets, the disk, clocks and threads.
 //!
-//! Each part uses only those below it in this table. The parts above `server` work on the whole, those below it hold the state.
+//! Each part uses only the parts below it in this table. The parts above `server` work on the whole server,
+//! and the parts below it hold the state.
 //!
 //! | part | contents | begin with |
 //! |---|---|---|
 //! | `serve` | start and end of the process | |
 //! | `main_loop` | the loop that steps the replica, and its threads | `replica_loop.rs` |
 //! | `http` | health, metrics and console | `commands.rs` |
-//! | `dispatch` | accepting clients, running their commands in turns, sending answers | `fair_share.rs` |
+//! | `dispatch` | accepting clients, running a fair share of each client's commands, sending answers | `fair_share.rs` |
 //! | `commands` | permissions, and commands about the server | `table/rows.rs` |
 //! | `watch` | metrics, problems and logs for operators | `diagnosis.rs` |
 //! | `server` | puts the parts below together | |
-//! | `clients` | who is connected, and the limits that clients share | `connections.rs` |
+//! | `clients` | the connected clients, and the limits that they share | `connections.rs` |
 //! | `topology` | which servers the clients of Redis Sentinel and Redis Cluster should use | |
 //! | `peers` | connections between the servers | `link.rs` |
 //! | `replica` | this server's replica: loading it, its queue of events, the write that it runs | `inbox.rs` |
-//! | `figures` | what is counted and measured | `counters.rs` |
-//! | `problem` | the kinds of problems | |
-//! | `check` | `quorate check` | |
+//! | `figures` | counters, latency histograms and the slow log | `counters.rs` |
+//! | `problem` | the kinds of problems that a server reports | |
+//! | `check` | `quorate serve --check` | |
 //! | `users` | passwords and logins | `passwords.rs` |
 //! | `tls` | certificates | |
 //! | `config` | settings | |

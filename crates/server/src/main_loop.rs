@@ -6,12 +6,12 @@
 //! | disk (`disk_thread.rs`) | writes and syncs the log | heartbeats must not wait for an fsync |
 //! | snapshots (`snapshot_thread.rs`) | writes, sends and receives snapshots | a snapshot takes seconds |
 //! | reads (`read_thread.rs`) | reads that take more than a few milliseconds | a leader that is busy for an election timeout is replaced |
-//! | signs of life (`replica/keepalive.rs`) | speaks for the main thread during a large write | the same |
+//! | keepalive (`replica/keepalive.rs`) | sends keepalives while the main thread applies a long write | a leader that is silent for an election timeout is replaced |
 //! | watchdog (`replica/running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |
-//! | sockets (`quorate-sockets`), with `--socket-threads` | read, parse and write for clients | the kernel needs longer for that than a command |
-//! | links (`peers/link_thread.rs`), with the same flag | encrypts, writes and reads for the links to other servers | the same |
-//! | TLS (`quorate-sockets`) | handshakes with clients | each takes as long as many commands |
-//! | passwords (`users/passwords.rs`) | hashes passwords | each takes as long as thousands of commands |
+//! | sockets (`quorate-sockets`), with `--socket-threads` | read, parse and write for clients | the system calls take longer than a command |
+//! | links (`peers/link_thread.rs`), with `--socket-threads` | encrypts, writes and reads for the links to other servers | the system calls take longer than a command |
+//! | TLS (`quorate-sockets`) | handshakes with clients | a handshake takes as long as many commands |
+//! | passwords (`users/passwords.rs`) | hashes passwords | a hash takes as long as thousands of commands |
 //!
 //! When a server starts, more threads load the snapshot in parallel.
 

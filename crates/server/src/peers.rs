@@ -1,8 +1,8 @@
 //! Connections to the other servers. Any message may be lost; the protocols above recover from that.
 //!
-//! A server connects to each other server and sends on that connection. It receives on the connections that
-//! it has accepted. Both sides first send a greeting. Then the connecting side sends frames: a length of 4
-//! bytes (little-endian), and that many bytes of `quorate_replica::wire`.
+//! A server connects to each other server and sends on that connection, which is called a *link*. It receives
+//! on the connections that it has accepted. Both sides first send a greeting. Then the connecting side sends
+//! frames: a length of 4 bytes (little-endian), and that many bytes of `quorate_replica::wire`.
 
 mod acceptor;
 mod callers;
@@ -52,9 +52,9 @@ pub(crate) struct Peers {
     config: Rc<ServeConfig>,
     tls: Rc<Tls>,
     figures: Rc<Figures>,
-    /// Greetings say what its cluster is.
+    /// Provides the id of the cluster for greetings.
     replica: Rc<OwnReplica>,
-    /// Receives what the others send.
+    /// Receives the messages of the other servers.
     inbox: Rc<Inbox>,
     pub(crate) reports: Reports,
     pub(crate) thread: LinkThread,
@@ -62,7 +62,8 @@ pub(crate) struct Peers {
     pub(crate) has_lost: Notify,
     /// Signals that a first attempt to connect to a server has ended.
     tried: Notify,
-    /// The connections to the other members, for `KeepaliveSlot`, the thread that speaks for a busy server.
+    /// The send queues to the other members, for the thread that sends keepalives while the main thread is
+    /// busy.
     lines: Arc<Mutex<BTreeMap<NodeId, SendQueue>>>,
     state: RefCell<PeersState>,
 }
@@ -70,7 +71,7 @@ pub(crate) struct Peers {
 /// Messages arrive from a server, but none can be sent to it.
 pub(crate) struct OneWay {
     pub(crate) looked_for: Address,
-    /// The address that the server itself has told.
+    /// The address that the server has named in its greeting.
     pub(crate) told: Address,
     /// Whether `looked_for` comes from `--peers`.
     pub(crate) is_configured: bool,
@@ -78,7 +79,7 @@ pub(crate) struct OneWay {
 
 #[derive(Default)]
 struct PeersState {
-    /// False until the data folder has been read.
+    /// False until the data directory has been read.
     is_dialling: bool,
     routes: Routes,
     links: BTreeMap<NodeId, Rc<Link>>,
@@ -149,7 +150,7 @@ impl Peers {
         let joins = state.joins.iter().filter_map(|link| Some((link.found()?, link)));
         for (id, link) in by_id.chain(joins.filter(|(id, _)| !known(id))) {
             envelope.to = id;
-            // It is repeated anyway.
+            // The result is ignored, because announcements are repeated anyway.
             let _ = link.send(&envelope);
         }
     }
@@ -162,7 +163,8 @@ impl Peers {
         lines.filter(|line| line.has_queued()).for_each(send);
     }
 
-    /// Sends the last messages of this process. The thread for links could be too late.
+    /// Sends the last messages of this process directly, because the process could end before the link thread
+    /// sends them.
     pub(crate) fn finish(&self) {
         self.state.borrow().links.values().for_each(|link| link.line.flush());
     }
@@ -194,7 +196,7 @@ impl Peers {
         self.state.borrow().links.get(&peer)?.failure()
     }
 
-    /// What a server says that is connected to this one, although this one cannot connect to it.
+    /// The addresses of a server that is connected to this server, although this server cannot connect to it.
     pub(crate) fn one_way(&self, peer: NodeId) -> Option<OneWay> {
         let state = self.state.borrow();
         let link = state.links.get(&peer).filter(|link| !link.is_up())?;
@@ -212,12 +214,13 @@ impl Peers {
         state.links.values().chain(&state.joins).filter(|link| link.is_up()).count()
     }
 
-    /// Where this server connects to each other server.
+    /// The address at which this server dials each other server.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Address> {
         self.state.borrow().routes.wanted()
     }
 
-    /// Members of which this server's `--peers` says another address than the log, and that address.
+    /// The members whose address in this server's `--peers` differs from that in the log, with the address
+    /// from `--peers`.
     pub(crate) fn overridden(&self) -> BTreeMap<NodeId, Address> {
         let state = self.state.borrow();
         state.routes.overridden().into_iter().map(|(id, address)| (id, address.clone())).collect()

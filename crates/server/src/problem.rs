@@ -29,7 +29,8 @@ macro_rules! kinds {
                 }
             }
 
-            /// Whether the restart of another server could stop the cluster because of it.
+            /// Whether this problem makes it dangerous to restart another server, because the cluster could
+            /// stop.
             pub fn endangers_restarts(self) -> bool {
                 match self {
                     $(Self::$kind => $endangers,)*
@@ -39,7 +40,7 @@ macro_rules! kinds {
     };
 }
 
-// Its name, and whether it endangers restarts.
+// Each row has the name of the problem, and whether the problem endangers restarts.
 kinds! {
     Loading = "loading", true;
     NotFounded = "not-founded", true;
@@ -68,7 +69,7 @@ kinds! {
 }
 
 impl Kind {
-    /// Whether this server cannot answer clients because of it.
+    /// Whether this problem keeps this server from answering clients.
     pub(crate) fn stops_service(self) -> bool {
         self <= Self::NoLeader
     }

@@ -26,11 +26,11 @@ use crate::figures::log_times::LogTimes;
 
 pub(crate) struct OwnReplica {
     id: NodeId,
-    /// `None` while the data folder is being read.
+    /// `None` while the data directory is being read.
     replica: RefCell<Option<Replica>>,
     running_write: OnceCell<Arc<RunningWrite>>,
     pub(crate) keepalive: Arc<KeepaliveSlot>,
-    /// See [`KeepaliveSlot::follow`].
+    /// The keepalive state that the keepalive thread was last given, see [`KeepaliveSlot::follow`].
     signs: RefCell<Keepalive>,
     pub(crate) load_progress: Arc<LoadProgress>,
     /// Bytes written so far of the current snapshot.
@@ -39,7 +39,7 @@ pub(crate) struct OwnReplica {
 }
 
 impl OwnReplica {
-    /// The data folder has not been read yet.
+    /// Starts without a replica, because the data directory has not been loaded yet.
     pub(crate) fn new(id: NodeId) -> Self {
         Self {
             id,
@@ -53,19 +53,19 @@ impl OwnReplica {
         }
     }
 
-    /// The data folder has been read: from now on, this replica serves.
+    /// Installs the replica, after the data directory has been loaded.
     pub(crate) fn serve(&self, replica: Replica, running_write: Arc<RunningWrite>) {
         let _ = self.running_write.set(running_write);
         let before = self.replica.borrow_mut().replace(replica);
         assert!(before.is_none(), "a server has one replica");
     }
 
-    /// `None` while the data folder is being read.
+    /// `None` while the data directory is being read.
     pub(crate) fn get(&self) -> Ref<'_, Option<Replica>> {
         self.replica.borrow()
     }
 
-    /// How much of the data folder has been read; `None` when all of it has.
+    /// The progress of loading the data directory; `None` when loading has finished.
     pub(crate) fn loading(&self) -> Option<&LoadProgress> {
         self.get().is_none().then_some(&*self.load_progress)
     }
@@ -80,7 +80,8 @@ impl OwnReplica {
         self.get().as_ref().is_some_and(Replica::has_caught_up)
     }
 
-    /// Whether the replica takes more requests. While the data folder is being read, every request is answered at once.
+    /// Whether the replica takes more requests. While the data directory is being read, every request is
+    /// answered at once.
     pub(crate) fn has_room(&self) -> bool {
         self.get().as_ref().is_none_or(Replica::has_room)
     }
@@ -97,7 +98,7 @@ impl OwnReplica {
         followers.map(|(id, progress)| (*id, node.commit().distance_from(progress.match_index()))).collect()
     }
 
-    /// Only the main loop may call it.
+    /// Steps the replica. Only the main loop may call this.
     pub(crate) fn step(&self, now: Now, events: &mut Vec<Event>, log_times: &LogTimes) -> Actions {
         let mut replica = self.replica.borrow_mut();
         let replica = replica.as_mut().expect("the loop starts after the data folder was read");
@@ -113,7 +114,7 @@ impl OwnReplica {
         actions
     }
 
-    /// The last act of a server that ends in order.
+    /// Writes the final process record, at a clean shutdown.
     pub(crate) fn finish_record(&self) {
         let replica = self.get();
         let machine = replica.as_ref().and_then(Replica::machine);

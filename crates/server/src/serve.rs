@@ -1,4 +1,5 @@
-//! One server process: opens its ports, loads the data folder, runs until it is told to stop or has to.
+//! One server process: opens its ports, loads the data directory, and runs until it is told to stop or cannot
+//! continue.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::convert::Infallible;
@@ -44,17 +45,17 @@ use crate::users::passwords::PasswordThread;
 use crate::watch::{self, monitor};
 use crate::{http, peers, system_memory};
 
-/// The last changes, which clients can follow, use as much memory as this part (1/n) of `--log-max`, …
+/// The history of changes, which clients can follow, may use this part (1/n) of `--log-max` as memory.
 const HISTORY_PART: u64 = 64;
-/// … and at most this many bytes.
+/// The most bytes of the history of changes, however large `--log-max` is.
 const HISTORY_BYTES_MAX: u64 = 256 << 20;
 
-/// How long to wait for the other servers before `ready`: they may say that this data folder does not belong
-/// to their cluster.
+/// How long to wait for the other servers before `ready`: they may say that this data directory does not
+/// belong to their cluster.
 const READY_WAIT: Duration = Duration::from_secs(1);
 /// Time between two checks whether a member has answered a server that wants to join.
 const ANSWER_LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Turns of tasks between two looks at timers and sockets. Each turn is short, but a busy server must not
+/// Polls of tasks between two checks of timers and sockets. Each poll is short, but a busy server must not
 /// miss its ticks, because they tell it whether it is still the leader.
 const TURNS_PER_LOOK: u32 = 16;
 /// Set for a process that replaces one which has already printed `ready`.
@@ -64,7 +65,7 @@ const EXIT_REFUSED: u8 = 1;
 /// Exit code: the disk failed.
 const EXIT_DISK_FAILED: u8 = 4;
 
-/// Runs the server until it is told to stop, or has to.
+/// Runs the server until it is told to stop, or cannot continue.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
     config.log_warnings();
@@ -92,12 +93,12 @@ pub fn serve(config: ServeConfig) -> ExitCode {
     code
 }
 
-/// Runs the same command in this process.
+/// Restarts the server: replaces this process by the same command (`exec`).
 fn replace_process(why: &str) -> ExitCode {
     info!("this server restarts {why}");
     log_output::finish();
-    // If a package manager has replaced the program, its old path ends with " (deleted)". The link in `/proc` still leads to the running
-    // program, but would change the name of the process.
+    // If a package manager has replaced the binary, its old path ends with " (deleted)". The link in `/proc`
+    // still leads to the running binary, but would change the name of the process.
     let path = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(path.unwrap_or_else(|| PathBuf::from("/proc/self/exe")));
     let mut arguments = std::env::args_os();
@@ -145,7 +146,8 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         .build_local(LocalOptions::default())
         .context("the runtime")?;
     let result = runtime.block_on(async {
-        // In a task of its own, so that it takes its turn after all connections that have received something.
+        // In a task of its own, so that the main loop is polled after all connections that have received
+        // something.
         tokio::task::spawn_local(live(config)).await.expect("a panic ends the process")
     });
     // Does not wait for a name that is being resolved.
@@ -224,7 +226,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         server.replica.finish_record();
         info!(name: "stopped", "stopped");
     }
-    // Held until the process has ended, because the snapshot thread may be renaming a file.
+    // The lock is kept until the process has ended, because the snapshot thread may be renaming a file.
     std::mem::forget(lock);
     // The operating system frees the memory of millions of keys faster than we do.
     std::mem::forget(Rc::clone(&server));
@@ -279,7 +281,7 @@ fn watched(
     Ok((Config { marks, past, held, ..config }, running_write))
 }
 
-/// Adds how to continue after a data folder turned out to be damaged, or to belong to another user.
+/// Adds advice to the error if the data directory is damaged, or belongs to another user.
 fn with_advice(error: anyhow::Error, config: &ServeConfig) -> anyhow::Error {
     let is_denied = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref().is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied)

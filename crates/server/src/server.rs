@@ -1,4 +1,5 @@
-//! A running server: puts together the parts that have state. None of them knows the whole; each gets the parts that it needs.
+//! A running server: puts together the parts that have state. No part knows the whole server; each gets only
+//! the parts that it needs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(crate) use quorate_keyspace::REDIS_VERSION;
 /// The name that `HELLO` reports. Some clients accept no other.
 pub(crate) const SERVER_NAME: &str = "redis";
 
-/// What the tasks of the main thread use. Nothing may stay borrowed across an `await`.
+/// The state that the tasks of the main thread share. Nothing may stay borrowed across an `await`.
 pub(crate) struct Server {
     pub(crate) config: Rc<ServeConfig>,
     pub(crate) settings: Settings,
@@ -36,14 +37,14 @@ pub(crate) struct Server {
     pub(crate) users: KnownUsers,
     pub(crate) peers: Rc<Peers>,
     pub(crate) topology: Topology,
-    /// What Redis Sentinels want this server to be.
+    /// The role that Redis Sentinels have assigned to this server.
     pub(crate) given_role: GivenRole,
     pub(crate) tls: Rc<Tls>,
     pub(crate) figures: Rc<Figures>,
 }
 
 impl Server {
-    /// The state of a server that has not read its data folder yet.
+    /// The state of a server that has not read its data directory yet.
     pub(crate) fn new(config: ServeConfig, number: u64, tls: Tls, passwords: PasswordThread) -> Self {
         let started = Instant::now();
         let (config, tls, figures, inbox) = (Rc::new(config), Rc::new(tls), Rc::default(), Rc::default());
@@ -86,16 +87,17 @@ impl Server {
     }
 }
 
-/// This run of the program.
+/// Facts about this process.
 pub(crate) struct Process {
     /// A random number.
     pub(crate) number: u64,
     pub(crate) started: Instant,
     /// Memory before there is any data, in bytes.
     pub(crate) resident_at_start: u64,
-    /// Bytes by which it could grow at the last look; `None` if that is unknown, or `--memory-max` is 0.
+    /// Bytes by which the process could grow at the last check; `None` if that is unknown, or `--memory-max`
+    /// is 0.
     pub(crate) memory_left: Cell<Option<u64>>,
-    /// Why it had nearly no memory left at the last look.
+    /// The cause, if the process had nearly no memory left at the last check.
     pub(crate) memory_shortage: RefCell<Option<Shortage>>,
 }
 

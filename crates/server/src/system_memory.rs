@@ -28,14 +28,14 @@ const UNRECLAIMABLE_V1: [&str; 2] = ["total_rss", "total_shmem"];
 /// The machine, or a control group with a memory limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pool {
-    /// The folder of the control group; `None` for the machine.
+    /// The directory of the control group; `None` for the machine.
     group: Option<PathBuf>,
     total_bytes: u64,
-    /// What all users of the pool hold, and the kernel cannot reclaim.
+    /// The memory that all users of the pool hold, and that the kernel cannot reclaim.
     used_bytes: u64,
 }
 
-/// The pools of this process at one moment.
+/// The pools of this process at one point in time.
 #[derive(Clone, Debug)]
 pub(crate) struct SystemMemory {
     /// The root of the file system, which tests replace.
@@ -126,7 +126,8 @@ impl fmt::Display for Shortage {
             Some(folder) => write!(f, "the control group {}", folder.display())?,
             None => f.write_str("the machine")?,
         }
-        // The server is usually the largest user, but it has not caused the shortage if the others take more than it leaves to them.
+        // The server is usually the largest user, but it has not caused the shortage if the others take more
+        // than the server's reserve.
         let advice = if tcp_bytes.max(other_bytes) < pool.total_bytes / OWN_RESERVE_PART {
             "Delete data"
         } else if tcp_bytes > other_bytes {
@@ -171,9 +172,9 @@ fn tcp_bytes(text: &str) -> Option<u64> {
     Some(pages.trim().parse::<u64>().ok()?.saturating_mul(rustix::param::page_size() as u64))
 }
 
-/// The control group of this process and those around it, if their limits are below the memory of the machine. `line` is from
-/// `/proc/self/cgroup`: `0::/path`, or `9:memory:/path` for version 1. In a container, that path may not exist, and then the limit is in the
-/// outermost folder.
+/// The control group of this process and those around it, if their limits are below the memory of the
+/// machine. `line` is from `/proc/self/cgroup`: `0::/path`, or `9:memory:/path` for version 1. In a
+/// container, that path may not exist, and then the limit is in the outermost directory.
 fn control_groups(line: &str, root: &Path, machine_bytes: u64) -> Vec<Pool> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, path) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());

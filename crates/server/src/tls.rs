@@ -23,11 +23,11 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// After this time, a server gets a new certificate even if no file has changed, and warns again if it expires soon.
 const RENEW_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The certificates of this server and what it does with them.
+/// The certificates of this server, and the TLS configurations that are built from them.
 pub(crate) struct Tls {
     files: Files,
     current: RefCell<Current>,
-    /// Encrypts the connections of clients.
+    /// Performs the TLS handshakes with clients.
     pub(crate) thread: TlsThread,
 }
 
@@ -44,7 +44,7 @@ struct Files {
 struct Current {
     peers: PeerTls,
     clients: TlsAcceptor,
-    /// See [`Tls::installation`].
+    /// The bytes that identify this installation, see [`Tls::installation`].
     installation: Vec<u8>,
     modified: Vec<Option<SystemTime>>,
     read: Instant,
@@ -73,8 +73,8 @@ impl Tls {
         self.current.borrow().clients.clone()
     }
 
-    /// The name and the first authority by which the servers recognise each other. All groups share their settings, so they have the
-    /// same bytes here, and other installations have different ones.
+    /// Bytes that identify this installation: the first certificate authority and `--peer-name`. All groups
+    /// share their settings, so they have the same bytes, and other installations have different bytes.
     pub(crate) fn installation(&self) -> Vec<u8> {
         self.current.borrow().installation.clone()
     }
@@ -97,7 +97,7 @@ impl Tls {
             (current.modified.clone(), current.read.elapsed() >= RENEW_EVERY)
         };
         let files = self.files.clone();
-        // Not on the main thread, because a disk can stand still.
+        // Not on the main thread, because a disk can stall.
         let read = spawn_blocking(move || {
             let modified = files.modified();
             let is_changed = modified != before;
@@ -112,7 +112,7 @@ impl Tls {
             }
             Ok(Some((Err(error), modified, _))) => {
                 warn!("the old certificates are still used: {error:#}");
-                // Do not log the same again in ten seconds.
+                // Do not repeat the warning at the next check.
                 let current = &mut *self.current.borrow_mut();
                 (current.modified, current.read) = (modified, Instant::now());
             }

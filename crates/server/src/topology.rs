@@ -1,6 +1,8 @@
-//! What clients of Redis Sentinel and Redis Cluster are told: one server is the master, and the others are its replicas. Every
-//! server accepts every command and holds it until there is a leader. So the master is always a server that lives, also
-//! during an election.
+//! The topology that clients of Redis Sentinel and Redis Cluster are told: one server is the master, and the
+//! others are its replicas.
+//!
+//! Every server accepts every command, and holds it until there is a leader. So any live server can be named
+//! as the master, even during an election.
 
 pub(crate) mod given_role;
 
@@ -20,11 +22,12 @@ use crate::replica::OwnReplica;
 
 /// Time between two looks at the servers.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// A leader that is replaced after it was silent for this number of looks has died, or hangs. It sends heartbeats every 50 ms,
-/// and no server replaces a leader that it has heard less than 250 ms ago, unless that leader has asked for it.
+/// A leader that is replaced after this number of silent looks has died, or hangs. A leader sends heartbeats
+/// every 50 ms. No server replaces a leader that it has heard less than 250 ms ago, unless that leader has
+/// asked for it.
 const SILENT_LOOKS: u32 = 10;
 
-/// Kept current if a port needs it.
+/// The master and its replicas. Updated only if this server has a Sentinel port or a cluster port.
 pub(crate) struct Topology {
     config: Rc<ServeConfig>,
     replica: Rc<OwnReplica>,
@@ -36,7 +39,7 @@ pub(crate) struct Topology {
 #[derive(Debug, Default)]
 struct State {
     master: Option<NodeId>,
-    /// Ascending. All of them accept commands.
+    /// The servers that accept commands.
     living: BTreeSet<NodeId>,
     /// The servers that were the master since clients were last told to leave one.
     told: BTreeSet<NodeId>,
@@ -48,7 +51,7 @@ struct State {
     lost: BTreeSet<NodeId>,
 }
 
-/// What this server sees at one moment.
+/// The servers as this server sees them at one point in time.
 #[derive(Debug, Default)]
 struct Look {
     leader: Option<NodeId>,
@@ -61,7 +64,7 @@ struct Look {
     is_regular: bool,
 }
 
-/// Clients must leave a master.
+/// A change of the master that clients must follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Switch {
     pub(crate) from: NodeId,
@@ -90,7 +93,8 @@ impl State {
         let master = self.master?;
         let from = self.told.difference(&self.living).next().copied();
         let switch = from.map(|from| {
-            // Not the leader, because not all servers know it yet, and some clients listen to all of them.
+            // Not necessarily the leader: not all servers know the leader yet, and some clients listen to all
+            // servers.
             let to = self.living.first().copied().unwrap_or(master);
             self.told = BTreeSet::from([to]);
             Switch { from, to }
@@ -139,7 +143,7 @@ impl Topology {
         self.state.borrow().master
     }
 
-    /// All servers that accept commands now, without this one. Also known if nothing follows them.
+    /// All other servers that accept commands. This works even if the topology is not updated regularly.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         let lost = &self.state.borrow().lost;
         self.usable().difference(lost).copied().filter(|id| *id != self.config.id).collect()
@@ -151,7 +155,7 @@ impl Topology {
         state.living.iter().copied().filter(|id| Some(*id) != state.master).collect()
     }
 
-    /// Where clients find this port of a server, if it has one.
+    /// The address at which clients reach this port of a server, if that server has such a port.
     pub(crate) fn address(&self, id: NodeId, port: PortKind) -> Option<Address> {
         match port {
             _ if id == self.config.id => self.config.port_address(port),

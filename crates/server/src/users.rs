@@ -1,4 +1,4 @@
-//! Passwords, the first user, the user of a client, and what users were denied.
+//! Logins: passwords, the first user, the user of each client, and the record of denials.
 
 pub(crate) mod denials;
 pub(crate) mod first_user;
@@ -16,7 +16,7 @@ use passwords::PasswordThread;
 
 /// The users as this server knows them.
 pub(crate) struct KnownUsers {
-    /// While the server reads its data folder, only the default user.
+    /// While the server loads its data directory, this has only the default user.
     current: RefCell<Arc<Users>>,
     pub(crate) passwords: PasswordThread,
     pub(crate) denials: Denials,

@@ -1,4 +1,5 @@
-//! What operators see: metrics, problems with their next steps, and the log. It reads the whole server, and tells the other servers about it.
+//! Monitoring for operators: metrics, problems with their next steps, and log messages. This part reads the
+//! state of the whole server, and reports it to the other servers.
 
 mod archive_age;
 pub(crate) mod diagnosis;

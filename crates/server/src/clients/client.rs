@@ -1,4 +1,4 @@
-//! Who a client is. What it is doing is in `quorate-frontend`.
+//! The identity and the attributes of a client. The state of its commands is in `quorate-frontend`.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -26,35 +26,35 @@ pub(crate) struct Client {
     pub(crate) library: Bytes,
     /// `CLIENT SETINFO LIB-VER`.
     pub(crate) library_version: Bytes,
-    /// `CLIENT SETINFO PROXY-ID`: the id that a proxy of several groups has given to its client.
+    /// `CLIENT SETINFO PROXY-ID`: the id that the proxy of a sharded cluster has given to this client.
     pub(crate) proxy_id: Option<u64>,
     /// `CLIENT NO-EVICT`.
     pub(crate) is_protected: bool,
-    /// It has asked for the debugger of scripts, and has not sent a script since.
+    /// The client has sent `SCRIPT DEBUG YES` or `SYNC`, and no script since.
     pub(crate) expects_debugger: bool,
     pub(crate) connected: Instant,
-    /// The port to which it has connected.
+    /// The port to which the client has connected.
     pub(crate) port: PortKind,
     /// `CLIENT MAINT_NOTIFICATIONS`.
     pub(crate) notice: Option<Notice>,
-    /// It has sent `SENTINEL` to the Sentinel port.
+    /// The client has sent `SENTINEL` to the Sentinel port.
     pub(crate) asks_sentinel: bool,
-    /// What it hears on the Sentinel port.
+    /// The client's subscriptions on the Sentinel port.
     pub(crate) hears: Vec<Subscription>,
-    /// When it last sent something.
+    /// When the client last sent something.
     pub(crate) active: Instant,
-    /// The same since the start of the server.
+    /// `active`, as the time since the start of the server.
     pub(crate) arrived: Duration,
     /// The name of its last command.
     pub(crate) last: &'static str,
 }
 
-/// What a client wants to hear before this server stops.
+/// The notice that a client wants before this server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// Where to go. It gets the address that all clients are told, whatever kind it asks for.
+    /// The address of another server. All clients get the same kind of address, whatever kind they ask for.
     Address,
-    /// Only when: it connects to the same address again, such as that of a load balancer.
+    /// Only the time of the stop. The client reconnects to the same address, such as that of a load balancer.
     Time,
 }
 
@@ -95,12 +95,13 @@ impl Client {
         }
     }
 
-    /// It has sent something this long after the server `started`.
+    /// Notes that the client has sent something, at the time `arrived` after `started`.
     pub(crate) fn is_active(&mut self, started: Instant, arrived: Duration) {
         (self.active, self.arrived) = (started + arrived, arrived);
     }
 
-    /// `RESET`: the state of a new connection, but the client library is the same.
+    /// `RESET`: returns to the state of a new connection, but keeps the name and version of the client
+    /// library.
     pub(crate) fn reset(&mut self) {
         self.identity = Identity::stranger();
         self.name = Bytes::new();
@@ -150,7 +151,7 @@ impl Client {
     }
 }
 
-/// The client that is told instead of this one; 0 if it is told itself.
+/// The client that receives the invalidation messages of this tracker; 0 without `REDIRECT`.
 pub(crate) fn redirect(tracker: &Tracker) -> i64 {
     tracker.redirect.map_or(0, |id| i64::try_from(id.0).unwrap_or(i64::MAX))
 }

@@ -22,13 +22,13 @@ pub(crate) struct Connection {
     pub(crate) ip: IpAddr,
     pub(crate) socket: ClientSocket,
     client: RefCell<Client>,
-    /// What its next command has waited for.
+    /// The results that the client's next command has waited for.
     pub(crate) known: RefCell<Known>,
-    /// What may be read.
+    /// What the socket may read.
     reading: Cell<Reading>,
-    /// It ends, and nothing of it runs any more.
+    /// The connection is being closed, and none of its commands runs any more.
     is_killed: Cell<bool>,
-    /// The number of its last write that kept all servers busy.
+    /// The number of the client's last long write, which kept all servers busy.
     pub(crate) last_long: Cell<Option<u64>>,
     /// Memory of commands that wait, and of subscriptions.
     state_bytes: Cell<usize>,
@@ -36,14 +36,16 @@ pub(crate) struct Connection {
     reported_bytes: Cell<usize>,
 }
 
-/// What the next command of a client has waited for.
+/// The results that the next command of a client has waited for. The command runs again when a result
+/// arrives.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     /// Passwords with their hashes.
     pub(crate) hashes: Vec<(HashJob, Arc<str>)>,
-    /// This server has seen all changes to users that were acknowledged before the command; or why it cannot know.
+    /// `Ok` if this server has seen all changes to users that were acknowledged before the command. An error
+    /// says why the server cannot know that.
     pub(crate) has_latest_users: Option<Result<(), ReplyError>>,
-    /// Its password was counted as wrong.
+    /// The password of this command was already counted as wrong.
     pub(crate) has_failed: Cell<bool>,
 }
 
@@ -70,13 +72,13 @@ impl Connection {
         }
     }
 
-    /// Who the client is. A running command has it borrowed, so it must not call this for its own
-    /// connection.
+    /// The attributes of the client. A running command has them borrowed, so it must not call this for its
+    /// own connection.
     pub(crate) fn client(&self) -> Ref<'_, Client> {
         self.client.borrow()
     }
 
-    /// The same for the command that runs now.
+    /// Borrows the attributes of the client for the command that runs now.
     pub(crate) fn client_mut(&self) -> RefMut<'_, Client> {
         self.client.borrow_mut()
     }
@@ -87,7 +89,8 @@ impl Connection {
         self.client.try_borrow().is_ok_and(|client| client.is_protected)
     }
 
-    /// Says what may be read. `allowed` knows what the client may send if nothing of it waits.
+    /// Tells the socket what it may read, given the backlog of commands. `allowed` returns what the client
+    /// may send if it has no backlog.
     pub(crate) fn limit_reading(&self, backlog: Backlog, allowed: impl FnOnce(&mut Client) -> Reading) {
         let reading = match backlog {
             Backlog::None => allowed(&mut self.client_mut()),
@@ -105,7 +108,7 @@ impl Connection {
         }
     }
 
-    /// A session that was counted for this client was closed, or not opened after all.
+    /// Takes one session off this client's count, because the session was closed or could not be opened.
     pub(crate) fn end_session(&self, shares: &SessionShares) {
         shares.close(self.ip, self.client().identity.name(), Instant::now());
     }
@@ -137,7 +140,7 @@ impl Connection {
         bytes.saturating_sub(self.reported_bytes.replace(bytes))
     }
 
-    /// Looks at the memory that only a command of this client changes.
+    /// Updates `state_bytes`, the memory that only a command of this client changes.
     pub(crate) fn measure(&self, clients: &Clients) {
         self.state_bytes.set(clients.state_bytes(self.id));
     }

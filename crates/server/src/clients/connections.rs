@@ -62,7 +62,7 @@ impl Connections {
         assert!(previous.is_none(), "two connections have the same id");
     }
 
-    /// A client that uses TLS has come or gone.
+    /// Counts a TLS client that has connected (`has_come`) or disconnected.
     pub(crate) fn count_encrypted(&self, has_come: bool) {
         let encrypted = self.encrypted.get();
         self.encrypted.set(if has_come { encrypted + 1 } else { encrypted - 1 });
@@ -91,7 +91,7 @@ impl Connections {
         self.encrypted.get()
     }
 
-    /// Runs the tasks of all sockets.
+    /// Wakes the tasks of all sockets.
     pub(crate) fn wake_all(&self) {
         for connection in self.by_id.borrow().values() {
             connection.socket.wake();
@@ -113,7 +113,8 @@ impl Connections {
         client.describe(now, memory_bytes, clients)
     }
 
-    /// One line for each client, ordered by id. The command of the client `own` has it borrowed.
+    /// One line of `CLIENT LIST` for each client, ordered by id. The calling client is passed as `own`,
+    /// because its command has it borrowed.
     pub(crate) fn describe_all(
         &self,
         own: &Client,
@@ -128,12 +129,13 @@ impl Connections {
         lines
     }
 
-    /// What `select` returns for clients. No command of a client may be running.
+    /// Collects the results of `select` for all clients. No command of a client may be running.
     pub(crate) fn collect<T>(&self, select: impl Fn(&Client) -> Option<T>) -> Vec<T> {
         self.by_id.borrow().values().filter_map(|connection| select(&connection.client())).collect()
     }
 
-    /// The other connection whose client has this id at its proxy. The newest one counts, because the proxy may have left an older one.
+    /// Finds another connection whose client has this id at its proxy. The newest connection wins, because
+    /// the proxy may have left an older connection open.
     pub(crate) fn with_proxy_id(&self, own: &Client, proxy_id: u64) -> Option<ConnectionId> {
         let by_id = self.by_id.borrow();
         let others = by_id.iter().filter(|(id, _)| **id != own.id);
@@ -161,8 +163,8 @@ impl Connections {
         self.by_id.borrow().values().map(|connection| connection.memory_bytes(clients)).sum()
     }
 
-    /// Closes the oldest connections, because the other servers and the log need files. This happens only if the limit of open files
-    /// was lowered: otherwise, some are kept for them.
+    /// Closes the oldest connections to free file descriptors for the other servers and the log. This happens
+    /// only if the limit of open files was lowered: otherwise, the server reserves enough descriptors.
     pub(crate) fn make_room(&self, counters: &Counters) {
         /// Connections to close at once.
         const CLOSED: usize = 8;
@@ -193,8 +195,9 @@ impl Connections {
         }
     }
 
-    /// Closes connections until the others are within the limit; returns how many bytes those use. Begins with the address
-    /// whose connections use most together, so that many small connections do not harm others either.
+    /// Closes connections until the rest are within the limit, and returns the bytes that the rest use.
+    /// Begins with the IP address whose connections use most together, so that one address with many small
+    /// connections cannot harm other clients.
     fn enforce_memory_limit(&self, clients: &Clients, counters: &Counters) -> usize {
         let by_id = self.by_id.borrow();
         let mut sizes: Vec<_> = by_id.values().map(|it| (it.memory_bytes(clients), it)).collect();

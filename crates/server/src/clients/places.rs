@@ -1,22 +1,23 @@
-//! Counts the open sockets of clients, including those that have not said anything yet, or still read the last error.
+//! Counts the open sockets of clients. This includes sockets whose client has sent nothing yet, or still
+//! reads its last error.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-/// See the module.
+/// The number of open sockets of clients, in total and by IP address.
 #[derive(Debug, Default)]
 pub(crate) struct Places {
     taken: Cell<usize>,
     by_address: RefCell<HashMap<IpAddr, usize>>,
 }
 
-/// An open socket. It is counted as long as this exists.
+/// An open socket. It is counted as long as this value exists.
 #[derive(Debug)]
 pub(crate) struct Place {
     all: Rc<Places>,
-    /// `None` within this machine.
+    /// `None` for a connection that does not come through a TCP port: the owner's socket, or the console.
     address: Option<IpAddr>,
 }
 
@@ -29,12 +30,12 @@ impl Places {
         Place { all: Rc::clone(self), address }
     }
 
-    /// How many are taken.
+    /// The number of open sockets.
     pub(crate) fn taken(&self) -> usize {
         self.taken.get()
     }
 
-    /// How many of them by clients with this address.
+    /// The number of open sockets of clients with this address.
     pub(crate) fn of_address(&self, address: IpAddr) -> usize {
         self.by_address.borrow().get(&address).copied().unwrap_or(0)
     }

@@ -1,5 +1,5 @@
-//! Keeps one address or one user from opening all sessions of the cluster. They expire only after an hour, so everyone else
-//! would be locked out that long.
+//! Keeps one address or one user from opening all sessions of the cluster. Sessions expire only after an
+//! hour, so all other clients would be locked out for that long.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -11,9 +11,9 @@ use quorate_replica::machine::users::DEFAULT_USER;
 
 use crate::users::passwords::network;
 
-/// Of all sessions, one address or one user can open this part through one server.
+/// Through one server, one address or one user can open this part (1/n) of all sessions.
 const PART: u64 = 4;
-/// Of the sessions that are possible, this part may be open before there is a warning.
+/// The server warns when this fraction of the possible sessions is open.
 pub(crate) const SESSIONS_PART: (u64, u64) = (9, 10);
 /// Addresses and users that are remembered. Beyond that, those that have opened fewest sessions are forgotten.
 const REMEMBERED_MAX: usize = 20_000;
@@ -21,19 +21,19 @@ const REMEMBERED_MAX: usize = 20_000;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Opener {
     Address(IpAddr),
-    /// Not the default user, because in many clusters there is no other.
+    /// Never the default user, because many clusters have no other user.
     User(Vec<u8>),
 }
 
-/// How many sessions were opened and not closed. As time passes, they are forgotten one by one, so that after the lifetime of a
-/// session none is left.
+/// The number of sessions that were opened and not closed. The count decays with time, so that it reaches
+/// zero within the TTL of a session.
 #[derive(Clone, Copy, Debug)]
 struct Opened {
     count: f64,
     at: Instant,
 }
 
-/// See the module documentation.
+/// Counts the sessions that each address and each user has opened through this server.
 #[derive(Debug, Default)]
 pub(crate) struct SessionShares {
     opened: RefCell<HashMap<Opener, Opened>>,
@@ -88,7 +88,8 @@ impl SessionShares {
         Ok(())
     }
 
-    /// Who can open few more sessions: the name, how many it has opened, and the limit.
+    /// The address or user that is close to its limit, if any: its name, its number of sessions, and the
+    /// limit.
     pub(crate) fn crowd(&self, now: Instant) -> Option<(String, u64, u64)> {
         let crowd = self.crowd.borrow();
         let opener = crowd.as_ref()?;

@@ -1,7 +1,8 @@
 //! `AUTH` and `ACL`: logins, users and permissions.
 //!
-//! Hashing a password takes so long that another thread does it. So these functions first return [`Wait::Hash`], and run
-//! again when the hash is known. If the users have changed in the meantime, that can happen several times.
+//! Hashing a password takes so long that another thread does it. These functions therefore first return
+//! [`Wait::Hash`], and run again when the hash is known. If the users have changed in the meantime, a command
+//! can wait several times.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,7 +55,8 @@ impl Call<'_> {
         }
     }
 
-    /// Must be called before a login is refused. Fails in another way if this server may not know the user yet.
+    /// Must be called before a login is refused. Returns another error if this server may not know the user
+    /// yet.
     fn check_login(&self) -> Result<(), CommandError> {
         self.check_users()?;
         match &self.known.has_latest_users {
@@ -115,7 +117,8 @@ pub(super) fn log_in(call: &Call<'_>, name: &[u8], password: &[u8]) -> Result<Id
     {
         return Ok(Identity::new(name.into(), password_id(hash), true));
     }
-    // Counted before anything is waited for. Otherwise, thousands of clients could try a password each at the same moment.
+    // The failure is counted before any wait. Otherwise, thousands of clients could each try a password at
+    // the same time.
     let count_failure = || {
         if !call.known.has_failed.replace(true) {
             passwords.note_failure(&guesser);
@@ -139,7 +142,8 @@ pub(super) fn log_in(call: &Call<'_>, name: &[u8], password: &[u8]) -> Result<Id
 
 // --- changes ---
 
-/// Creates the user of `--admin-password-file`, unless users were changed before. All servers may do this: the first one counts.
+/// Creates the user of `--admin-password-file`, unless users were changed before. All servers may try this,
+/// and the first attempt in the log wins.
 pub(crate) async fn create_admin(server: Rc<Server>, secret: [u8; 32]) {
     let Ok(salt) = first_salt(&server, ADMIN.as_bytes()) else { return };
     let Ok(hash) = server.users.passwords.hash(HashJob { secret, salt }, None).await else { return };
@@ -193,7 +197,8 @@ pub(super) fn checked_rules(
     let users = call.server.users.current();
     let user = users.get(name);
     let mut hashed: Vec<Bytes> = Vec::new();
-    // The rules have their effect when the log is applied. This finds mistakes earlier, and names the rule.
+    // The rules take effect when the log is applied. This check finds mistakes earlier, and names the wrong
+    // rule.
     let check = |hashed: &[Bytes]| {
         let wrong = |(at, error): (usize, RuleError)| {
             wrong_rule(rules.get(at).map_or(&[][..], Vec::as_slice), &error)
@@ -255,7 +260,8 @@ fn hash_rule(
         // With one salt for all passwords of a user, a login needs one hash, and the same password is not added twice. If
         // this function runs again, it must choose the same salt.
         let asked = || call.known.hashes.iter().map(|(job, _)| Arc::clone(&job.salt)).next();
-        // After a reset, the old passwords are gone, and each group may have had another salt for them.
+        // A reset removes the old passwords. Their salt is not reused, because it may differ between the
+        // groups.
         let resets = |rule: &Bytes| is_word(rule, "reset") || is_word(rule, "resetpass");
         let replaced = user.filter(|_| earlier.iter().any(resets)).map_or(0, |user| user.passwords().len());
         let like = match known.nth(replaced).or_else(asked) {
@@ -466,7 +472,7 @@ pub(super) fn genpass(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// As hexadecimal digits.
+/// A random password with this number of bits, as hexadecimal digits.
 pub fn random_password(bits: usize) -> Result<String, getrandom::Error> {
     let digits = bits.div_ceil(4);
     let mut bytes = vec![0; digits.div_ceil(2)];

@@ -1,14 +1,13 @@
-//! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/guides/backup.md` shows the commands for that. Archives also use
+//! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/guides/backup.md` shows these
+//! commands. The archiver also uses:
 //!
-//! ```text
-//! BACKUP LOG <index> <term> <count> <stored>
-//!     → [log, index, term, cluster, time, digest, entries]: up to 1 MiB of the log after this position, as an archive keeps it
-//!     → [gone, index, term, cluster]: the server has these entries no more; begin at this position, and take a backup
+//! ```text BACKUP LOG <index> <term> <count> <stored> → [log, index, term, cluster, time, digest, entries]: up to 1 MiB of the log after this position, as an archive keeps it → [gone, index, term, cluster]: the server has these entries no more; begin at this position, and take a backup
 //! ```
 //!
-//! The id is valid on this server, on any connection, until `END`, until 2 minutes pass without a request for it, or until the server
-//! stops. After that the answer is `ERR no such backup`. A client can read a piece again, and up to four pieces at once. `TRYAGAIN` means
-//! that four backups are already open, or that the file is not ready yet.
+//! The id of a backup is valid on this server, on any connection, until `END`, until 2 minutes pass without a
+//! request for it, or until the server stops. After that the answer is `ERR no such backup`. A client can
+//! read a piece again, and up to four pieces at once. `TRYAGAIN` means that four backups are already open, or
+//! that the file is not ready yet.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Position, Term};
@@ -56,7 +55,8 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     ask(BackupCall::Log { after, count, stored_ms: number(5)? })
 }
 
-/// `BACKUP FORGET`: the archive was ended on purpose, so its age is no problem. Answers 1 if the cluster expected an archive.
+/// `BACKUP FORGET`: the operator has ended the archive on purpose, so its age is no longer reported as a
+/// problem. Answers 1 if the cluster expected an archive.
 pub(super) fn forget(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::ask(Operation::Write(LoggedWrite::ForgetArchive)))
 }

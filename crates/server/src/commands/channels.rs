@@ -7,7 +7,8 @@ use quorate_resp::Protocol;
 use super::{Call, CommandError, Outcome};
 use crate::config::PortKind;
 
-/// Fails if the client is a subscriber that cannot tell messages from answers.
+/// Refuses most commands of a RESP2 subscriber, because such a client cannot distinguish messages from
+/// answers.
 pub(super) fn check(call: &Call<'_>, spec: &Spec) -> Result<(), CommandError> {
     if call.server.clients.states().channels().count(call.client.id) == 0
         || spec.has(Flags::FOR_SUBSCRIBERS)
@@ -29,7 +30,8 @@ pub(super) fn unsubscribe(kind: Kind) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(ClientRequest::Unsubscribe(kind)))
 }
 
-/// Clients of Redis Cluster ask every server, and add up the answers.
+/// On the cluster port, only this server's subscribers count: clients of Redis Cluster ask every server, and
+/// add up the answers.
 fn counted(call: &Call<'_>) -> Counted {
     match call.client.port {
         PortKind::Cluster => Counted::ThisServer,

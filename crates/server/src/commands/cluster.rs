@@ -1,5 +1,6 @@
-//! The commands that exist only on the port of `--cluster-listen`. There, this server answers like a member of a Redis Cluster: one
-//! master has all slots, and the other servers are its replicas. Every server serves every command, so none sends clients away.
+//! The commands that exist only on the port of `--cluster-listen`. On that port, this server answers like a
+//! member of a Redis Cluster: one master has all slots, and the other servers are its replicas. Every server
+//! serves every command, so no server redirects clients.
 
 use bytes::Bytes;
 use quorate_basis::address::Address;
@@ -16,8 +17,8 @@ use super::{Call, CommandError, Handler, Outcome, integer, is_word, sentinel::ru
 use crate::config::PortKind;
 use crate::server::Server;
 
-/// `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT` look at all keys, because they are not stored by slot. That takes about 0.2 µs for each, and nothing else runs
-/// meanwhile.
+/// The most keys for `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT`. These commands scan all keys,
+/// because keys are not stored by slot. That takes about 0.2 µs per key, and nothing else runs meanwhile.
 const COUNTED_MAX: u64 = 500_000;
 
 const fn row(name: &'static str, arity: i32, run: Handler) -> (Spec, Handler) {
@@ -54,19 +55,20 @@ fn accept(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.ok()
 }
 
-/// Finds a command. Those on keys are the same as everywhere.
+/// Finds a command of the cluster port: a command of the plain port, or one of [`ROWS`].
 pub(super) fn find(arguments: &[Bytes]) -> Result<Found, CommandError> {
     super::find(arguments).or_else(|error| own(arguments).unwrap_or(Err(error)))
 }
 
-/// The nodes of a proxy pass the commands about the keys of a slot on to the plain port of their group.
+/// Finds the commands about the keys of a slot on the plain port. In a sharded cluster, the proxy forwards
+/// them to the plain port of the slot's group.
 pub(super) fn find_for_proxy(call: &Call<'_>) -> Option<Result<Found, CommandError>> {
     let subcommand = call.arguments.get(1).filter(|_| !call.server.config.placement().is_alone())?;
     let is_about_keys = is_word(subcommand, "countkeysinslot") || is_word(subcommand, "getkeysinslot");
     own(call.arguments).filter(|_| is_about_keys)
 }
 
-/// Finds a command that exists only here.
+/// Finds a command that exists only on the cluster port.
 fn own(arguments: &[Bytes]) -> Option<Result<Found, CommandError>> {
     let word = |at: usize| String::from_utf8_lossy(arguments.get(at).map_or(b"", |word| word)).to_lowercase();
     let name = match word(0) {
@@ -80,8 +82,8 @@ fn own(arguments: &[Bytes]) -> Option<Result<Found, CommandError>> {
     })
 }
 
-/// The master first, then the others that live and have such a port. If this server does not know the port of the master yet, it
-/// names itself: it serves every command, too.
+/// The master first, then the other live servers that have a cluster port. If this server does not know the
+/// master's port yet, it names itself as the master, because it also serves every command.
 fn all_nodes(server: &Server) -> Result<Vec<(NodeId, Address)>, CommandError> {
     let down = || {
         CommandError::Text(
@@ -98,7 +100,7 @@ fn all_nodes(server: &Server) -> Result<Vec<(NodeId, Address)>, CommandError> {
     Ok(nodes)
 }
 
-/// The only shard.
+/// The map of the cluster, which has one shard.
 pub(super) fn map(server: &Server) -> Result<ClusterMap, CommandError> {
     let (status, nodes) = (server.replica.status(), all_nodes(server)?);
     let node = |(id, Address { host, port })| ClusterNode { id: run_id(server, id), host, port };
@@ -116,7 +118,7 @@ fn slots(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `CLUSTER KEY_TABLES`.
+/// `CLUSTER SHARDS`.
 fn shards(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     map(call.server)?.shards(&mut call.reply());
     Ok(Outcome::Answered)

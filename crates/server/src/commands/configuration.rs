@@ -72,7 +72,8 @@ fn settings(call: &Call<'_>) -> Vec<(String, String)> {
     .collect()
 }
 
-/// How Redis stores small values and frees memory, with its defaults. They have no effect here, but tools and test suites set them.
+/// The settings of Redis for encoding small values and freeing memory, with their defaults. They have no
+/// effect here, but tools and test suites set them.
 const ENCODINGS: [(&str, &str); 27] = [
     ("activedefrag", "no"),
     ("activerehashing", "yes"),
@@ -157,7 +158,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
                 }
                 Change::Encoding(name, value.into_owned())
             }
-            // It stays as it is.
+            // An immutable setting may be set to its current value.
             name if known(name).is_some_and(|present| present.eq_ignore_ascii_case(&value)) => continue,
             name if known(name).is_some() => return Err(failed("can't set immutable config")),
             _ => {

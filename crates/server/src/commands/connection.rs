@@ -13,8 +13,8 @@ use super::{Call, CommandError, Outcome, acl, cluster, integer, is_word};
 use crate::config::PortKind;
 use crate::server::{REDIS_VERSION, SERVER_NAME, Server};
 
-/// Bytes of a name that a client gives itself, or its library: each is kept for as long as the client is
-/// there.
+/// The most bytes of the name that a client gives to itself or to its library. Names stay in memory as long
+/// as the client is connected.
 const NAME_BYTES_MAX: usize = 256;
 
 pub(super) fn ping(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -223,7 +223,7 @@ pub(super) fn client_list(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
 enum ClientKind {
     Normal,
     Subscriber,
-    /// Other servers use another port.
+    /// Matches no client, because servers connect to another port.
     Server,
 }
 

@@ -1,4 +1,4 @@
-//! `LATENCY`, `MEMORY`, `MODULE LIST` and `LOLWUT`: what tools for Redis ask about a server.
+//! `LATENCY`, `MEMORY`, `MODULE LIST` and `LOLWUT`: the diagnostic commands that Redis tools send.
 
 use quorate_replica::cluster::members::quorum;
 
@@ -16,7 +16,8 @@ fn slow_commands(call: &Call<'_>) -> Vec<SlowCommand> {
     call.server.figures.slow_commands.latest(usize::MAX)
 }
 
-/// `LATENCY LATEST`: for each event its name, and when and how long it was last, and at most.
+/// `LATENCY LATEST`: for each event, its name, the time and duration of its latest occurrence, and its
+/// longest duration.
 pub(super) fn latest(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let slow = slow_commands(call);
     let longest_us = slow.iter().map(|command| command.took_us).max().unwrap_or(0);
@@ -32,7 +33,7 @@ pub(super) fn latest(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `LATENCY HISTORY event`: when and how long, the oldest first.
+/// `LATENCY HISTORY event`: the time and duration of each occurrence, the oldest first.
 pub(super) fn history(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let slow = if is_word(call.argument(2), EVENT) { slow_commands(call) } else { Vec::new() };
     let mut reply = call.reply();
@@ -57,7 +58,8 @@ pub(super) fn reset(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `LATENCY HISTOGRAM [command …]`: for each command how often it has run, and how often it took at most each of some times.
+/// `LATENCY HISTOGRAM [command …]`: for each command, the number of calls and a cumulative histogram of their
+/// durations.
 pub(super) fn histogram(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let wanted = &call.arguments[2..];
     let mut all = call.server.figures.latencies.latest();
@@ -112,14 +114,15 @@ pub(super) fn memory_stats(call: &mut Call<'_>) -> Result<Outcome, CommandError>
     Ok(Outcome::Answered)
 }
 
-/// The names of Redis; numbers, or parts of something.
+/// The fields of `MEMORY STATS`, with the names of Redis. `Ok` is an integer, and `Err` is a ratio or a
+/// percentage.
 fn memory_facts(server: &Server) -> Vec<(&'static str, Result<u64, f64>)> {
     let status = server.replica.status();
     let (used, data, keys) = (server.used_bytes(&status), status.memory.data_bytes, status.keys);
     let peak = server.figures.counters.peak_bytes.get();
     let resident = resident_bytes();
     let clients = server.clients.connections.memory_bytes(&server.clients.states()) as u64;
-    // As in `INFO`: the program itself needs memory, too.
+    // As in `INFO`, include the memory that the process needs without data.
     let expected = used + status.log_memory_bytes + server.process.resident_at_start;
     let percent = |one: u64, of: u64| Err(one as f64 * 100.0 / of.max(1) as f64);
     vec![
@@ -151,7 +154,7 @@ pub(super) fn modules(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `LOLWUT [VERSION version]`: the servers that agree on everything.
+/// `LOLWUT [VERSION version]`: draws the servers, and marks a majority.
 pub(super) fn lolwut(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let members = call.server.replica.status().members.len().max(1);
     let majority = quorum(members);

@@ -1,6 +1,6 @@
 //! Commands that do not answer exactly as in Redis.
 
-/// Commands, and what is different.
+/// Each row has the names of commands, and how they differ from Redis.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("`INCRBYFLOAT`", "exact decimals, where Redis shows the errors of binary ones"),
     ("`EXEC`", "can also fail if a watched key was missing and other keys were deleted"),

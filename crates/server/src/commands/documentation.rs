@@ -113,7 +113,7 @@ fn document_all(reply: &mut Encoder<'_>, found: &[&Spec]) {
     }
 }
 
-/// `CLIENT HELP` and the same for all other containers.
+/// `HELP` of any container, such as `CLIENT HELP`.
 pub(super) fn help(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let container = String::from_utf8_lossy(call.argument(0)).to_lowercase();
     let mut lines = vec![format!("{} <subcommand> [<arg> ...]. Subcommands are:", container.to_uppercase())];
@@ -188,13 +188,13 @@ fn keys(arguments: &[Bytes]) -> Result<Vec<(Bytes, KeyFlags)>, CommandError> {
         keys.map(|(at, (key, access))| (Bytes::copy_from_slice(key), flags(at, access))).collect();
     match has_all_keys(spec, arguments) && !keys.is_empty() {
         true => Ok(keys),
-        // They can have none.
+        // A script may have no keys.
         false if spec.runs_script() => Ok(Vec::new()),
         false => Err(CommandError::err("Invalid arguments specified for command")),
     }
 }
 
-/// Whether there are as many keys as the command says.
+/// Whether the command has as many keys as its `numkeys` argument announces.
 fn has_all_keys(spec: &Spec, arguments: &[Bytes]) -> bool {
     let Keys { counted_by, step, .. } = spec.keys;
     let count = || usize::try_from(parse_integer(&arguments[counted_by])?).ok()?.checked_mul(step.max(1));

@@ -37,12 +37,13 @@ pub(crate) enum CommandError {
     NotAnInteger,
     /// An error of the replica that is known without asking it.
     Reply(ReplyError),
-    /// The password of the connection was removed, or its user. The connection must end.
+    /// The password or the user of this connection was removed. The connection must end.
     LoginLost,
-    /// The password could not be checked yet, for this reason. The connection must end, because many clients log in only once. A Redis Sentinel
-    /// would keep it, and take this server for dead.
+    /// The password could not be checked yet, for this reason. The connection must end, because many clients
+    /// log in only once. For example, a Redis Sentinel would keep the connection, and consider this server
+    /// dead.
     LoginTooEarly(Box<Self>),
-    /// No error yet: the command has changed nothing, and must run again when this is known.
+    /// No error yet: the command has changed nothing, and must run again when this result is known.
     Wait(Wait),
     /// Any other error, beginning with its class.
     Text(String),
@@ -54,11 +55,11 @@ pub(crate) enum Wait {
     /// The hash of a password. Another thread computes it.
     Hash {
         job: HashJob,
-        /// If this is a login.
+        /// Set if the password belongs to a login.
         guesser: Option<Guesser>,
     },
-    /// All changes to users that were acknowledged by now. Without them, this server might refuse what was just allowed on
-    /// another one.
+    /// All changes to users that have been acknowledged. Without them, this server might refuse a command
+    /// that was just allowed through another server.
     Users,
 }
 
@@ -71,7 +72,7 @@ impl CommandError {
         Self::Text(format!("ERR {text}"))
     }
 
-    /// The data folder is still being read.
+    /// The error while the data directory is being loaded.
     pub(super) fn loading(percent: u64) -> Self {
         Self::Reply(ReplyError::Loading(format!("this server reads its data folder, {percent} %")))
     }

@@ -1,4 +1,4 @@
-//! Whether a client may run a command.
+//! Checks whether a client may run a command.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -17,13 +17,13 @@ use crate::server::Server;
 use crate::users::denials::{Denial, Reason};
 
 impl Call<'_> {
-    /// Writes to the log who does this.
+    /// Logs an action together with the client and the user that perform it.
     pub(super) fn audit(&self, what: impl std::fmt::Display) {
         let user = self.client.identity.name().escape_ascii();
         info!(name: "audit", "client {} as user {user}: {what}", self.client.address);
     }
 
-    /// This user may not do this.
+    /// Records a denial for `ACL LOG`.
     pub(super) fn note_denial(&self, reason: Reason, object: Vec<u8>, user: &[u8]) {
         let client = self.client.describe(Instant::now(), 0, &self.server.clients.states());
         let denial = Denial::new((reason, object), user, (self.client.address, client), self.is_collecting());
@@ -37,8 +37,8 @@ pub(crate) fn is_known(server: &Server, client: &mut Client) -> bool {
     client.identity.is_valid(&server.users.current()) && (needs_no_password || client.identity.has_password())
 }
 
-/// Fails if the client may not run this command. The command in `ONCE` is checked by the replica: if it has run before, the
-/// client must get the reply.
+/// Fails if the client may not run this command. The command in `ONCE` is checked by the replica: if that
+/// command has run before, the client must get the reply.
 pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandError> {
     if spec.has(Flags::NO_LOGIN) {
         return Ok(());
@@ -72,7 +72,8 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         ));
         return Err(CommandError::Text(NO_PASSWORDS.to_owned()));
     }
-    // It shows or changes what strangers must not see. `MEMBERS` is answered by the leader, which knows the users.
+    // A private command shows or changes something that strangers must not see. `MEMBERS` is exempt, because
+    // the leader answers it, and the leader knows the users.
     let is_private = spec.has(Flags::ADMIN) && !spec.has(Flags::BY_LEADER);
     if is_private && !is_owner && !call.server.replica.knows_users() {
         return Err(match call.server.replica.loading() {
@@ -107,19 +108,22 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     }))
 }
 
-/// Fails until the first user exists, if `--admin-password-file` creates it. Otherwise, everyone could create another one.
+/// With `--admin-password-file`, fails until the first user exists. Otherwise, any client could create a user
+/// first.
 pub(crate) fn check_admin(server: &Server) -> Result<(), CommandError> {
     let is_missing = server.config.admin_password_file.is_some() && server.users.current().changes() == 0;
     if is_missing { Err(not_yet(server, NO_ADMIN_YET)) } else { Ok(()) }
 }
 
-/// The error of a server that does not have the users yet. Outside a cluster, waiting does not help, so the client is told the cause.
+/// The error of a server that does not know the users yet. If the server is not a member of a cluster,
+/// waiting does not help, so the error includes the cause.
 fn not_yet(server: &Server, error: &str) -> CommandError {
     let why = server.replica.get().as_ref().and_then(Replica::why_not_member);
     CommandError::Text(why.map_or_else(|| error.to_owned(), |why| format!("{error}. The cause: {why}")))
 }
 
-/// Disconnects clients that may not hear what they hear. Called when the users have changed, or this client has subscribed.
+/// Disconnects subscribers, monitors and tracking clients that lack the permission for their messages. Called
+/// when the users have changed, or when the client `only` has subscribed.
 pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
     let (clients, users) = (server.clients.states(), server.users.current());
     let one = only.and_then(|id| Some((id, clients.channels().of_client(id)?)));
@@ -148,7 +152,7 @@ pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
     }
     let monitors = clients.monitors().iter().map(|id| (*id, "monitor"));
     let trackers = clients.tracking().clients().map(|(id, tracker)| {
-        // With prefixes, it hears the names of all keys.
+        // With prefixes, the client learns the names of all keys, as with `SCAN`.
         (id, if tracker.mode == Mode::Prefixes { "scan" } else { "client|tracking" })
     });
     for (id, name) in monitors.chain(trackers) {
@@ -161,7 +165,8 @@ pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
     }
 }
 
-/// Whether the client may run another command, or one that has waited in a transaction.
+/// Whether the client may run this command, which is not the current command: for example, a command that was
+/// queued in a transaction.
 pub(super) fn still_allows(call: &mut Call<'_>, spec: &Spec, arguments: &[Bytes]) -> bool {
     let users = call.server.users.current();
     let user = call.client.identity.user(&users);
@@ -185,9 +190,9 @@ const USERS_UNKNOWN: &str = "TRYAGAIN this server does not know the current perm
 /// Why a user may not run a command.
 pub(super) enum Denied {
     Command,
-    /// This key.
+    /// The user may not access this key.
     Key(Vec<u8>),
-    /// This channel.
+    /// The user may not access this channel.
     Channel(Vec<u8>),
 }
 

@@ -1,4 +1,4 @@
-//! `IMPORT`: with it, `quorate import` keeps databases for itself while it copies a running server.
+//! `IMPORT`: the commands with which `quorate import` reserves databases while it copies a running server.
 
 use bytes::Bytes;
 use quorate_cutover::Phase;
@@ -10,10 +10,10 @@ use quorate_replica::machine::users::DEFAULT_USER;
 
 use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table};
 
-/// The next phase of a move that ends.
+/// The word that stands in place of the next phase when a migration ends.
 const END: &str = "end";
 
-/// `IMPORT JOIN <number> <databases>`: the databases are a number, with one bit for each.
+/// `IMPORT JOIN <number> <databases>`: `databases` is a bit mask, with one bit for each database.
 pub(super) fn join(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let number = u64::try_from(integer(call.argument(2))?).map_err(|_| CommandError::NotAnInteger)?;
     let databases = u16::try_from(integer(call.argument(3))?).map_err(|_| CommandError::NotAnInteger)?;
@@ -123,7 +123,7 @@ fn phase(word: &Bytes) -> Result<Phase, CommandError> {
     std::str::from_utf8(word).ok().and_then(Phase::named).ok_or(CommandError::Syntax)
 }
 
-/// The session of this connection, which writes for the import from then on.
+/// The session of this connection. From then on, this session writes for the import.
 fn session(call: &Call<'_>) -> Result<SessionId, CommandError> {
     let session = call.server.clients.states().get(call.client.id).and_then(State::session);
     session.ok_or_else(|| CommandError::err("this works only in a session, after SESSION USE"))
@@ -133,7 +133,7 @@ fn number(word: &Bytes) -> Result<u64, CommandError> {
     std::str::from_utf8(word).ok().and_then(|word| word.parse().ok()).ok_or(CommandError::NotAnInteger)
 }
 
-/// One bit for each.
+/// Parses a bit mask of databases.
 fn databases(word: &Bytes) -> Result<u16, CommandError> {
     number(word)?.try_into().map_err(|_| CommandError::NotAnInteger)
 }

@@ -40,7 +40,7 @@ const SECTIONS: [(&str, Section); 13] = [
     ("Quorate", quorate),
 ];
 
-/// The section as this client needs it.
+/// The variant of a section for this client, which depends on the client's port.
 fn for_client(name: &str, section: Section, server: &Server, client: &Client) -> Section {
     match (client.port, name) {
         (PortKind::Plain, "Replication") => watcher::replication(server, client).unwrap_or(section),
@@ -136,7 +136,8 @@ fn memory(server: &Server, status: &Status, text: &mut String) {
     line(text, "maxmemory", status.memory_bytes_max);
     line(text, "maxmemory_human", Bytes(status.memory_bytes_max));
     line(text, "maxmemory_policy", server.settings.policy.get());
-    // The program itself needs memory, too. Otherwise, the ratio of an empty server would be huge.
+    // Include the memory that the process needs without data. Otherwise, the ratio of an empty server would
+    // be huge.
     let expected = used + status.log_memory_bytes + server.process.resident_at_start;
     line(text, "mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / expected.max(1) as f64));
     line(text, "mem_clients_normal", client_bytes);
@@ -240,10 +241,10 @@ fn cpu(_: &Server, _: &Status, text: &mut String) {
     line(text, "used_cpu_user_main_thread", format_args!("{user:.6}"));
 }
 
-/// User and system time, from the 14th and 15th field; 0 on other systems than Linux.
+/// User and system time, from fields 14 and 15 of a `stat` file in `/proc`; 0 on systems other than Linux.
 fn processor_seconds(path: &str) -> [f64; 2] {
     let stat = std::fs::read_to_string(path).unwrap_or_default();
-    // The name of the program, in brackets, may contain spaces.
+    // The name of the process, in parentheses, may contain spaces.
     let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
     std::array::from_fn(|_| {
         let ticks: f64 = fields.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(0.0);

@@ -1,5 +1,5 @@
-//! The places of the keys of a command, and what happens to them, in the form of `COMMAND INFO`. Cluster clients and proxies
-//! read it.
+//! The key specifications in `COMMAND INFO`: which arguments of a command are keys, and what the command does
+//! with them. Cluster clients and proxies read them.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -7,7 +7,8 @@ use std::sync::LazyLock;
 use quorate_keyspace::{Access, Keys, Spec};
 use quorate_resp::Encoder;
 
-/// The flags of keys in Redis, if they say more than [`flags_of`]: those of the first key, then those of the others if they differ.
+/// The key flags of Redis, for the commands for which [`flags_of`] is not precise enough. Each row has the
+/// flags of the first key, then those of the other keys if they differ, and the names of the commands.
 const REDIS_FLAGS: &[(&str, &str)] = &[
     ("OW insert", "msetnx setnx"),
     ("OW update", "mset msetex psetex restore setex"),
@@ -41,7 +42,7 @@ const REDIS_FLAGS: &[(&str, &str)] = &[
     ("RW access update", "hgetex"),
 ];
 
-/// The same by command.
+/// [`REDIS_FLAGS`] by the name of the command.
 static BY_COMMAND: LazyLock<HashMap<&str, Vec<KeyFlags>>> = LazyLock::new(|| {
     let parsed = |flags: &'static str| flags.split(", ").map(|flags| flags.split(' ').collect()).collect();
     let rows = REDIS_FLAGS.iter();
@@ -51,10 +52,10 @@ static BY_COMMAND: LazyLock<HashMap<&str, Vec<KeyFlags>>> = LazyLock::new(|| {
 /// What a command does with a key, in the words of Redis.
 pub(super) type KeyFlags = Vec<&'static str>;
 
-/// In Redis, it depends on the arguments what a command does.
+/// The flag of Redis for a command whose access to a key depends on its arguments.
 const VARIABLE: &str = "variable_flags";
 
-/// The flags of a key with these arguments. `is_first`: it is the first one of the command.
+/// The flags of a key in one call of a command. `is_first`: the key is the first key of the command.
 pub(super) fn flags(spec: &Spec, is_first: bool, access: Access) -> KeyFlags {
     let known = known(spec, is_first);
     match known.filter(|flags| !flags.contains(&VARIABLE)) {
@@ -72,18 +73,19 @@ fn known(spec: &Spec, is_first: bool) -> Option<&'static KeyFlags> {
 
 /// Some keys of a command, with the same flags.
 struct KeySpecification {
-    /// The argument where they begin, or their number, or the first one that can be the word `STREAMS`.
+    /// The index of the first key, of the argument that counts the keys, or of the first argument that can be
+    /// the word `STREAMS`.
     begin: usize,
     places: Places,
     flags: KeyFlags,
 }
 
 enum Places {
-    /// The last key, counted from the first or from the end, and the distance between them.
+    /// The position of the last key, counted from the first key or from the end, and the step between keys.
     Range(isize, usize),
-    /// The first argument is their number, and this the distance between them.
+    /// The first argument is the number of keys. The field is the step between keys.
     Counted(usize),
-    /// They are the first half of what follows the word `STREAMS`.
+    /// The keys are the first half of the arguments after the word `STREAMS`.
     AfterStreams,
 }
 

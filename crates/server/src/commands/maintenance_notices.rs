@@ -1,4 +1,5 @@
-//! `CLIENT MAINT_NOTIFICATIONS`: clients that ask for it hear before this server stops, and go to another one in time.
+//! `CLIENT MAINT_NOTIFICATIONS`: clients that ask for it are notified before this server stops, and go to
+//! another server in time.
 
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use crate::clients::client::{Client, Notice};
 use crate::config::{PortKind, ServeConfig};
 use crate::server::Server;
 
-/// redis-py returns to this server after the announced time, so it has to run again by then. Not longer, because a program with redis-py
-/// cannot end before that.
+/// The time for a restart that is added to the announced time. redis-py returns to this server after the
+/// announced time, so the server must run again by then. The time is no longer than this, because a program
+/// that uses redis-py cannot exit before it has passed.
 const RESTART: Duration = Duration::from_secs(30);
 
 const ENDPOINTS: [(&str, Notice); 5] = [
@@ -25,8 +27,9 @@ const ENDPOINTS: [(&str, Notice); 5] = [
     ("none", Notice::Time),
 ];
 
-/// `CLIENT MAINT_NOTIFICATIONS ON | OFF [moving-endpoint-type TYPE]`. New libraries send it on every connection, and go on without it after an
-/// error. So an error is better than a promise that this server cannot keep.
+/// `CLIENT MAINT_NOTIFICATIONS ON | OFF [moving-endpoint-type TYPE]`. Recent Redis clients send this command
+/// on every connection, and continue without notifications after an error. So an error is better than a
+/// promise that this server cannot keep.
 pub(super) fn client_maint_notifications(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mode = call.argument(2);
     let notice = match &call.arguments[3..] {
@@ -48,7 +51,7 @@ pub(super) fn client_maint_notifications(call: &mut Call<'_>) -> Result<Outcome,
     call.ok()
 }
 
-/// Why this client would not hear of a stop.
+/// The reason why this client would get no notice before a stop, if there is one.
 fn refusal(call: &Call<'_>, notice: Notice) -> Option<&'static str> {
     let ServeConfig { announce_stops, stop_delay, .. } = &*call.server.config;
     if call.client.port != PortKind::Plain {
@@ -64,8 +67,9 @@ fn refusal(call: &Call<'_>, notice: Notice) -> Option<&'static str> {
     }
 }
 
-/// Where clients can go. redis-py looks only at the host, and node-redis does not understand IPv6 addresses: neither would come back from
-/// a wrong place.
+/// The servers to which clients can be sent: those with the same port and no IPv6 address. redis-py looks
+/// only at the host, and node-redis does not understand IPv6 addresses. Neither client would recover from a
+/// wrong address.
 fn destinations(server: &Server) -> Vec<Address> {
     let own = server.config.client_address();
     let others = server.topology.others();
@@ -73,7 +77,7 @@ fn destinations(server: &Server) -> Vec<Address> {
     addresses.filter(|other| other.port == own.port && !other.host.contains(':')).collect()
 }
 
-/// The messages that tell the clients that have asked for it that this server stops after this delay.
+/// The messages that announce a stop after this delay, for the clients that have asked for them.
 pub(crate) fn stop_messages(server: &Server, delay: Duration) -> Vec<(ConnectionId, Message)> {
     if delay.is_zero() {
         return Vec::new();
@@ -84,7 +88,7 @@ pub(crate) fn stop_messages(server: &Server, delay: Duration) -> Vec<(Connection
     let message = |client: &Client| {
         let (after, to) = match client.notice? {
             Notice::Time => (delay, None),
-            // Not all to the same server.
+            // Spread the clients over the other servers.
             Notice::Address => {
                 let to = destinations.get(client.id.0 as usize % destinations.len().max(1))?;
                 (delay + RESTART, Some(to.to_string()))
@@ -100,7 +104,7 @@ pub(crate) fn stop_messages(server: &Server, delay: Duration) -> Vec<(Connection
         Some((client.id, message))
     };
     let mut messages = server.clients.connections.collect(message);
-    // With the older protocol, it would look like an answer.
+    // With RESP2, the message would look like an answer.
     let states = server.clients.states();
     messages.retain(|(id, _)| states.get(*id).is_some_and(|client| client.protocol == Protocol::Resp3));
     messages

@@ -75,7 +75,7 @@ pub(super) fn finish_upgrade(call: &mut Call<'_>) -> Result<Outcome, CommandErro
     ask(call, MembersAsk::FinishUpgrade { level: None })
 }
 
-/// `MEMBERS SKIP-WRITE <index> <write>`. Every server that has stopped before this write can execute it.
+/// `MEMBERS SKIP-WRITE <index> <write>`. Any server that has quarantined this write accepts the command.
 pub(super) fn skip_write(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let number = |at| integer(call.argument(at)).ok().and_then(|number| u64::try_from(number).ok());
     let ordinal = number(3).and_then(|number| u32::try_from(number).ok());
@@ -115,7 +115,7 @@ fn id(call: &Call<'_>, at: usize) -> Result<NodeId, CommandError> {
     id.ok_or_else(|| CommandError::err("a node id is a number from 1 on"))
 }
 
-/// Equal addresses become equal texts.
+/// Parses an address and normalizes its text, so that equal addresses compare equal.
 fn address(call: &Call<'_>, at: usize) -> Result<Box<str>, CommandError> {
     let text = String::from_utf8_lossy(call.argument(at));
     let address: Address =

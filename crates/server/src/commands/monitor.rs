@@ -16,7 +16,7 @@ pub(super) fn monitor(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.ok()
 }
 
-/// Shows this command to the clients that have asked for all commands.
+/// Shows this command to the clients that have sent `MONITOR`.
 pub(super) fn show(call: &Call<'_>, spec: &Spec) {
     let clients = call.server.clients.states();
     if clients.monitors().is_empty() || spec.has(SECRET) {

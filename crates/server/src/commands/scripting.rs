@@ -1,11 +1,13 @@
-//! The commands about scripts that need no keys and no log. The others are in `quorate-keyspace`.
+//! The scripting commands that need no keys and no log. The other scripting commands are in
+//! `quorate-keyspace`.
 
 use quorate_keyspace::Spec;
 use quorate_keyspace::scripts::{DEBUGGER_REFUSED, SCRIPT_FOR_DEBUGGER};
 
 use super::{Call, CommandError, Outcome, is_word};
 
-/// A script is one command, so none can be interrupted. Its budget ends it.
+/// A script runs as one command, so it cannot be interrupted. A script that runs too long exceeds its budget
+/// and ends.
 pub(super) fn kill(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Err(CommandError::Text("NOTBUSY No scripts in execution right now.".to_owned()))
 }

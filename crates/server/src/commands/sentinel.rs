@@ -1,6 +1,8 @@
-//! The commands on the port of `--sentinel-listen`, which answers like a Redis Sentinel. It names the master that [`Topology`] has
-//! chosen. The other servers are replicas, and clients find them on the same port: there, all commands work, and `ROLE` says `slave`, where the
-//! port for clients says `master`.
+//! The commands on the port of `--sentinel-listen`, which answers like a Redis Sentinel.
+//!
+//! The port names the master that [`Topology`] has chosen. The other servers are replicas, and clients reach
+//! a replica on this port too. All commands work on this port, but `ROLE` says `slave`. On the plain port for
+//! clients, `ROLE` says `master`.
 //!
 //! [`Topology`]: crate::topology::Topology
 
@@ -33,7 +35,7 @@ const fn row(name: &'static str, arity: i32, run: Handler) -> (Spec, Handler) {
     (port_spec("sentinel", name, arity), run)
 }
 
-/// Everything that exists only here. All commands about the connection exist here, too.
+/// The commands that exist only on the Sentinel port, or that behave differently on it.
 static ROWS: [(Spec, Handler); 16] = [
     row("info", -1, info),
     row("ping", -1, ping),
@@ -53,7 +55,8 @@ static ROWS: [(Spec, Handler); 16] = [
     row("sentinel|slaves", 3, replicas),
 ];
 
-/// Whether the command is meant for a Sentinel. A replica has it, too.
+/// Whether the command is meant for a Sentinel. Some commands, such as `SUBSCRIBE` and `PING`, could also be
+/// meant for the replica on this port.
 fn is_for_sentinel(client: &Client, name: &str, arguments: &[Bytes]) -> bool {
     let is_event = |name: &Bytes| name.starts_with(b"+") || name.starts_with(b"-");
     match name {
@@ -117,7 +120,8 @@ fn is_name(call: &Call<'_>) -> bool {
     is_known
 }
 
-/// Where clients find this server as the master. With several groups, that is the proxy on its machine.
+/// The address at which clients find this server as the master. In a sharded cluster, that is the proxy on
+/// the server's machine.
 fn master_address(server: &Server, id: NodeId) -> Option<Address> {
     let Address { host, port } = server.topology.address(id, PortKind::Plain)?;
     let step = if server.config.placement().is_alone() { 0 } else { GROUP_PORT_STEP };
@@ -218,11 +222,12 @@ fn no_majority() -> CommandError {
     CommandError::Text("TRYAGAIN this server reaches no majority of the cluster: ask another one".to_owned())
 }
 
-/// The port on which a server answers as a replica. Earlier versions have none, and some clients accept the one for a master.
+/// The address at which a server answers as a replica. A server of an older version has no such port, so its
+/// plain port is named, which some clients accept.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
     let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
     let address = server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain });
-    // A server of one group has only some of the keys.
+    // A sharded cluster names no replicas, because a server has only the keys of its group.
     address.filter(|_| server.config.placement().is_alone())
 }
 
@@ -253,7 +258,7 @@ fn replicas(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     put_all(call, &entries)
 }
 
-/// The Sentinel ports of the other servers that live.
+/// The Sentinel ports of the other live servers.
 fn other_sentinels(server: &Server) -> Vec<(NodeId, Address)> {
     let living = server.topology.master().into_iter().chain(server.topology.replicas());
     let others = living.filter(|id| *id != server.config.id);
@@ -296,7 +301,8 @@ fn myid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `ROLE`. A client that has not asked for a server may be looking for a replica.
+/// `ROLE`. A client that has not sent `SENTINEL` may be looking for a replica, so it gets the role of a
+/// replica.
 fn role(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if !call.client.asks_sentinel {
         return super::server::role(call);
@@ -331,7 +337,7 @@ fn info(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
             "master{number}:name={name},status=ok,address={host}:{port},slaves={replicas},sentinels={sentinels}\r\n"
         );
     }
-    // Some clients look there, and not at `ROLE`.
+    // Some clients read the role from this section, and not from `ROLE`.
     text.push_str("\r\n# Replication\r\nrole:slave\r\n");
     call.reply().verbatim(*b"txt", text.as_bytes());
     Ok(Outcome::Answered)
@@ -350,7 +356,8 @@ fn ping(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `SUBSCRIBE` and `PSUBSCRIBE`. These channels have nothing to do with those of the data.
+/// `SUBSCRIBE` and `PSUBSCRIBE` for the events of a Sentinel. These channels are separate from the channels
+/// of `PUBLISH`.
 fn subscribe(call: &mut Call<'_>, is_pattern: bool) -> Result<Outcome, CommandError> {
     let names = &call.arguments[1..];
     if call.client.hears.len() + names.len() > SUBSCRIPTIONS_MAX {
@@ -412,7 +419,7 @@ pub(crate) fn switch_messages(server: &Server, Switch { from, to }: Switch) -> V
     server.config.sentinel_names.iter().flat_map(messages).collect()
 }
 
-/// What this client hears of the message.
+/// The `+switch-master` message for this client, if the client has subscribed to it.
 fn message(server: &Server, client: &Client, text: &str) -> Option<(ConnectionId, Message)> {
     let is_heard = |it: &&Subscription| match it.is_pattern {
         true => matches(&it.name, SWITCH_MASTER.as_bytes()),

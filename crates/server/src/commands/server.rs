@@ -12,8 +12,9 @@ use crate::config::PortKind;
 use crate::figures::slow_commands::SlowCommand;
 use crate::server::Server;
 
-/// `ROLE`. Some clients of Sentinels accept only a master, and others only a replica. Every server accepts every command, so the port decides: that
-/// for clients belongs to a master, unless Redis Sentinels say otherwise, and that of `--sentinel-listen` to a replica.
+/// `ROLE`. Some clients of Sentinels accept only a master, and others only a replica. Every server accepts
+/// every command, so the port decides the role. The plain port says master, unless Redis Sentinels have
+/// assigned another role. The port of `--sentinel-listen` says replica.
 pub(super) fn role(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if call.client.port == PortKind::Cluster
         && let Ok(map) = cluster::map(call.server)
@@ -91,7 +92,7 @@ pub(super) fn bgsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `LASTSAVE`: the cluster's time in the newest snapshot of this server, in seconds since 1970.
+/// `LASTSAVE`: the replicated time in the newest snapshot of this server, in seconds since 1970.
 pub(super) fn lastsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if let Some(loading) = call.server.replica.loading() {
         return Err(CommandError::loading(loading.percent()));

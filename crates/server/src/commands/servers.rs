@@ -1,4 +1,5 @@
-//! `GROUP`, `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. They also work without a leader.
+//! `GROUP`, `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. These
+//! commands also work without a leader.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ struct View {
     /// Its clock, in milliseconds since 1970.
     time_ms: u64,
     cluster: Option<String>,
-    /// Such as `group 2 of 3`, if there are several.
+    /// In a sharded cluster, a text such as `group 2 of 3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     /// The group of this server, in a form that programs can read.
@@ -65,7 +66,8 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// The beginning of the verdict, and the address of the console. The rest needs a login.
+/// The first word of the verdict on the cluster's health, and the address of the console. The whole verdict
+/// needs a login.
 fn short_verdict(call: &mut Call<'_>) -> Outcome {
     let (server, status) = (call.server, call.server.replica.status());
     let (sentence, _) = verdict(server, &status, &diagnose(server, &status));
@@ -77,7 +79,7 @@ fn short_verdict(call: &mut Call<'_>) -> Outcome {
     Outcome::Answered
 }
 
-/// Proxies trust this answer, so it comes from the state and not from the settings.
+/// `GROUP`. Proxies trust this answer, so it comes from the replicated state and not from the settings.
 fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     let replica = server.replica.get();

@@ -68,7 +68,7 @@ pub(super) fn extend(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     )))
 }
 
-/// `SESSION AT <sequence>`: a proxy has sent the commands in between to other groups.
+/// `SESSION AT <sequence>`: skips sequence numbers, because a proxy has sent those commands to other groups.
 pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let next = Seq(number(call.argument(2))?);
     let numbering =
@@ -79,7 +79,7 @@ pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(ClientRequest::Continue(Box::new(numbering), false)))
 }
 
-/// A new cluster has reached its level when its log has this many entries.
+/// A new cluster has reached its format level when its log has this many entries.
 const NEW_CLUSTER_ENTRIES: u64 = 16;
 
 /// `SESSION USE <session> <first> <latest> [WATCHED]`: numbers the commands of this connection.

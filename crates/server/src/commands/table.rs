@@ -1,4 +1,5 @@
-//! All commands: those on keys, whose table is in `quorate-keyspace`, and those that this server answers itself.
+//! The table of all commands. It joins the commands on keys, whose table is in `quorate-keyspace`, and the
+//! commands that this server answers itself.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

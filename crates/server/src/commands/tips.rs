@@ -1,5 +1,5 @@
-//! The tips in `COMMAND INFO`, which are those of Redis 8. Clients of Redis Cluster learn from them which nodes must get a command
-//! (`request_policy`), and how the answers become one (`response_policy`).
+//! The tips in `COMMAND INFO`, as in Redis 8. They tell clients of Redis Cluster which nodes must get a
+//! command (`request_policy`), and how to combine the answers (`response_policy`).
 
 use quorate_keyspace::Spec;
 use quorate_resp::Encoder;

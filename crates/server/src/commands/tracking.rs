@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and its relatives. What each client has read is in `quorate-frontend`.
+//! `CLIENT TRACKING` and the related commands. `quorate-frontend` records which keys each client has read.
 
 use quorate_frontend::{ClientRequest, Mode};
 use quorate_keyspace::commands;
@@ -14,7 +14,8 @@ pub(super) fn client_tracking(call: &mut Call<'_>) -> Result<Outcome, CommandErr
     Ok(Outcome::Ask(ClientRequest::Track))
 }
 
-/// With `BCAST`, a client hears the names of keys that others use, as with `SCAN`.
+/// With `BCAST`, a client learns the names of keys that other clients use, so it needs the permission for
+/// `SCAN`.
 fn check_names(call: &mut Call<'_>) -> Result<(), CommandError> {
     let scan = commands::by_name(b"scan").expect("a command");
     if identity::still_allows(call, scan, &[]) {

@@ -1,5 +1,5 @@
-//! `MULTI`, `EXEC`, `DISCARD` and `UNWATCH`. The commands of a transaction are collected in `quorate-frontend`; those that only this
-//! server can answer run here when `EXEC` comes.
+//! `MULTI`, `EXEC`, `DISCARD` and `UNWATCH`. `quorate-frontend` queues the commands of a transaction. The
+//! queued commands that only this server can answer run here when `EXEC` arrives.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use rustix::time::{ClockId, clock_gettime};
 use super::table::Found;
 use super::{Call, CommandError, Outcome, find, identity};
 
-/// Bytes of the answers that this server gives by itself to the commands of one transaction, such as `INFO`. Beyond that, `EXEC` fails and
-/// changes no key, …
+/// The most bytes of the answers that this server itself gives within one transaction, such as to `INFO`.
+/// Beyond that, `EXEC` fails and changes no key.
 const OWN_BYTES_MAX: usize = 16 << 20;
-/// … and the processor time for them. Nothing else runs meanwhile, not even heartbeats.
+/// The most processor time for the commands that this server itself answers within one transaction. Nothing
+/// else runs meanwhile, not even heartbeats.
 const OWN_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(super) fn multi(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
@@ -40,7 +41,8 @@ pub(super) fn wrong_exec(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     if call.is_collecting() { Ok(end(call, Err(text))) } else { Err(CommandError::Text(text)) }
 }
 
-/// `EXEC`, or `ONCE … EXEC` if `once` names the transaction. With an error, it ends without running.
+/// `EXEC`, or `ONCE … EXEC` if `once` names the transaction. If `once` is an error, the transaction ends
+/// without running.
 pub(super) fn end(call: &mut Call<'_>, once: Result<Option<Once>, String>) -> Outcome {
     call.client.last = "exec";
     let own = call.server.clients.states().get(call.client.id).map(Client::own_commands).unwrap_or_default();
@@ -67,7 +69,7 @@ pub(super) fn not_allowed() -> CommandError {
     CommandError::err("Command not allowed inside a transaction")
 }
 
-/// Of this thread. On a busy machine, much more time can pass.
+/// The processor time of this thread. On a busy machine, the elapsed time can be much longer.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or_default())

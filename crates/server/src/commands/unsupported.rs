@@ -1,5 +1,6 @@
-//! The commands of Redis 7.4 that do not exist on the port for clients, because they make no sense there. Each is refused by name, and the
-//! error says what to use instead. Those of Redis Cluster and Sentinel exist on ports of their own (`cluster.rs`, `sentinel.rs`).
+//! The commands of Redis 7.4 that do not exist on the port for clients, because they make no sense there.
+//! Each is refused by name, and the error says what to use instead. The commands of Redis Cluster and
+//! Sentinel exist on ports of their own (`cluster.rs`, `sentinel.rs`).
 
 use super::CommandError;
 
@@ -49,13 +50,13 @@ pub(super) fn is_known(name: &str) -> bool {
 pub(super) fn error(name: &[u8]) -> Option<CommandError> {
     let (name, instead) = row(name)?;
     Some(match name {
-        // `redis-cli --bigkeys` goes on after exactly this text.
+        // `redis-cli --bigkeys` continues only after exactly this error text.
         "READONLY" | "READWRITE" => CommandError::err("This instance has cluster support disabled"),
         _ => CommandError::NotHere { name, instead },
     })
 }
 
-/// What to use in place of such a command.
+/// The advice for a Redis command that does not exist here: what to use in its place.
 pub fn instead(name: &str) -> Option<&'static str> {
     row(name.as_bytes()).map(|(_, instead)| instead)
 }

@@ -1,6 +1,8 @@
-//! A Redis Sentinel that applications ask for the master can watch this cluster: `quorate import --switch --sentinel`. If the server
-//! that it names dies, it chooses a replica and makes it the master. Here, every server accepts all commands, so each one only remembers
-//! what the Sentinels want it to be, and tells it to them and to clients.
+//! Lets existing Redis Sentinels monitor this cluster, after `quorate import --switch --sentinel`.
+//!
+//! Applications ask a Sentinel for the master. If that master dies, the Sentinel promotes a replica. In this
+//! cluster every server accepts all commands. So a server only remembers the role that the Sentinels have
+//! assigned to it, and reports that role to Sentinels and clients.
 
 use quorate_basis::address::Address;
 use quorate_keyspace::{Flags, Spec};
@@ -13,19 +15,20 @@ use crate::clients::client::Client;
 use crate::config::PortKind;
 use crate::server::Server;
 
-/// The beginning of the names of their connections.
+/// The prefix of the names that Sentinels give to their connections.
 const NAME: &[u8] = b"sentinel-";
 /// The longest name of a host.
 const HOST_BYTES_MAX: usize = 255;
 
-/// The master that clients see; `None` if it is this server. Those that come from the port of `--sentinel-listen` expect a master, whatever
-/// other Sentinels say.
+/// The master that clients see; `None` if it is this server. With `--sentinel-listen` it is always this
+/// server: clients that were sent here by that port expect a master, whatever other Sentinels say.
 pub(super) fn master(server: &Server) -> Option<Address> {
     let role = &server.given_role;
     role.master().filter(|_| role.is_watched() && server.config.sentinel_listen.is_none())
 }
 
-/// Sentinels send them in a transaction, with other commands that are not allowed in one.
+/// Sentinels send these commands in a transaction, together with other commands that are not allowed in a
+/// transaction.
 const fn row(name: &'static str) -> (Spec, Handler) {
     let flags = Flags::ADMIN.and(Flags::IN_MULTI_AT_ONCE).and(Flags::NOT_IN_SCRIPTS);
     (Spec::server(name, 3).group("server").with(flags), replicaof)
@@ -63,7 +66,8 @@ fn replicaof(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.ok()
 }
 
-/// The section `Replication` of `INFO` for this client, if a Sentinel has given a role to this server, or the client is one.
+/// The section `Replication` of `INFO` for this client, if a Sentinel has assigned a role to this server, or
+/// if the client is a Sentinel.
 pub(super) fn replication(server: &Server, client: &Client) -> Option<fn(&Server, &Status, &mut String)> {
     let is_watcher = is_watcher(client);
     if is_watcher {

@@ -1,4 +1,4 @@
-//! Advice about settings that are valid, but do not fit this machine or this data folder.
+//! Advice about settings that are valid, but do not fit this machine or this data directory.
 
 use quorate_basis::address::{Address, unreachable_ports};
 use quorate_basis::groups::GROUP_PORT_STEP;
@@ -44,9 +44,10 @@ impl ServeConfig {
         });
     }
 
-    /// The lines of the settings with which a folder that was restored from a backup starts its new cluster.
+    /// Advice on the settings with which a data directory that was restored from a backup starts its new
+    /// cluster.
     pub(crate) fn restore_advice(&self) -> String {
-        // All groups share the settings, which have the ports without the step of the group.
+        // All groups share the settings, so the advice shows the port without the offset of the group.
         let step =
             self.group.filter(|_| self.groups > 1).map_or(0, |group| GROUP_PORT_STEP * u16::from(group));
         let own = self.peer_advertise();

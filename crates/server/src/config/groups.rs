@@ -1,4 +1,5 @@
-//! What `--group` does with the other settings. So all groups and the proxy of a machine share one set of them.
+//! How `--group` changes the ports and the data directory of the other settings. This lets all groups and the
+//! proxy of a machine share one set of settings.
 
 use std::path::Path;
 
@@ -14,12 +15,12 @@ fn has_data(folder: &Path) -> bool {
 }
 
 impl ServeConfig {
-    /// Which keys this server has.
+    /// The group of this server and the number of groups, which decide the keys that it stores.
     pub(crate) fn placement(&self) -> Placement {
         Placement::new(self.group.unwrap_or(1), self.groups).expect("checked at the start")
     }
 
-    /// Gives one of several groups its own ports and its own folder.
+    /// In a sharded cluster, gives this group its own ports and its own data directory.
     pub(super) fn enter_group(&mut self) -> Result<(), String> {
         let (groups, data) = (self.groups, self.data.display());
         let group = match self.group {
@@ -31,7 +32,8 @@ impl ServeConfig {
             None if groups > 1 => return Err(format!("--groups {groups} needs --group, from 1 to {groups}")),
             group => group.unwrap_or(1),
         };
-        // In both cases, the server would begin without the data that is there.
+        // Refuse the data of a sharded cluster without `--groups`, and the reverse. In both cases, the server
+        // would ignore the existing data.
         if groups == 1 {
             let found = (1..=GROUPS_MAX).find(|group| has_data(&self.data.join(folder_of(*group))));
             return found.filter(|_| !has_data(&self.data)).map_or(Ok(()), |group| {
@@ -50,7 +52,7 @@ impl ServeConfig {
         if self.cluster_listen.is_some() {
             return Err("with --groups, --cluster-listen is a setting of `quorate proxy`".to_owned());
         }
-        // Its port stays as it is, so that clients change only the host.
+        // Only group 1 has the Sentinel port. The port gets no offset, so that clients change only the host.
         self.sentinel_listen.take_if(|_| group > 1);
         self.data.push(folder_of(group));
         let optional = [

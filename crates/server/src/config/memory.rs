@@ -1,12 +1,12 @@
 //! How the default limits divide the memory of the machine or control group.
 //!
-//! | for | at most |
+//! | memory for | at most |
 //! |---|---|
-//! | data, with a tenth more than it counts | 55% |
+//! | data: its accounted memory, plus a tenth | 55% |
 //! | clients | 14% |
-//! | the log: twice `--log-max` for a slow follower, or at a start | 13% |
-//! | the last changes, the program, and what a snapshot keeps while clients write | 5%, and what the others leave |
-//! | never used on purpose | 12.5% |
+//! | the log: twice `--log-max`, for a slow follower or during a start | 13% |
+//! | the latest changes, the binary, and old values that a snapshot keeps while clients write | 5%, and what the rows above leave unused |
+//! | a reserve that is never used | 12.5% |
 
 use std::sync::LazyLock;
 
@@ -17,10 +17,10 @@ use crate::system_memory::SystemMemory;
 /// The default of `--client-memory-max` on a large machine.
 const CLIENT_BYTES_MAX: u64 = 1 << 30;
 
-/// See [`available_bytes`]; the default limits do not change while a server runs.
+/// [`available_bytes`], read once, so that the default limits do not change while a server runs.
 pub(super) static AVAILABLE_BYTES: LazyLock<u64> = LazyLock::new(available_bytes);
 
-/// In bytes.
+/// The default limits, in bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Defaults {
     pub(super) data: u64,
@@ -37,7 +37,7 @@ impl Defaults {
     }
 }
 
-/// 0 if it is unknown.
+/// The memory of the machine or control group; 0 if it is unknown.
 pub(super) fn available_bytes() -> u64 {
     SystemMemory::read().total_bytes()
 }

@@ -6,7 +6,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 use super::*;
 
-/// The program with only this command.
+/// A command line with only the `serve` command.
 #[derive(Parser)]
 #[command(name = "quorate")]
 enum Program {
@@ -33,7 +33,7 @@ fn serve_without_key(flags: &[&str]) -> Result<ServeConfig, String> {
     parse(arguments).map_err(|error| error.to_string())
 }
 
-/// Likewise with this file.
+/// The settings of `serve` with this configuration file and these flags.
 fn with_file(file: &str, flags: &[&str]) -> Result<ServeConfig, String> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("quorate.toml");
@@ -74,7 +74,7 @@ fn a_flag_wins_over_the_file() {
 fn the_settings_of_the_package_are_valid() {
     let config = with_file(include_str!("../../../../deploy/debian/quorate.toml"), &[]).unwrap();
     assert!(config.listen.is_loopback());
-    // The unit allows writing only there.
+    // The systemd unit allows writing only in this directory.
     assert!(config.data.starts_with("/var/lib/quorate"));
 }
 
@@ -167,7 +167,8 @@ fn a_new_server_names_members_to_join_and_its_own_address() {
     assert_eq!(join(&["--join=a:1,b:2", "--peer-listen=c:7"]), ok("a:1,b:2 c:7 c:7"));
     let all = ["--join=a:1", "--peer-listen=0.0.0.0:7", "--peer-advertise=c:9"];
     assert_eq!(join(&all), ok("a:1 0.0.0.0:7 c:9"));
-    // With --peers it joins too; they say how it dials the servers that they name.
+    // A server also joins if it has --peers. That setting gives the addresses at which it dials the named
+    // servers.
     assert_eq!(join(&["--join=a:1", "--peers=1=x:1,4=c:7"]), ok("a:1 c:7 c:7"));
     assert_eq!(join(&["--peers=4=0.0.0.0:7"]), ok(" 0.0.0.0:7 0.0.0.0:7"));
     assert!(join(&["--join=a:1"]).unwrap_err().contains("--peer-listen is missing"));

@@ -3,14 +3,14 @@
 use std::num::NonZero;
 use std::thread::available_parallelism;
 
-/// With far fewer threads, the main loop is the limit.
+/// The most socket threads. The main loop becomes the bottleneck with far fewer.
 const THREADS_MAX: usize = 16;
 const AUTO_THREADS_MAX: usize = 8;
 
 /// The value of `--socket-threads`.
 pub(super) fn parse(text: &str) -> Result<usize, String> {
     if text == "auto" {
-        // It knows the quota of a container.
+        // `available_parallelism` respects the CPU quota of a container.
         return Ok(for_cores(available_parallelism().map_or(1, NonZero::get)));
     }
     let count = text.parse().ok().filter(|count| *count <= THREADS_MAX);

@@ -11,10 +11,11 @@ use crate::commands::{maintenance_notices, sentinel};
 use crate::server::Server;
 use crate::topology::LOOK_EVERY;
 
-/// Looks at the servers as long as this one runs.
+/// Updates the topology regularly, and when a link is lost, as long as this server runs.
 pub(crate) async fn follow(server: Rc<Server>) {
     let mut looks = interval(LOOK_EVERY);
-    // Silence that this process slept through does not mean that the leader is dead.
+    // Only one tick after a pause: the silence of the leader while this process slept does not mean that the
+    // leader is dead.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let is_regular = tokio::select! {
@@ -25,14 +26,14 @@ pub(crate) async fn follow(server: Rc<Server>) {
     }
 }
 
-/// Looks at the servers, and tells clients if they must leave one.
+/// Updates the topology, and tells Sentinel clients if they must leave a master.
 pub(crate) fn look(server: &Server, is_regular: bool) {
     if let Some(switch) = server.topology.look(is_regular) {
         push(server, sentinel::switch_messages(server, switch));
     }
 }
 
-/// This server stops after this delay.
+/// Announces to clients that this server stops after this delay.
 pub(crate) fn stop(server: &Server, delay: Duration) {
     push(server, maintenance_notices::stop_messages(server, delay));
 }

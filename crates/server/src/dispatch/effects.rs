@@ -15,8 +15,8 @@ use crate::commands::monitor::line_of_script;
 use crate::figures::counters::Counters;
 use crate::server::Server;
 
-/// Tells the clients' side what has happened, and does what follows, but writes no answers to sockets. Returns whether the
-/// replica was asked.
+/// Gives an input to the frontend and performs the effects, but writes no answers to sockets. Returns whether
+/// the replica was asked.
 pub(super) fn tell(server: &Server, input: Input<'_>) -> bool {
     let (asks, looks) = {
         let output = &mut *server.clients.output.borrow_mut();
@@ -30,7 +30,7 @@ pub(super) fn tell(server: &Server, input: Input<'_>) -> bool {
     asks || looks
 }
 
-/// The replica has made a step.
+/// Gives the results of one step of the replica to the frontend.
 pub(crate) fn tell_answers(
     server: &Server,
     heard: Vec<Heard>,
@@ -59,7 +59,8 @@ pub(crate) fn tell_answers(
     follow(server, output);
 }
 
-/// Returns whether the replica was asked, and whether a client begins to wait.
+/// Performs the effects in `output`. Returns whether the replica was asked, and whether a client begins to
+/// wait.
 fn follow(server: &Server, output: &mut Output) -> (bool, bool) {
     let asks = !output.requests.is_empty();
     if asks {
@@ -77,7 +78,7 @@ fn follow(server: &Server, output: &mut Output) -> (bool, bool) {
     (asks, std::mem::take(&mut output.looks))
 }
 
-/// A client gets this error.
+/// Counts an error that a client gets.
 pub(super) fn note_error(server: &Server, error: &str) {
     Counters::count(&server.figures.counters.errors);
     server.figures.failures.count(error);
@@ -101,7 +102,8 @@ fn report(server: &Server, output: &mut Output) {
         let Some(connection) = server.clients.connections.get(id) else { continue };
         match news {
             News::UpToDate(result) => {
-                // This server has seen all changes to users that were acknowledged before the held command, or cannot know it.
+                // This server has seen all changes to users that were acknowledged before the waiting
+                // command, or cannot find that out.
                 connection.known.borrow_mut().has_latest_users = Some(result);
                 server.clients.states().release(id);
             }
@@ -137,7 +139,7 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
             errors.iter().for_each(|error| note_error(server, error));
             server.figures.failures.ends(asked.name, first.starts_with("OOM "));
         }
-        // Without an answer of the log, there is nothing to split.
+        // After an error, the log has no times by which to split the duration.
         let log = Some(&server.figures.log_times).filter(|_| !is_error);
         server.figures.slow_commands.note(&asked, (took, now), log, || {
             let connection = server.clients.connections.get(from)?;

@@ -1,4 +1,5 @@
-//! Runs the commands of clients: at once if possible, otherwise in turns.
+//! Runs the commands of clients. A command runs at once if possible. Otherwise it is queued, and the clients
+//! with queued commands get their fair share, one client after the other.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -18,9 +19,9 @@ use crate::commands::{self, Call, CommandError, Outcome, Wait, identity};
 use crate::figures::counters::Counters;
 use crate::server::Server;
 
-/// Commands that one client has waited with and that run before others have their turn.
+/// The fair share: how many queued commands of one client run before the next client's.
 const COMMANDS_PER_TURN: usize = 16;
-/// How long answers may be written to sockets. The tasks of the sockets write the rest.
+/// The longest time for writing answers to sockets in one go. The tasks of the sockets write the rest.
 const FLUSH_MAX: Duration = Duration::from_millis(10);
 /// Sockets that are written to between two looks at the clock.
 const FLUSHES_PER_LOOK: usize = 8;
@@ -28,7 +29,7 @@ const FLUSHES_PER_LOOK: usize = 8;
 const TOO_MANY_LOGINS: &str =
     "TRYAGAIN too many wrong passwords for this user came from your address; wait a few seconds";
 
-/// Hears what one client does.
+/// Receives the commands and events of one client's socket.
 pub(super) struct ServedClient {
     pub(super) server: Rc<Server>,
     pub(super) connection: Rc<Connection>,
@@ -73,7 +74,7 @@ impl Receiver for ServedClient {
     }
 }
 
-/// Whether clients may have their turn.
+/// Whether commands of clients may run in this loop iteration.
 fn can_run(server: &Server) -> bool {
     server.inbox.takes_requests() && !server.clients.sockets.must_wait()
 }
@@ -92,7 +93,7 @@ pub(super) fn reading(server: &Server, client: &mut Client) -> Reading {
     if identity::is_known(server, client) { Reading::All } else { Reading::One }
 }
 
-/// Gives a client what it can get now.
+/// Hands the answers that are ready to the client's socket.
 fn send(server: &Server, connection: &Connection) {
     if connection.is_killed() {
         return;
@@ -132,7 +133,8 @@ pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
         Closed::IsBrowser => warn_of_browser(server, connection),
         Closed::LeavesMessages(bytes) => warn_of_unread(server, connection, bytes),
     }
-    // Without a leader, the sessions that it waits for are not opened, so they do not count.
+    // Without a leader, the sessions that the client has asked for are not opened, so they are taken off its
+    // count.
     let awaited = server.clients.states().get(connection.id).map_or(0, State::awaited_sessions);
     if server.replica.status().leader.is_none() {
         (0..awaited).for_each(|_| connection.end_session(&server.clients.session_shares));
@@ -144,7 +146,7 @@ pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
     }
 }
 
-/// Runs the commands that had to wait and can run now. Returns whether there are more.
+/// Runs the queued commands that can run now, a fair share for each client. Returns whether more are ready.
 pub(crate) fn serve_waiting(server: &Rc<Server>) -> bool {
     if !server.clients.states().has_turns() {
         return false;
@@ -244,7 +246,7 @@ fn warn_of_browser(server: &Server, connection: &Connection) {
     ));
 }
 
-/// Finds out what the held command of this client needs.
+/// Starts to fetch the result that the current command of this client waits for.
 fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
     match wait {
         Wait::Hash { job, guesser } => {
@@ -280,7 +282,7 @@ fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
     }
 }
 
-/// Lets a client go on that was held.
+/// Lets a client continue whose commands were on hold.
 fn release(server: &Rc<Server>, id: ConnectionId) {
     server.clients.states().release(id);
     serve_waiting(server);
@@ -290,8 +292,8 @@ fn release(server: &Rc<Server>, id: ConnectionId) {
     }
 }
 
-/// A write of this client has kept all servers busy for this time. If others have written since the one before, they have as much time
-/// before its next command.
+/// Throttles a client whose write has kept all servers busy for the time `lasted`. If other clients have
+/// written since this client's previous long write, its next command waits for the same time.
 pub(crate) fn has_run_long(server: &Rc<Server>, id: ConnectionId, lasted: Duration, number: u64) {
     let Some(connection) = server.clients.connections.get(id) else { return };
     let before = connection.last_long.replace(Some(number));

@@ -31,7 +31,7 @@ pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpL
             }
         };
         let (ip, most) = (address.ip(), server.config.max_connections);
-        // A load balancer on this machine may need all of them.
+        // Clients on this machine are exempt, because a local load balancer may need all connections.
         let places = &server.clients.places;
         let is_greedy = places.of_address(ip) >= (3 * most).div_ceil(4) && !is_local(address);
         let open = places.taken();

@@ -1,5 +1,5 @@
-//! A Unix socket in the data folder, for the owner of the server. It needs no password and allows everything, so that the owner
-//! can set the first password, or a new one after all were lost.
+//! A Unix socket in the data directory, for the owner of the server. It needs no password and allows
+//! everything, so that the owner can set the first password, or a new password after all were lost.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use super::serve_here;
 use crate::server::Server;
 use crate::users::identity::Identity;
 
-/// Serves the owner as long as the server runs. The data folder must be locked.
+/// Serves the owner as long as the server runs. The data directory must be locked.
 pub(crate) async fn accept(server: Rc<Server>) {
     let path = server.config.data.join(NAME);
     let _ = std::fs::remove_file(&path);

@@ -25,13 +25,13 @@ pub(crate) struct Counters {
     pub(crate) peer_messages_unsent: Cell<u64>,
     /// Changes of the leader that this server has noticed.
     pub(crate) leader_changes: Cell<u64>,
-    /// The longest turn of the main loop, in microseconds.
+    /// The longest loop iteration, in microseconds.
     pub(crate) longest_turn_us: Cell<u64>,
     /// The longest delay of a tick, in microseconds.
     pub(crate) latest_tick_us: Cell<u64>,
     /// Commands of the last second.
     pub(crate) commands_per_s: Cell<u64>,
-    /// The most memory that `INFO` has counted.
+    /// The peak of the memory that `INFO` reports as used.
     pub(crate) peak_bytes: Cell<u64>,
 }
 

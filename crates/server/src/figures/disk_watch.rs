@@ -1,5 +1,5 @@
-//! How long the disk needs to sync the log, and how many files it can still have. The disk thread finds it out, so that the main loop never
-//! waits for a disk, and can also see a sync that hangs.
+//! How long the disk needs to sync the log, and how many more files it can hold. The disk thread measures
+//! both, so that the main loop never waits for the disk. The main loop can still see a sync that hangs.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,22 +11,22 @@ use crate::figures::latencies::Latency;
 const RECENT: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// See the module documentation.
+/// The measurements of the disk, shared by the disk thread and the main loop.
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch(Mutex<Syncs>);
 
 #[derive(Debug, Default)]
 struct Syncs {
     all: Latency,
-    /// When the current one began.
+    /// When the current sync began.
     began: Option<Instant>,
-    /// The slowest one of each of the last seconds, and when it ended.
+    /// The slowest sync in each of the last seconds: when it ended, and how long it took.
     slowest: VecDeque<(Instant, Duration)>,
     files_left: Option<u64>,
 }
 
 impl DiskWatch {
-    /// Runs a sync.
+    /// Runs a sync, and records its duration.
     pub(crate) fn measure<T>(&self, sync: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         self.syncs().began = Some(began);

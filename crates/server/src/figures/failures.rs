@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Different classes that are counted. Scripts can invent more.
+/// The most error classes that are counted. Scripts can invent any number of classes.
 const CLASSES_MAX: usize = 128;
 /// Bytes of the name of a class. Longer ones are cut off.
 const CLASS_BYTES_MAX: usize = 64;
@@ -11,13 +11,13 @@ const CLASS_BYTES_MAX: usize = 64;
 /// The calls of one command that got an error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Failed {
-    /// They did not begin: the number of arguments was wrong, or a permission was missing.
+    /// Calls that did not begin: the number of arguments was wrong, or a permission was missing.
     pub(crate) rejected: u64,
-    /// They ended with an error.
+    /// Calls that ended with an error.
     pub(crate) failed: u64,
 }
 
-/// See the module documentation.
+/// The counts of errors, by class and by command.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     classes: RefCell<BTreeMap<String, u64>>,
@@ -31,7 +31,7 @@ fn class_of(error: &str) -> String {
 }
 
 impl Failures {
-    /// A client gets this error.
+    /// Counts an error that a client gets.
     pub(crate) fn count(&self, error: &str) {
         let mut classes = self.classes.borrow_mut();
         let class = class_of(error);
@@ -40,7 +40,7 @@ impl Failures {
         }
     }
 
-    /// The error ends a call of this command.
+    /// Counts a call of this command that was rejected or has failed.
     pub(crate) fn ends(&self, command: &'static str, is_rejected: bool) {
         let mut commands = self.commands.borrow_mut();
         let Failed { rejected, failed } = commands.entry(command).or_default();

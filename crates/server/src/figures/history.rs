@@ -11,17 +11,17 @@ pub(crate) const SAMPLE_EVERY_S: u64 = 10;
 const SAMPLES_MAX: usize = 360;
 const EVENTS_MAX: usize = 500;
 
-/// Measurements of the time since the sample before.
+/// Measurements of the period since the previous sample.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Sample {
     /// Milliseconds since 1970.
     pub(crate) time_ms: u64,
     pub(crate) commands_per_s: u64,
-    /// The time until the answer that half of the commands did not exceed, in microseconds.
+    /// The median latency of commands, in microseconds.
     pub(crate) median_us: u64,
-    /// The same for 99 of 100.
+    /// The 99th percentile of the latency of commands, in microseconds.
     pub(crate) p99_us: u64,
-    /// The same for syncs of the log.
+    /// The 99th percentile of the duration of syncs of the log, in microseconds.
     pub(crate) sync_p99_us: u64,
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
@@ -38,19 +38,19 @@ pub(crate) struct Event {
     pub(crate) text: String,
 }
 
-/// See the module documentation.
+/// The latest samples and events, each with its number.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     samples: RefCell<VecDeque<(u64, Sample)>>,
     events: RefCell<VecDeque<(u64, Event)>>,
-    /// Numbers samples and events together. Not a time, because clocks can jump.
+    /// The last number that was given to a sample or an event. Not a time, because clocks can jump.
     last: Cell<u64>,
 }
 
 /// The part of the history that was asked for.
 #[derive(Debug, Serialize)]
 pub(crate) struct Page {
-    /// The number to ask with the next time.
+    /// The number to pass to the next `HISTORY`.
     pub(crate) last: u64,
     pub(crate) samples: Vec<Sample>,
     pub(crate) events: Vec<Event>,

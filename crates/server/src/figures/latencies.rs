@@ -1,4 +1,4 @@
-//! How long something takes, as histograms; above all, commands by name, from their arrival until their answer.
+//! Histograms of durations, mainly of commands by name, from their arrival until their answer.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,7 +41,8 @@ impl Latency {
         new
     }
 
-    /// The time in microseconds that this part in 1,000 did not exceed, estimated within its bucket. 0 if there is nothing.
+    /// The quantile `part` / 1,000 in microseconds, interpolated within its bucket. 0 if the histogram is
+    /// empty.
     pub(crate) fn quantile_us(&self, part: u64) -> u64 {
         let rank = (self.count() * part).div_ceil(1_000);
         let mut before = 0;
@@ -60,11 +61,12 @@ impl Latency {
 /// Commands by name.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
-    /// Those that the replica has answered.
+    /// The commands that the replica has answered.
     asked: RefCell<BTreeMap<&'static str, Latency>>,
-    /// The others.
+    /// The commands that this server has answered without the replica.
     own: RefCell<BTreeMap<&'static str, Latency>>,
-    /// `asked` at the last `CONFIG RESETSTAT`. Other counts never go back.
+    /// `asked` at the last `CONFIG RESETSTAT`. `asked` itself is never reset, because metrics must not
+    /// decrease.
     reset: RefCell<BTreeMap<&'static str, Latency>>,
 }
 

@@ -1,4 +1,5 @@
-//! How long commands take on their way through the log. The main loop notes after each step how far the log is.
+//! How long writes spend in each stage of the log. After each step of the replica, the main loop records the
+//! progress of the log.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,7 +14,7 @@ const MARK_EVERY: Duration = Duration::from_millis(1);
 /// At least 10 s, which is longer than a request may take by default.
 const MARKS_MAX: usize = 10_000;
 
-/// How far the log of this server was at one moment, as indexes.
+/// The progress of this server's log at one point in time, as indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     at: Instant,
@@ -26,27 +27,29 @@ struct Mark {
 /// The parts of the time that a write took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parts {
-    /// Until it was in the log of this server. If another server leads, this includes the way there and back.
+    /// Until the write was in the log of this server. On a follower, this includes the round trip to the
+    /// leader.
     pub(crate) queue: Duration,
-    /// Until this server had synced it, or no longer had to.
+    /// Until this server had synced the write, or the write was committed without this server.
     pub(crate) disk: Duration,
-    /// Until a majority had it.
+    /// Until a majority had the write.
     pub(crate) replication: Duration,
-    /// Until it was executed and answered.
+    /// Until the write was executed and answered.
     pub(crate) execution: Duration,
 }
 
-/// See the module documentation.
+/// The recent progress of the log, and a histogram of the time until commit.
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
     marks: RefCell<VecDeque<Mark>>,
-    /// An entry of which the time until its commit is being measured. One at a time is enough for a sample.
+    /// The index and the start time of the entry whose commit is being timed. One entry at a time is enough
+    /// for a sample.
     measured: Cell<Option<(u64, Instant)>>,
     commits: RefCell<Latency>,
 }
 
 impl LogTimes {
-    /// The replica has made a step, which began then.
+    /// Records the progress of the log after a step of the replica, which lasted from `begun` to `now`.
     pub(crate) fn note(&self, node: &Node, begun: Instant, now: Instant) {
         let (written, committed) = (node.last().index.0, node.commit().0);
         self.add_step(
@@ -66,7 +69,8 @@ impl LogTimes {
         }
     }
 
-    /// What a step applies was committed by what it began with. If it takes long, that is because of the commands.
+    /// The entries that a step applies were committed by the events at its start. So the duration of a long
+    /// step counts as execution.
     fn add_step(&self, begun: Instant, mark: Mark) {
         let applied = self.marks.borrow().back().map_or(0, |last| last.applied);
         if mark.at - begun >= MARK_EVERY && mark.applied > applied {
@@ -146,7 +150,7 @@ mod tests {
         assert_eq!(parts, Parts { queue: ms(10), disk: ms(40), ..Parts::default() });
     }
 
-    /// Not of the disk or the network.
+    /// The time of a long step is not attributed to the disk or the network.
     #[test]
     fn a_long_step_is_the_time_of_the_commands_that_it_runs() {
         let (start, ms) = (Instant::now(), Duration::from_millis);

@@ -14,9 +14,9 @@ use crate::figures::log_times::{LogTimes, Parts};
 const SLOW_US: i64 = 100_000;
 /// Default of `slowlog-max-len`.
 const COMMANDS_MAX: usize = 128;
-/// Words of a command that are kept, …
+/// The most words of a command that are kept.
 const WORDS_MAX: usize = 32;
-/// … and bytes of each.
+/// The most bytes of each word that are kept.
 const WORD_BYTES_MAX: usize = 128;
 
 /// One slow command.
@@ -80,7 +80,8 @@ fn command_words(asked: &Asked) -> Vec<Bytes> {
     words
 }
 
-/// The parts are another word, because some libraries fail if an entry has more fields than in Redis.
+/// The words of an entry. The parts of a write's time are added as a word, because some Redis clients fail if
+/// an entry has more fields than in Redis.
 fn words(asked: &Asked, (began, now): (Instant, Instant), log: Option<&LogTimes>) -> Vec<Bytes> {
     let mut words = command_words(asked);
     if let Some(log) = log.filter(|_| asked.is_write) {
@@ -95,7 +96,7 @@ fn words(asked: &Asked, (began, now): (Instant, Instant), log: Option<&LogTimes>
 }
 
 impl SlowCommands {
-    /// A command was answered.
+    /// Records an answered command if it was slow.
     pub(crate) fn note(
         &self,
         asked: &Asked,

@@ -34,7 +34,8 @@ impl Visitor<'_> {
         is_local(self.client)
     }
 
-    /// A web page can give any name to the address of this server. So the name must be one that belongs to it.
+    /// Checks the `Host` header and the encryption. A web page can point any name at the address of this
+    /// server (DNS rebinding), so the name must belong to this server.
     pub(super) fn check(&self, server: &Server) -> Result<(), String> {
         let config = &server.config;
         let host = self.text(&HOST).unwrap_or_default();
@@ -47,13 +48,15 @@ impl Visitor<'_> {
         if needs_tls && !self.is_encrypted { Err(NOT_ENCRYPTED.to_owned()) } else { Ok(()) }
     }
 
-    /// With `--client-ca`, only a certificate gives access to the database. A client shows it when the connection is encrypted.
+    /// With `--client-ca`, only a client with a certificate may access the database. The TLS handshake checks
+    /// the certificate, so the connection must be encrypted.
     pub(super) fn has_certificate(&self, server: &Server) -> Result<(), Answer> {
         let is_missing = server.config.client_ca.is_some() && !self.is_encrypted;
         if is_missing { Err(text(StatusCode::FORBIDDEN, NO_CERTIFICATE)) } else { Ok(()) }
     }
 
-    /// A web page can also make a browser send requests to other sites, and cannot read the answers. But the work would be done.
+    /// Refuses cross-site requests. A web page of another site cannot read the answer, but the server would
+    /// still do the work.
     pub(super) fn comes_from_here(&self) -> Result<(), Answer> {
         let host = self.text(&HOST).unwrap_or_default();
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
@@ -63,7 +66,8 @@ impl Visitor<'_> {
         if has_origin && is_near { Ok(()) } else { Err(text(StatusCode::FORBIDDEN, FROM_ELSEWHERE)) }
     }
 
-    /// A user of another machine needs the permission for `INFO`, which shows the same.
+    /// A client on another machine needs the permission for `INFO`, which shows the same figures as the
+    /// metrics.
     pub(super) async fn may_see_metrics(&self, server: &Rc<Server>) -> Result<(), Answer> {
         if self.is_local() {
             return Ok(());
@@ -94,7 +98,8 @@ fn name(host: &str) -> &str {
     }
 }
 
-/// No one can give a name to an IP address that appears as such.
+/// Whether this host name belongs to this server. A literal IP address is always accepted, because DNS cannot
+/// redirect it.
 fn is_known(name: &str, config: &ServeConfig) -> bool {
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let own = [config.http_address(), Some(config.client_address()), Some(config.peer_advertise().clone())];

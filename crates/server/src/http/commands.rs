@@ -29,8 +29,8 @@ use crate::dispatch;
 use crate::server::Server;
 use crate::users::identity::Identity;
 
-/// All that the console needs. None of them changes anything, and none returns a value. Those with `true` look at thousands of things, so
-/// each is possible once in a request.
+/// The commands that the console needs. None changes anything, and none returns the value of a key. The
+/// commands marked `true` look at thousands of items, so each is allowed only once in a request.
 const ALLOWED: [(&str, bool); 11] = [
     ("acl|whoami", false),
     ("client|list", true),
@@ -50,7 +50,7 @@ const COMMANDS_MAX: usize = 256;
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Requests whose commands run at the same time. The others wait.
 const RUNNING_MAX: usize = 16;
-/// Bytes of all answers that were not sent yet. Another request is refused.
+/// The most bytes of all unsent answers together. Above this, new requests are refused.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// How long the commands of one request may take together.
 const WAIT_MAX: Duration = Duration::from_secs(8);
@@ -58,10 +58,10 @@ const WAIT_MAX: Duration = Duration::from_secs(8);
 type Words = Vec<Bytes>;
 
 static RUNNING: Semaphore = Semaphore::const_new(RUNNING_MAX);
-/// See [`UNSENT_BYTES_MAX`].
+/// Bytes of all answers that were not sent yet.
 static UNSENT_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// An answer that counts as long as it is in memory.
+/// An answer whose size counts in [`UNSENT_BYTES`] as long as it is in memory.
 struct Counted(String);
 
 impl Counted {

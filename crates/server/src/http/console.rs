@@ -1,4 +1,4 @@
-//! The files of the console. They are part of the program, and load nothing from elsewhere.
+//! The files of the console. They are embedded in the binary, and load nothing from elsewhere.
 
 use hyper::StatusCode;
 

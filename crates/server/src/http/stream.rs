@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use quorate_sockets::ClientStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// See the module documentation.
+/// Adapts a [`ClientStream`] to `AsyncRead` and `AsyncWrite`.
 pub(super) struct HttpStream(pub(super) ClientStream);
 
 fn is_blocked(error: &io::Error) -> bool {

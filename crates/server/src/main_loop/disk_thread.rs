@@ -19,7 +19,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::figures::disk_watch::DiskWatch;
 use crate::server::Server;
 
-/// Idle time after which the log is marked as synced. Later damage can then be told from an unfinished write.
+/// Idle time after which the log is marked as synced. Later damage can then be distinguished from an
+/// unfinished write.
 const MARK_AFTER: Duration = Duration::from_millis(10);
 /// Idle time after which the next segment is prepared. That writes a segment of zeros, and no write should
 /// wait for it.
@@ -27,11 +28,12 @@ const PREPARE_AFTER: Duration = Duration::from_millis(300);
 
 /// Time between two looks at the free space while nothing is written.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same while something is written. A look takes a twentieth of the time of a sync.
+/// Time between two looks at the free space while the log is written. A look takes a twentieth of the time of
+/// a sync.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
-/// The free space is reported after this time, …
+/// The free space is reported again after this time.
 const TELL_AFTER: Duration = Duration::from_millis(50);
-/// … or as soon as it has shrunk by 1/32.
+/// The free space is reported at once if it has shrunk by this part (1/n).
 const TELL_PART: u64 = 32;
 /// Time between two attempts to write to a full disk.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -49,7 +51,7 @@ pub(crate) enum DiskJob {
     Compact(Compaction),
 }
 
-/// What the thread has done.
+/// A report of the disk thread to the main loop.
 #[derive(Debug)]
 pub(crate) enum Done {
     /// This write and all before it are synced.
@@ -61,7 +63,7 @@ pub(crate) enum Done {
     IdentityStored,
     BootsStored,
     HeldStored,
-    /// The data folder is marked for reinitialization.
+    /// The data directory is marked for reinitialization.
     BeginsAnew,
     /// The free space.
     Looked(DiskSpace),
@@ -129,13 +131,13 @@ struct Writer {
     jobs: Receiver<DiskJob>,
     report: UnboundedSender<Done>,
     queue: DiskQueue,
-    /// Not stored yet, because the disk is full.
+    /// The identity, if it could not be stored yet because the disk is full.
     identity: Option<Identity>,
-    /// The same.
+    /// The known boots, if they could not be stored yet.
     boots: Option<KnownBoots>,
-    /// The same.
+    /// The quarantined writes, if they could not be stored yet.
     held: Option<QuarantinedWrites>,
-    /// The same, for a folder that must be reinitialized.
+    /// The request to reinitialize the data directory, if it could not be stored yet.
     reinit: Option<Identity>,
     /// The free space that was reported last, and when.
     told: Option<(u64, Instant)>,

@@ -26,7 +26,7 @@ use crate::server::Server;
 pub(crate) enum Ended {
     /// The disk failed; the text says how.
     DiskFailed(String),
-    /// The data folder was marked for reinitialization: the process must start again.
+    /// The data directory was marked for reinitialization: the process must start again.
     BeginsAnew,
     /// A snapshot does not fit into memory beside the state: the process must start again.
     LacksRoom,
@@ -45,7 +45,7 @@ pub(crate) struct ReplicaLoop<'a> {
     slow_log: SlowLog,
     /// The replica must be stepped again even if there are no events.
     has_more_work: bool,
-    /// The events of this turn. A field, so that its memory is reused.
+    /// The events of this loop iteration. A field, so that its memory is reused.
     events: Vec<Event>,
     /// More commands of clients could run now.
     has_more_commands: bool,
@@ -59,8 +59,8 @@ impl<'a> ReplicaLoop<'a> {
         reads: &'a mut ReadThread,
     ) -> Self {
         let mut ticks = interval(Duration::from_millis(TICK_MS));
-        // One tick after a pause: silence that this process slept through does not mean that the leader is
-        // dead.
+        // Only one tick after a pause: the silence of the leader while this process slept does not mean that
+        // the leader is dead.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server,
@@ -83,7 +83,7 @@ impl<'a> ReplicaLoop<'a> {
         }
         loop {
             if self.has_more_work || self.has_more_commands {
-                // Gives the sockets a turn.
+                // Lets the tasks of the sockets be polled.
                 tokio::task::yield_now().await;
             }
             self.server.clients.sockets.wait_for_threads().await;
@@ -255,7 +255,7 @@ impl SlowLog {
 
 /// The clocks of this machine.
 pub(crate) fn now() -> Now {
-    // Unlike `Instant`, it counts while the machine sleeps.
+    // Unlike `Instant`, this monotonic clock also counts while the machine is suspended.
     let steady = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(steady.tv_sec).unwrap_or_default();
     let steady_us = seconds * 1_000_000 + u64::try_from(steady.tv_nsec / 1_000).unwrap_or_default();

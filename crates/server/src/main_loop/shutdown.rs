@@ -17,7 +17,7 @@ use crate::dispatch::announcements;
 use crate::server::Server;
 use crate::watch::monitor;
 
-/// How long the server waits for that.
+/// How long the server waits for the handover of leadership and for the last answers.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
 /// What can tell the server to stop.
@@ -29,11 +29,13 @@ pub(crate) struct StopRequests {
 }
 
 impl StopRequests {
-    /// From now on, signals no longer end the process at once.
+    /// Installs the signal handlers. After this, signals no longer end the process at once.
     pub(crate) fn new(exit_on_stdin_close: bool) -> anyhow::Result<Self> {
-        // Changed certificates are found without it. Without a handler, the process would end.
+        // SIGHUP is ignored, because the server notices changed certificates by itself. Without a handler,
+        // SIGHUP would end the process.
         drop(signal(SignalKind::hangup()).context("SIGHUP")?);
-        // The limit of the size of files (`ulimit -f`). With a handler, writing fails, and the log says why this server stops.
+        // SIGXFSZ: a file exceeds `ulimit -f`. With a handler, the write fails instead, and the log says why
+        // this server stops.
         let file_size = SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw());
         drop(signal(file_size).context("SIGXFSZ")?);
         Ok(Self {
@@ -84,7 +86,8 @@ fn watch_stdin() -> anyhow::Result<oneshot::Receiver<()>> {
     Ok(closed)
 }
 
-/// Serves on for `--stop-delay`, while `/readyz` says that the server is about to stop. Returns whether it must stop at once.
+/// Keeps serving for `--stop-delay`, while `/readyz` says that the server is about to stop. Returns whether
+/// the server must stop at once.
 pub(crate) async fn announce(server: &Server, orders: &mut StopRequests) -> bool {
     server.replica.leaving.begin();
     // The other servers must not send clients here.

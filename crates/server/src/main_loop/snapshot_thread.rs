@@ -18,28 +18,30 @@ use crate::system_memory::{SystemMemory, resident_bytes};
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 5;
 
-/// The state of a snapshot needs at most this many times its bytes while it is loaded: large sorted sets do, and short keys that expire.
+/// Loading a snapshot needs at most this many bytes of memory for each byte of the file. Large sorted sets,
+/// and short keys with a TTL, come closest.
 const STATE_PER_SNAPSHOT_BYTE: u64 = 3;
 
-/// A restart must free more than this part (1/n) of the memory that is left.
+/// A restart to free memory is worthwhile only if it frees more than this part (1/n) of the memory that is
+/// left.
 const OWN_PART: u64 = 16;
 
 /// Why the thread has ended.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The text says how.
+    /// The disk failed; the text says how.
     DiskFailed(String),
-    /// See [`Worked::MustRestart`].
+    /// A received snapshot does not fit into memory beside the current state ([`Worked::MustRestart`]).
     LacksRoom,
 }
 
 /// The main loop's handle of the thread. The replica asks for one job at a time for each server, so the
-/// queues stay short. The end of the process does not wait for this thread: an unfinished snapshot does not
-/// count.
+/// queues stay short. The end of the process does not wait for this thread: an unfinished snapshot is ignored
+/// at the next start.
 #[derive(Debug)]
 pub(crate) struct SnapshotThread {
     jobs: Sender<SnapshotJob>,
-    /// Results. An error is the last one.
+    /// The results of the jobs. Nothing follows an error.
     pub(crate) news: UnboundedReceiver<Result<SnapshotNews, Stop>>,
 }
 

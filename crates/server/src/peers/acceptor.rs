@@ -34,7 +34,8 @@ use crate::tls::peers::unproven;
 /// Connections that have not sent a greeting yet. Above this, the oldest is closed. A server sends its
 /// greeting at once, so it always gets in.
 const UNIDENTIFIED_MAX: usize = 64;
-/// Turns that the thread for links may read ahead of the main loop. Each has a limited number of bytes.
+/// Batches of messages that the link thread may read ahead of the main loop. A batch comes from one poll, so
+/// its size is limited.
 const TURNS_AHEAD_MAX: usize = 16;
 /// The pause after accepting has failed, usually because there are no files or memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -88,7 +89,7 @@ impl PeerPort {
         }
     }
 
-    /// There is no file left for another server.
+    /// Closes the oldest unidentified connection, because no file descriptor is left for another server.
     fn make_room(&self) {
         if let Some((_, (_, oldest))) = self.unidentified.borrow_mut().pop_first() {
             oldest.abort();

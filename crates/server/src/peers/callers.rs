@@ -22,11 +22,12 @@ pub(super) struct Callers {
 /// What identifies a connection. A new one with the same purpose replaces the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Purpose {
-    /// The data folder of the other server.
+    /// The data directory of the other server.
     pub(super) incarnation: Incarnation,
-    /// The boot of its process: another process may run on a copy of the folder, and must not end this connection.
+    /// Identifies the process. A second process may run on a copy of the data directory, and must not replace
+    /// this connection.
     pub(super) boot_nonce: u64,
-    /// It looked for this very server, not for any.
+    /// The caller dialled this particular server, and not just any member as with `--join`.
     pub(super) is_directed: bool,
 }
 
@@ -77,7 +78,8 @@ impl Callers {
         is_gone
     }
 
-    /// Whether another process on the same data folder is connected: one of the two runs on a copy.
+    /// Whether another process with the same incarnation is connected. Then one of the two runs on a copy of
+    /// the data directory.
     pub(super) fn has_other_process(&self, id: NodeId, purpose: Purpose) -> bool {
         let is_other = |Purpose { incarnation, boot_nonce, .. }: Purpose| {
             incarnation == purpose.incarnation && boot_nonce != purpose.boot_nonce
@@ -87,12 +89,12 @@ impl Callers {
 
     /// The servers that have sent something since the last call.
     pub(super) fn heard(&self) -> BTreeSet<NodeId> {
-        // Every flag must be taken back.
+        // Not `any`, because every flag must be reset.
         let has_sent = |callers: &Vec<Caller>| callers.iter().filter(|it| it.has_sent.take()).count() > 0;
         self.by_id.iter().filter(|(_, callers)| has_sent(callers)).map(|(id, _)| *id).collect()
     }
 
-    /// Who dials.
+    /// The ids of the servers that are connected to this server.
     pub(super) fn ids(&self) -> BTreeSet<NodeId> {
         self.by_id.keys().copied().collect()
     }
@@ -116,7 +118,7 @@ mod tests {
     fn a_new_connection_replaces_the_old_one_of_the_same_server() {
         let (one, mut callers) = (NodeId::new(1).unwrap(), Callers::default());
         let mut first = callers.add(one, purpose(7, true));
-        // These are not replaced: another data folder with the same id, and a search for the cluster.
+        // These are not replaced: another data directory with the same id, and a search for the cluster.
         let mut impostor = callers.add(one, purpose(8, true));
         let mut search = callers.add(one, purpose(7, false));
         assert!(!callers.has_other_process(one, purpose(7, true)));

@@ -14,7 +14,7 @@ use super::greeting::{Greeting, told_address};
 /// Which side opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// This server did. It looked for this node, or for any.
+    /// This server opened the connection. `looked_for` is `None` if any server may answer.
     Dialled {
         looked_for: Option<NodeId>,
     },
@@ -83,7 +83,7 @@ impl Peers {
     }
 
     /// Checks that both belong to the same cluster. Only a server at an address in our own `--peers` can
-    /// prove that *we* have the wrong data folder. A server that connects to us may just have a wrong
+    /// prove that *we* have the wrong data directory. A server that connects to us may just have a wrong
     /// address.
     fn check_cluster(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
         let state = &mut *self.state.borrow_mut();
@@ -128,7 +128,8 @@ impl Peers {
                 if founds && !state.routes.is_member(from) {
                     return Err(format!("node {} is not in --peers", from.get()));
                 }
-                // The address of a copy of a member's folder does not matter as long as the member is connected.
+                // Ignore the address of a process on a copy of a member's data directory, as long as the
+                // member itself is connected.
                 let told = told.filter(|_| !state.callers.has_other_process(from, Purpose::of(greeting)));
                 if let Some(address) = &told {
                     state.told_addresses.insert(from, address.clone());

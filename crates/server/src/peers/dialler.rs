@@ -59,7 +59,7 @@ pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
                 if link.peer.is_some() {
                     peers.inbox.event(Event::LinkDown(peer));
                 }
-                // The text of the TLS library is about its protocol.
+                // The error text of the TLS library is about its protocol, and would confuse an operator.
                 let is_end = error.kind() == io::ErrorKind::UnexpectedEof;
                 link.report_down(&if is_end {
                     "it has closed the connection".to_owned()
@@ -77,7 +77,8 @@ pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
 
 /// Connects and exchanges greetings.
 async fn connect(peers: &Rc<Peers>, link: &Link) -> Result<(NodeId, TlsStream<TcpStream>), String> {
-    // Only this address counts: a process that answers anywhere else may run on a copy of the data folder.
+    // Only this address is tried: a process that answers anywhere else may run on a copy of the data
+    // directory.
     let stream = reach(&link.address, resolve).await?;
     let stream = prepare(peers, stream).map_err(|error| error.to_string())?;
     let heard_from = stream.peer_addr().map_err(|error| error.to_string())?.ip();

@@ -11,21 +11,21 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Bytes of one read, unless a large frame is expected.
 const READ_BYTES: usize = 64 << 10;
-/// Bytes read in one turn, so that other tasks get theirs.
+/// The most bytes read in one poll, so that other tasks can run.
 const READ_BYTES_PER_TURN: usize = 256 << 10;
 /// The length stands before each frame.
 const PREFIX_BYTES: usize = size_of::<u32>();
 
-/// The messages of one turn, each with its length in bytes. There are none if only a part of a frame has come.
+/// The messages of one poll, each with its length in bytes. Empty if only a part of a frame has arrived.
 pub(super) type Messages = Vec<(PeerEnvelope, usize)>;
 
-/// See the module.
+/// The receiving side of a connection from another server.
 pub(super) struct Frames<S> {
     stream: S,
     buffer: BytesMut,
     from: NodeId,
     to: NodeId,
-    /// Bytes since other tasks have had their turn.
+    /// Bytes read since this task last yielded.
     read_bytes: usize,
 }
 
@@ -51,7 +51,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             if self.read_bytes >= READ_BYTES_PER_TURN {
                 break;
             }
-            // Room for the announced length, but never more than has arrived.
+            // Reserve room for the announced length, but never more than has already arrived, because the
+            // length is not trusted.
             self.buffer.reserve(missing.min(self.buffer.len()).max(READ_BYTES));
             match pin!(self.stream.read_buf(&mut self.buffer)).poll(context) {
                 Poll::Ready(Ok(bytes @ 1..)) => self.read_bytes += bytes,

@@ -6,20 +6,20 @@
 //! |---|---|---|
 //! | 0 | 8 | `QRTPEER` and a zero |
 //! | 8 | 2 | newest version of the peer protocol that the sender speaks |
-//! | 10 | 2 | oldest |
+//! | 10 | 2 | oldest version of the peer protocol that the sender speaks |
 //! | 12 | 2 | length of the greeting in bytes |
 //! | 14 | 2 | format level of the sender's cluster, 0 = not known |
 //! | 16 | 2 | newest format level that the sender supports |
-//! | 18 | 2 | oldest |
+//! | 18 | 2 | oldest format level that the sender supports |
 //! | 20 | 8 | node id of the sender |
 //! | 28 | 8 | node id of the receiver, 0 = any |
 //! | 36 | 16 | the cluster, zeros = none yet |
-//! | 52 | 8 | incarnation of the speaker's data folder |
-//! | 60 | 1 + … | the speaker's program, as text, with its length in front |
-//! | … | 1 + … | where clients find the speaker, likewise |
-//! | … | 1 + … | where other servers find it, likewise |
-//! | … | 8 | nonce of the speaker's boot |
-//! | … | … | what later versions add |
+//! | 52 | 8 | incarnation of the sender's data directory |
+//! | 60 | 1 + … | version of the sender's binary, as text, with its length in front |
+//! | … | 1 + … | the sender's address for clients, as text with its length |
+//! | … | 1 + … | the sender's address for other servers, as text with its length |
+//! | … | 8 | nonce of the sender's boot |
+//! | … | … | fields that later versions add |
 //!
 //! Later versions may only add fields at the end. So servers that cannot work together can still say why.
 
@@ -51,15 +51,15 @@ pub(super) struct Greeting {
     pub(super) to: Option<NodeId>,
     /// The sender's cluster, once it has one.
     pub(super) cluster: Option<ClusterId>,
-    /// The sender's data folder.
+    /// The sender's data directory.
     pub(super) incarnation: Incarnation,
-    /// What the sender's program supports.
+    /// The versions that the sender's binary supports.
     pub(super) versions: Versions,
     /// The sender's address for clients.
     pub(super) client_address: String,
     /// The sender's address for other servers.
     pub(super) peer_address: String,
-    /// Distinguishes two processes that run on copies of one data folder.
+    /// Distinguishes two processes that run on copies of one data directory.
     pub(super) boot_nonce: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The link to one other server: whom it reaches, and why it is down.
+//! The link to one other server: the outgoing connection, the server that it reaches, and why it is down.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -100,7 +100,7 @@ impl Link {
 
     /// Logs why the link is down, if the reason is new, and at most once a second.
     pub(super) fn report_down(&self, error: &str) {
-        // The number of the error helps no operator.
+        // The number of the OS error does not help an operator.
         let reason = error.split(" (os error").next().unwrap_or(error);
         *self.failure.borrow_mut() = Some(reason.to_owned());
         let mut reported = self.reported.borrow_mut();

@@ -1,5 +1,5 @@
-//! The thread that encrypts, writes and reads for the links, if the server has socket threads. It has no clients, so none can delay a
-//! heartbeat. Connecting and greetings stay on the main loop.
+//! The thread that encrypts, writes and reads for the links, if the server has socket threads. It serves no
+//! clients, so no client can delay a heartbeat. Connecting and greetings stay on the main thread.
 
 use std::cell::OnceCell;
 use std::future::pending;
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 
-/// See the module. Unless it was started, the main loop does its work.
+/// The handle of the link thread. If the thread was not started, the main thread does its work.
 #[derive(Default)]
 pub(crate) struct LinkThread(OnceCell<Handle>);
 
@@ -28,7 +28,7 @@ impl LinkThread {
         self.0.get().is_some()
     }
 
-    /// The thread hears when this socket is ready.
+    /// Registers this socket with the runtime of the link thread.
     pub(super) fn adopt(&self, stream: TcpStream) -> io::Result<TcpStream> {
         let Some(runtime) = self.0.get() else { return Ok(stream) };
         let stream = stream.into_std()?;
@@ -36,7 +36,7 @@ impl LinkThread {
         TcpStream::from_std(stream)
     }
 
-    /// Does this work on the thread. It ends if the caller stops waiting.
+    /// Runs `work` on the link thread. The work is cancelled if the caller stops waiting.
     pub(super) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         let Some(runtime) = self.0.get() else { return work.await };
         let mut task = JoinSet::new();

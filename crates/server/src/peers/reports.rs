@@ -1,5 +1,5 @@
-//! What the servers tell each other about themselves once a second. So every server can show the whole cluster, even without
-//! a leader.
+//! The reports that servers send each other about themselves once a second. With them, every server can show
+//! the whole cluster, even without a leader.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,11 +23,13 @@ use crate::problem::Kind;
 const SERVERS_MAX: usize = 64;
 /// A server is silent after this many seconds without a report.
 const SILENT_AFTER_S: u32 = 4;
-/// For this long, the report of a member is not replaced by one of a process that the cluster does not accept.
+/// For this long, the report of a member is not replaced by the report of a process with the same id that the
+/// cluster does not accept.
 const REPLACED_AFTER: Duration = Duration::from_secs(3);
 /// After a longer time without a report, a server counts as new.
 const GAP_MAX: Duration = Duration::from_secs(3);
-/// So many reports tell how far the clock of a server is ahead: any one of them may have been delayed.
+/// The number of reports from which the offset of a server's clock is estimated. A single report may have
+/// been delayed.
 const CLOCK_READINGS: usize = 10;
 
 /// The state of one server.
@@ -40,7 +42,7 @@ pub(crate) struct Report {
     pub(crate) clock_ms: u64,
     pub(crate) role: String,
     pub(crate) term: u64,
-    /// 0 if it knows none.
+    /// The id of the leader; 0 if the server knows no leader.
     pub(crate) leader: u64,
     pub(crate) commit: u64,
     pub(crate) applied: u64,
@@ -56,22 +58,22 @@ pub(crate) struct Report {
     pub(crate) address: String,
     /// Empty without `--http-listen`.
     pub(crate) http_address: String,
-    /// Whether the cluster accepts it as a member with this data folder.
+    /// Whether the cluster accepts the server as a member with its current data directory.
     pub(crate) is_member: bool,
     pub(crate) problems: Vec<ReportedProblem>,
     /// Snapshots that it could not write or receive since its start.
     pub(crate) snapshots_failed: u64,
-    /// The servers to which it is connected and that it has heard lately.
+    /// The servers to which this server is connected, and from which it has heard recently.
     pub(crate) reaches: Option<Vec<u64>>,
-    /// It still applies its log after a start.
+    /// The server is still applying its log after a start.
     pub(crate) is_replaying: bool,
-    /// It was told to stop.
+    /// The server was told to stop.
     pub(crate) is_leaving: bool,
     /// Empty without `--cluster-listen`.
     pub(crate) cluster_address: String,
     /// Empty without `--sentinel-listen`.
     pub(crate) sentinel_address: String,
-    /// Clients can use that port as one of a replica.
+    /// Clients can use the Sentinel port as the port of a replica.
     pub(crate) has_replica_port: bool,
 }
 
@@ -89,15 +91,16 @@ pub(crate) struct Heard {
     pub(crate) at: Instant,
     /// Since when its reports have come without a gap.
     pub(crate) since: Instant,
-    /// How far its clock was ahead of the one of this machine.
+    /// How far the server's clock was ahead of this machine's clock.
     pub(crate) clock_ahead_ms: i64,
-    /// The same from the latest reports, at most [`CLOCK_READINGS`].
+    /// `clock_ahead_ms` of the latest reports, at most [`CLOCK_READINGS`].
     clock_readings: VecDeque<i64>,
     pub(crate) report: Report,
 }
 
 impl Heard {
-    /// The same as [`Self::clock_ahead_ms`], without the time that busy servers need for a report. `None` until there were enough.
+    /// How far the server's clock is ahead, without the delay of reports from a busy server. `None` until
+    /// enough reports have arrived.
     pub(crate) fn clock_ahead_ms_exactly(&self) -> Option<i64> {
         // A report that is late makes the clock of the other server look slower, never faster.
         self.clock_readings.iter().copied().max().filter(|_| self.clock_readings.len() == CLOCK_READINGS)
@@ -113,7 +116,8 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    /// A server has sent a report. Returns what the replica must know of a member. An invalid report is ignored.
+    /// Stores the report of a server. If the server is a member, returns the part that the replica needs. An
+    /// invalid report is ignored.
     pub(crate) fn note(&self, from: NodeId, json: &[u8]) -> Option<PeerReport> {
         let mut report = serde_json::from_slice::<Report>(json).ok()?;
         let texts = [
@@ -128,7 +132,8 @@ impl Reports {
         texts.into_iter().chain(problems).for_each(|text| text.retain(|letter| !letter.is_control()));
         let clock_ahead_ms = report.clock_ms.cast_signed().saturating_sub(now_ms().cast_signed());
         let mut heard = self.heard.borrow_mut();
-        // A second process may run on a copy of its data folder. The member itself is more important.
+        // A second process may run on a copy of the member's data directory. The report of the member itself
+        // takes precedence.
         let is_member = |heard: &Heard| heard.report.is_member && heard.at.elapsed() < REPLACED_AFTER;
         if !report.is_member && heard.get(&from).is_some_and(is_member) {
             return None;
@@ -158,7 +163,8 @@ impl Reports {
         known
     }
 
-    /// A second has passed. Not measured by a clock, because this process may have slept.
+    /// Counts one second of silence for each voter. Ticks are counted instead of reading a clock, because
+    /// this process may have been suspended.
     pub(crate) fn tick<'a>(&self, voters: impl IntoIterator<Item = &'a NodeId>) {
         let mut silent_s = self.silent_s.borrow_mut();
         let more = |id: &NodeId| (*id, silent_s.get(id).map_or(1, |seconds| seconds.saturating_add(1)));
@@ -170,14 +176,14 @@ impl Reports {
         self.silent_s.borrow().get(&id).is_some_and(|seconds| *seconds >= SILENT_AFTER_S)
     }
 
-    /// The problem of a server that runs, but is no member with its data folder.
+    /// The problem of a server that runs, but is not a member with its current data directory.
     pub(crate) fn excluded(&self, id: NodeId) -> Option<ReportedProblem> {
         let heard = self.heard.borrow();
         let report = &heard.get(&id)?.report;
         report.problems.first().filter(|_| !report.is_member).cloned()
     }
 
-    /// Whether a connected server accepts commands, as far as it has told.
+    /// Whether a connected server accepts commands, according to its reports.
     pub(crate) fn takes_part(&self, id: NodeId) -> bool {
         let is_ready = |Report { is_member, is_replaying, is_leaving, .. }: &Report| {
             *is_member && !is_replaying && !is_leaving
@@ -185,7 +191,7 @@ impl Reports {
         !self.is_silent(id) && self.heard.borrow().get(&id).is_none_or(|heard| is_ready(&heard.report))
     }
 
-    /// Where clients find this port of another server, if it has one.
+    /// The address at which clients reach this port of another server, if that server has such a port.
     pub(crate) fn address(&self, id: NodeId, port: PortKind) -> Option<Address> {
         let heard = self.heard.borrow();
         let report = &heard.get(&id)?.report;
@@ -197,7 +203,7 @@ impl Reports {
         text.parse().ok()
     }
 
-    /// See [`Report::has_replica_port`].
+    /// Whether clients can use the Sentinel port of this server as the port of a replica.
     pub(crate) fn has_replica_port(&self, id: NodeId) -> bool {
         self.heard.borrow().get(&id).is_some_and(|heard| heard.report.has_replica_port)
     }

@@ -53,8 +53,8 @@ impl Routes {
         }
     }
 
-    /// A server with this data folder has connected. Returns false if there are too many guests. The address
-    /// in its greeting is ignored if another server uses the id of a member that can be reached.
+    /// Notes that a server with this id and incarnation has connected. Returns false if there are too many
+    /// guests. The address in the greeting is ignored if the server uses the id of another, reachable member.
     pub(super) fn heard(
         &mut self,
         (id, incarnation): (NodeId, Incarnation),

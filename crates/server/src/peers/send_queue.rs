@@ -18,16 +18,17 @@ use tokio_rustls::client::TlsStream;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of frames that are written together. An urgent message waits for no more than these.
 const WRITING_BYTES_MAX: usize = 256 << 10;
-/// Bytes written in one turn, so that other tasks get theirs.
+/// The most bytes written in one poll, so that other tasks can run.
 const WRITE_BYTES_PER_TURN: usize = 1 << 20;
 
 const _: () = assert!(QUEUE_BYTES_MAX > PEER_FRAME_BYTES_MAX);
 
-/// See the module.
+/// The queue and the connection to one other server. Clones share both.
 #[derive(Clone, Default)]
 pub(super) struct SendQueue(Arc<Halves>);
 
-/// Two locks, so that a thread which queues does not wait for the system call of another one. `stream` is locked first.
+/// Two locks, so that a thread which queues does not wait for the system call of another thread. `stream` is
+/// locked first.
 #[derive(Default)]
 struct Halves {
     /// `None` while the link is down.
@@ -85,7 +86,7 @@ impl SendQueue {
         (*stream, *lock(&self.0.queue)) = (None, Queue::default());
     }
 
-    /// Returns false if the message was dropped, and its length if that is too much.
+    /// Returns `Ok(false)` if the message was dropped, and `Err` with its length if the message is too large.
     pub(super) fn queue(&self, envelope: &PeerEnvelope) -> Result<bool, usize> {
         lock(&self.0.queue).push(envelope)
     }
@@ -128,7 +129,8 @@ impl SendQueue {
     fn poll(&self, context: &mut Context<'_>) -> Poll<io::Error> {
         let mut stream = lock(&self.0.stream);
         let Some(stream) = stream.as_mut() else { return Poll::Ready(io::ErrorKind::NotConnected.into()) };
-        // Before the look at the queue, or a frame could come unnoticed between the two.
+        // Store the waker before looking at the queue. Otherwise, a frame that is queued in between would go
+        // unnoticed.
         lock(&self.0.queue).waker = Some(context.waker().clone());
         // The other side sends nothing here. Reading shows when it closes the connection.
         let mut scrap = [0; 64];
@@ -178,8 +180,8 @@ impl Stream {
     }
 }
 
-/// Whether a message carries commands and may be large. The others are small, and elections depend on them: a
-/// heartbeat must not wait for megabytes. The protocol allows messages to overtake each other.
+/// Whether a message carries commands and may be large. All other messages are small, and elections depend on
+/// them: a heartbeat must not wait for megabytes. The protocol allows messages to overtake each other.
 fn is_bulk(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(message) => matches!(message.body, Body::Append { .. }),

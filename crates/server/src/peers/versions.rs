@@ -1,4 +1,4 @@
-//! Which versions two programs support, and whether they can work together.
+//! The versions that the binaries of two servers support, and whether the servers can work together.
 
 use std::fmt;
 
@@ -31,7 +31,7 @@ impl Range {
     }
 }
 
-/// What a program supports.
+/// The versions that a binary supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Versions {
     /// Versions of the peer protocol.
@@ -40,7 +40,7 @@ pub(super) struct Versions {
     pub(super) levels: Range,
     /// The format level of its cluster, if known.
     pub(super) acts_at: Option<u16>,
-    /// The version of the program.
+    /// The version of the binary.
     pub(super) program: String,
 }
 
@@ -51,7 +51,7 @@ enum TooOld {
 }
 
 impl Versions {
-    /// What this program supports, in a cluster with this format level.
+    /// The versions that this binary supports, in a cluster with this format level.
     pub(super) fn own(acts_at: Option<u16>) -> Self {
         Self {
             protocol: Range { oldest: PROTOCOL_VERSION_MIN, newest: PROTOCOL_VERSION },
@@ -172,7 +172,7 @@ mod tests {
         let older = versions((3, 3), (1, 2), 0);
         assert_eq!(older.meet(&versions((3, 4), (1, 3), 2), "node 9"), Ok(3), "it acts as if it were older");
         refused(&older, &versions((3, 4), (1, 3), 3), "acts at level 3 of the formats", true);
-        // This program is so new that it no longer supports the level of the cluster.
+        // This binary is so new that it no longer supports the format level of the cluster.
         let cluster = versions((3, 4), (1, 3), 1);
         refused(&cluster, &versions((4, 5), (2, 4), 0), "acts at level 1 of the formats", true);
     }

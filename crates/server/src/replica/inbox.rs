@@ -5,11 +5,12 @@ use std::task::{Context, Waker};
 
 use quorate_replica::{Event, Request};
 
-/// Requests that may wait for the next turn of the main loop. Above this, no command of a client runs.
+/// Requests that may wait for the next loop iteration. Above this, no command of a client runs.
 const REQUESTS_WAITING_MAX: usize = 16_384;
-/// Bytes of those requests. One turn must finish long before an election timeout.
+/// Bytes of the waiting requests. A loop iteration must finish long before an election timeout.
 const REQUEST_BYTES_WAITING_MAX: usize = 4 << 20;
-/// Bytes of messages from other servers that may wait for the next turn. Above this, no other server is read.
+/// Bytes of messages from other servers that may wait for the next loop iteration. Above this, no other
+/// server is read.
 const PEER_BYTES_WAITING_MAX: usize = 4 << 20;
 
 /// Events for the replica, and the tasks that wait until it can take more.
@@ -79,7 +80,8 @@ impl Inbox {
         }
     }
 
-    /// The main loop has begun a turn. Until [`Inbox::take`], it need not be woken: another turn would make smaller entries.
+    /// The main loop has begun a loop iteration. Until [`Inbox::take`], new events do not wake it: an
+    /// additional iteration would make the entries smaller.
     pub(crate) fn begin_turn(&self) {
         self.state.borrow_mut().waker = None;
     }
@@ -94,8 +96,7 @@ impl Inbox {
         }
     }
 
-    /// Ends a turn of the main loop, and wakes the tasks that waited for it. `has_room`: the replica takes
-    /// requests.
+    /// Ends a loop iteration, and wakes the tasks that waited for it. `has_room`: the replica takes requests.
     pub(crate) fn turned(&self, has_room: bool) {
         let mut state = self.state.borrow_mut();
         state.is_full = !has_room;

@@ -1,6 +1,8 @@
-//! Signs of life while the main thread works on one write for long. Without them, the other servers would take this one for dead.
+//! Sends keepalives while the main thread applies one long write. Without them, the other servers would
+//! consider this server dead.
 //!
-//! They end soon, so that a write that never ends does not keep a leader in office. If the whole process or machine is paused, there are none.
+//! The keepalives stop after a short time, so that a leader whose write never ends loses its leadership. If
+//! the whole process or machine is paused, no keepalives are sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,13 +14,14 @@ use quorate_replica::wire::PeerEnvelope;
 
 use super::running_write::{RunningWrite, processor_ticks};
 
-/// Time between two looks at the running write, and between two signs of life.
+/// Time between two looks at the running write, and between two keepalives.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The last sign of life comes after this time, or when the write has used so much time of the processor, in ticks of 10 ms.
+/// Keepalives stop after `LASTS`, or when the write has used `TICKS_MAX` of processor time, in ticks of 10
+/// ms.
 const LASTS: Duration = Duration::from_secs(2);
 const TICKS_MAX: u64 = 100;
 
-/// What the thread needs to know.
+/// The messages that the keepalive thread sends. The main loop keeps them current.
 #[derive(Debug, Default)]
 pub(crate) struct KeepaliveSlot(Mutex<Option<KeepaliveMessages>>);
 
@@ -60,7 +63,8 @@ impl KeepaliveSlot {
         std::thread::Builder::new().name("signs of life".to_owned()).spawn(speak).map(drop)
     }
 
-    /// After each step: `known` is what the thread knows already.
+    /// Updates the messages after a step of the replica. `known` is the state from which they were last
+    /// built.
     pub(crate) fn follow(&self, known: &mut Keepalive, replica: &Replica) {
         let current = replica.raft().map(Node::keepalive).unwrap_or_default();
         if *known != current {

@@ -1,4 +1,4 @@
-//! A server that was told to stop.
+//! The progress of the shutdown, after the server was told to stop.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Waker};
@@ -32,7 +32,7 @@ impl Leaving {
         }
     }
 
-    /// The task is woken when the replica has left.
+    /// How the replica has shut down; `None` until then. The task is woken when the replica has finished.
     pub(crate) fn look(&self, context: &Context<'_>) -> Option<Shutdown> {
         *self.waker.borrow_mut() = Some(context.waker().clone());
         self.left.get()

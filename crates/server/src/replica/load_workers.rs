@@ -1,4 +1,5 @@
-//! Loads the state from a snapshot on several threads: one reads and verifies blocks, the others build shards of the keys in them.
+//! Loads the state from a snapshot on several threads. One thread reads and verifies blocks, and the other
+//! threads build key tables from the keys in those blocks.
 
 use std::num::NonZero;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Reads the data folder on its own thread, while the client port is already open.
+//! Reads the data directory on its own thread, while the client port is already open.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::replica::load_workers;
 /// The log has at least this many segments when it reaches its maximum size.
 const SEGMENTS_PER_LOG: u64 = 8;
 
-/// How much of the data folder has been read. Its thread writes this, the main loop reads it.
+/// How much of the data directory has been read. The loading thread writes this, and the main thread reads
+/// it.
 #[derive(Debug)]
 pub(crate) struct LoadProgress {
     begun: Instant,
@@ -68,7 +69,7 @@ impl LoadProgress {
     }
 }
 
-/// A data folder and its state.
+/// A data directory and its state.
 pub(crate) struct Loaded {
     pub(crate) disk: Arc<FileDisk>,
     pub(crate) folder: Folder,
@@ -76,10 +77,10 @@ pub(crate) struct Loaded {
     pub(crate) machine: Option<Box<Machine>>,
 }
 
-/// Loads the data folder.
+/// Loads the data directory.
 ///
-/// If the future is dropped, the thread goes on. That is safe only because the process ends then: nothing was
-/// promised yet, so it is like any other crash.
+/// If the future is dropped, the thread continues. That is safe only because the process ends then: the
+/// server has acknowledged nothing yet, so it is like any other crash.
 pub(crate) async fn load(config: &ServeConfig, at: Arc<LoadProgress>) -> anyhow::Result<Box<Loaded>> {
     let (report, loaded) = oneshot::channel();
     let config = config.clone();

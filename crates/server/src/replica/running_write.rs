@@ -1,10 +1,14 @@
-//! Ends the process if it works on one write for too long, and leaves behind which write was running when it ended. The next
-//! process reads that ([`quorate_storage::process_record`]), and decides what follows (`held_writes.rs` of `quorate-replica`).
+//! Ends the process if one write runs for too long, and records which write was running when the process
+//! ended. The next process reads that record ([`quorate_storage::process_record`]), and `quorate-replica`
+//! decides whether to quarantine the write.
 //!
-//! Usually, a write costs two stores to memory here, and the file is written only at the start and at the end. There are two
-//! exceptions. If a write runs for longer than [`LOOK_EVERY`], the watchdog notes it, because it may use up the memory next, and
-//! then it would be too late. And after an end that was not in order, each entry is noted before it runs, until this server has caught up
-//! ([`Past::recorded`]).
+//! Usually, a write costs two stores to memory here, and the file is written only at the start and at the end
+//! of the process. There are two exceptions:
+//!
+//! - If a write runs for longer than [`LOOK_EVERY`], the watchdog records it. The write may use up the memory
+//!   next, and then it would be too late to record it.
+//! - After an unclean shutdown, each entry is recorded before it runs, until this server has caught up
+//!   ([`Past::recorded`]).
 
 use std::fs::read_to_string;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -19,12 +23,14 @@ use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{Disk, DiskError, DiskFile, Identity, Past, ProcessRecord, WritePlace};
 use tracing::error;
 
-/// The process ends if one write takes this much time of the processor, in seconds. The limits of commands end them after a
-/// fraction of a second.
+/// The process ends if one write takes this much processor time, in seconds. The budget of a command normally
+/// ends it after a fraction of a second.
 const WRITE_SECONDS_MAX: u64 = 10;
-/// The same while it applies what was in the log before its start, if the log had a level without such limits: older programs have accepted
-/// commands that take this long. Other writes get no more time than before the restart. Otherwise, one would end every server, pass when they
-/// return, and never be skipped.
+/// The limit in seconds while the server replays entries from before its start, if their format level had no
+/// budgets. Older versions accepted commands that take this long.
+///
+/// All other writes get no more time than before the restart. Otherwise, a write could crash every server,
+/// succeed after the restart, and never be skipped.
 const OLD_WRITE_SECONDS_MAX: u64 = 60;
 /// Time between two looks of the watchdog.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -35,19 +41,19 @@ const EXIT_BLOCKED: i32 = 1;
 
 const _: () = assert!(WRITE_SECONDS_MAX < OLD_WRITE_SECONDS_MAX);
 
-/// The only one of this process.
+/// The instance of this process, for the panic hook.
 static RUNNING_WRITE: OnceLock<Arc<RunningWrite>> = OnceLock::new();
 
-/// See the module.
+/// The write that the main thread is applying, shared with the watchdog and the keepalive thread.
 pub(crate) struct RunningWrite {
-    /// Of the entry that is being applied.
+    /// The term and the index of the entry that is being applied.
     term: AtomicU64,
     index: AtomicU64,
     /// 0 if no write runs.
     ordinal: AtomicU32,
-    /// No limit has ended it when it was accepted.
+    /// The entry has a format level without budgets.
     is_old: AtomicBool,
-    /// See [`Past::is_careful`].
+    /// Each entry is recorded before it runs, see [`Past::is_careful`].
     is_careful: AtomicBool,
     past: Past,
     /// This process has applied an entry that was made after its start.
@@ -69,7 +75,8 @@ impl std::fmt::Debug for RunningWrite {
 }
 
 impl RecordFile {
-    /// If this fails, the file says something that is no longer true, and the servers could skip a write that has run.
+    /// Panics on failure. Otherwise, the file would be out of date, and the servers could skip a write that
+    /// has run.
     fn write(&mut self) {
         self.file
             .write_at(0, &self.record.encode())
@@ -149,13 +156,14 @@ impl RunningWrite {
         (ordinal > 0).then(|| WritePlace { index: Index(self.index.load(Ordering::SeqCst)), ordinal })
     }
 
-    /// The log entry with this write, unless another one is running by now.
+    /// The position of the entry with this write; `None` if the write is no longer running.
     pub(super) fn position(&self, place: WritePlace) -> Option<Position> {
         let term = Term(self.term.load(Ordering::SeqCst));
         (self.place() == Some(place)).then(|| Position::new(term, place.index))
     }
 
-    /// No one has seen an effect of a later entry from this server, if it has applied this one last.
+    /// The highest index whose effects this server may have shown to anyone, given that it has applied the
+    /// log up to `applied`. `None` if that is unknown.
     fn seen(&self, applied: Index) -> Option<Index> {
         if self.is_current.load(Ordering::SeqCst) {
             Some(applied)
@@ -164,7 +172,7 @@ impl RunningWrite {
         }
     }
 
-    /// Writes down that this write runs.
+    /// Records in the file that this write is running.
     fn note(&self, place: WritePlace) {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         if file.record.running != Some(place) {
@@ -174,9 +182,11 @@ impl RunningWrite {
         }
     }
 
-    /// After each step of the replica, before anyone can see its effects: the server has applied the log up to here.
+    /// Notes that the server has applied the log up to `applied`. Called after each step of the replica,
+    /// before anyone can see the effects of the step.
     pub(crate) fn settle(&self, applied: Index, is_current: bool) {
-        // Either the watchdog sees that no write runs, or this sees that the watchdog has noted one.
+        // Either the watchdog sees that no write runs, or this thread sees that the watchdog has recorded a
+        // write.
         self.ordinal.store(0, Ordering::SeqCst);
         if is_current && !self.is_current.load(Ordering::Relaxed) {
             self.is_current.store(true, Ordering::SeqCst);
@@ -190,7 +200,8 @@ impl RunningWrite {
         let before = file.record;
         file.record.running = None;
         file.record.suspect = before.suspect.filter(|(place, _)| place.index > applied);
-        // From now on, this server shows effects without noting it.
+        // Once the server has caught up, it shows effects without recording them, so the record can give no
+        // bound.
         let still_careful = is_careful && !is_current;
         file.record.seen = if still_careful { self.seen(applied) } else { None };
         if file.record != before {
@@ -200,7 +211,7 @@ impl RunningWrite {
         self.is_noted.store(false, Ordering::SeqCst);
     }
 
-    /// The last act of a process that ends in order, after it has applied the log up to here.
+    /// Writes the final record at a clean shutdown, after the log was applied up to `applied`.
     pub(crate) fn finish(&self, applied: Index) {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         file.record.running = None;
@@ -208,11 +219,11 @@ impl RunningWrite {
         file.record.seen = self.seen(applied);
         file.record.is_last_act = true;
         file.write();
-        // Without this, the next process knows less.
+        // If this sync fails, the next process only knows less.
         let _ = file.file.sync_data();
     }
 
-    /// The last act of a process that a write ends.
+    /// Writes the final record of a process that a write crashes.
     fn finish_in_write(&self) {
         let Some(place) = self.place() else { return };
         // The thread that has the lock may be the one that panics.
@@ -253,7 +264,8 @@ struct Watchdog {
 }
 
 impl Watchdog {
-    /// Whether the process must end. A machine that is slow or paused is no reason, so only time of the processor counts.
+    /// Whether the process must end. Only processor time counts, so that a slow or paused machine does not
+    /// end the process.
     fn look(&mut self, running: &RunningWrite, ticks: impl Fn() -> Option<u64>) -> bool {
         let Some(place) = running.place() else {
             self.seen = None;
@@ -300,7 +312,8 @@ pub(super) fn processor_ticks() -> Option<u64> {
     Some(field()? + field()?)
 }
 
-/// Identifies the start of the machine. If the system does not say it, each process has its own, so no write becomes suspicious.
+/// Identifies the current boot of the machine. If the system provides no boot id, each process gets its own
+/// id, so no write becomes suspicious.
 pub fn machine_start() -> u128 {
     let text = read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().replace('-', "");
     u128::from_str_radix(text.trim(), 16)
@@ -352,7 +365,8 @@ mod tests {
         assert!(processor_ticks().is_some());
     }
 
-    /// Otherwise, it would end each server when it arrives, run after the restart, and never become suspicious.
+    /// Otherwise, the write would crash each server when it arrives, succeed after the restart, and never
+    /// become suspicious.
     #[test]
     fn a_write_has_no_more_time_after_a_restart() {
         let folder = tempfile::tempdir().unwrap();
@@ -370,7 +384,8 @@ mod tests {
         }
         let (running, past) = RunningWrite::begin(&disk, &member(3)).unwrap();
         assert_eq!((past.seen, past.suspicious), (Some(Index(4)), Some(place(5))));
-        // Programs without such limits have accepted writes that take longer, and all servers have run them.
+        // Versions without budgets have accepted writes that take longer, and all servers have run those
+        // writes.
         run(&running, 5, LEVEL_OF_FUSES - 1);
         let mut watchdog = Watchdog::default();
         let times = [0, WRITE_SECONDS_MAX, OLD_WRITE_SECONDS_MAX];
@@ -378,7 +393,8 @@ mod tests {
         assert_eq!(ends, [false, false, true]);
     }
 
-    /// A start applies millions of writes. A file that changes before each of them made it four times slower.
+    /// A start applies millions of writes. Updating the file before each write would make the start four
+    /// times slower.
     #[test]
     fn after_a_crash_each_entry_is_noted_once() {
         let folder = tempfile::tempdir().unwrap();
@@ -397,7 +413,8 @@ mod tests {
             first
         };
         assert_ne!(writes(5, 1..=9), writes(6, 1..=9));
-        // The next process finds out which of them it was, and the watchdog notes those that take long at once.
+        // The next process finds out which write of the entry it was. The watchdog records a slow write at
+        // once.
         running.runs(place(6));
         running.note_slow(place(6));
         assert_eq!(ProcessRecord::decode(&written()).unwrap().running, Some(place(6)));
@@ -422,7 +439,7 @@ mod tests {
         run(&running, 5, LEVEL_OF_FUSES);
         let (running, past) = begin(3);
         assert_eq!((past.seen, past.suspicious, past.is_careful), (Some(Index(4)), Some(place(5)), true));
-        // It ends well this time.
+        // This time the write finishes.
         run(&running, 5, LEVEL_OF_FUSES);
         running.has_run();
         running.settle(Index(5), true);

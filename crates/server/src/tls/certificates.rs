@@ -18,13 +18,14 @@ use webpki::{EndEntityCert, KeyUsage};
 
 use crate::config::ServeConfig;
 
-/// How long a certificate is valid that a server issues to itself. So long that a clock without a battery, which begins in 1970, does not
-/// shut the server out. A short time would protect nothing: the server keeps the key with which it issues the next one.
+/// The validity of a certificate that a server issues to itself. It is so long that a clock without a
+/// battery, which starts in 1970, does not lock the server out. A short validity would protect nothing: the
+/// server keeps the key with which it issues the next certificate.
 const OWN_VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Days before the end of a certificate from which a server warns.
 pub(crate) const EXPIRY_WARNING_DAYS: u64 = 14;
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Since 1970: the end of the year 9999, which certificates without an end name.
+/// The end of the year 9999, as the time since 1970. Certificates that never expire name this date.
 const FAR_FUTURE: Duration = Duration::from_secs(253_402_300_800);
 
 const _: () = assert!(EXPIRY_WARNING_DAYS * DAY.as_secs() < OWN_VALID_FOR.as_secs());
@@ -34,7 +35,7 @@ const _: () = assert!(EXPIRY_WARNING_DAYS * DAY.as_secs() < OWN_VALID_FOR.as_sec
 pub(crate) enum CertificateSource {
     /// The server issues its own certificate with this key file.
     ClusterKey(PathBuf),
-    /// Someone else issues it and writes it to this folder.
+    /// An external authority issues the certificate, which is stored in this directory.
     Folder(PathBuf),
 }
 
@@ -73,7 +74,7 @@ impl CertificateSource {
         }
     }
 
-    /// Changes when one of the files does.
+    /// The modification times of the files, to detect changes.
     pub(super) fn modified(&self) -> Vec<Option<SystemTime>> {
         match self {
             Self::ClusterKey(path) => vec![modified(path)],
@@ -145,7 +146,7 @@ impl Certificates {
 
     /// When the certificate expires, in seconds since 1970.
     pub(super) fn expires_s(&self) -> Option<u64> {
-        // At the end of time, every certificate has expired. The error says since when.
+        // Verify at a date when every certificate has expired. The error contains the date of expiry.
         let Err(webpki::Error::CertExpired { not_after, .. }) =
             self.verify(SystemTime::UNIX_EPOCH + FAR_FUTURE)
         else {

@@ -11,8 +11,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificates::Certificates;
 
-/// Accepts clients with this certificate. If `client_ca` is given, they must have one of their own, which an authority in
-/// this file has signed.
+/// Builds the acceptor that shows this certificate to clients. If `client_ca` is given, each client needs a
+/// certificate that an authority in that file has signed.
 pub(super) fn acceptor(certificates: Certificates, client_ca: Option<&Path>) -> anyhow::Result<TlsAcceptor> {
     let provider = Arc::new(provider());
     let verifier = match client_ca {

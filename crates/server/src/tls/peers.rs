@@ -83,7 +83,8 @@ impl PeerTls {
     }
 }
 
-/// Why there is no encrypted connection. If the other side refuses the certificate of this server, that comes only after the handshake.
+/// Explains why the TLS connection failed. If the other side refuses the certificate of this server, the
+/// error arrives only after the handshake.
 pub(crate) fn unproven(error: &io::Error) -> String {
     let expired = "has expired: replace the files of its --peer-certs, and check the clocks";
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {

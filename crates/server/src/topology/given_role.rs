@@ -1,20 +1,21 @@
-//! The role that Redis Sentinels have given to this server. It changes only what they and their clients are told.
+//! The role that Redis Sentinels have assigned to this server. It changes only what the Sentinels and their
+//! clients are told.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use quorate_basis::address::Address;
 
-/// Sentinels ask each server every ten seconds. After this silence, they are gone. Then their role for this server does not count, because none of
-/// them would change it when the master dies.
+/// Sentinels ask each server every ten seconds. After this long without a question, they count as gone. The
+/// assigned role is then ignored, because no Sentinel would change it when the master dies.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// What Sentinels want this server to be.
+/// The role that Sentinels have assigned to this server.
 #[derive(Default)]
 pub(crate) struct GivenRole {
     /// `None` if it is the master.
     master: RefCell<Option<Address>>,
-    /// When a Sentinel has asked for the role.
+    /// When a Sentinel last asked for the role.
     asked: Cell<Option<Instant>>,
 }
 

@@ -69,7 +69,7 @@ impl Denial {
 pub(crate) struct Denials {
     latest: RefCell<VecDeque<Denial>>,
     last_id: Cell<u64>,
-    /// Since the start: logins, commands, keys.
+    /// The number of denials since the start, by [`Reason`].
     counts: Cell<[u64; 4]>,
     log: LogThrottle,
 }

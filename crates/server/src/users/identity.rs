@@ -20,7 +20,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The default user, if it needs no password.
+    /// A client that has not logged in. It is the default user, if that user needs no password.
     pub(crate) fn stranger() -> Self {
         Self::new(DEFAULT_USER.into(), 0, false)
     }
@@ -68,12 +68,13 @@ impl Identity {
         self.caller.login().user.is_empty()
     }
 
-    /// Whether the client has proven who it is. A user that needs no password can also log in: with any one.
+    /// Whether the client has proven its identity. A user that needs no password can log in with any
+    /// password, which proves nothing.
     pub(crate) fn has_password(&self) -> bool {
         self.is_owner() || self.caller.login().password != 0
     }
 
-    /// Who sends the next request to the replica. Its permissions were checked.
+    /// The caller for the next request to the replica. Its permissions were checked.
     pub(crate) fn caller(&self) -> Caller {
         self.caller.clone()
     }

@@ -1,13 +1,14 @@
-//! Hashes passwords on a thread of its own, because each takes as long as thousands of commands.
+//! Hashes passwords on a thread of its own, because each hash takes as long as thousands of commands.
 //!
-//! Passwords are stored as Argon2id over their SHA-256. Redis stores only the SHA-256, so the rules of its users can be
-//! used here, but a stolen backup does not give the passwords away.
+//! Passwords are stored as Argon2id over their SHA-256. Redis stores only the SHA-256, so the rules of its
+//! users can be used here, but a stolen backup does not give the passwords away.
 //!
-//! Some applications open a connection for each request. So a password that was right is remembered, and the next login with it
-//! takes microseconds. Only the memory of this process contains what is needed for that.
+//! Some applications open a connection for each request. So a password that was right is remembered, and the
+//! next login with it takes microseconds. This cache exists only in the memory of this process.
 //!
-//! If many clients log in with the same password at the same time, it is hashed once. Guessing is slowed down by address and user. A
-//! stranger cannot lock a user out from elsewhere, and a program with an old password delays no other user of its address.
+//! If many clients log in with the same password at the same time, it is hashed once. Guessing is slowed down
+//! by address and user. A stranger cannot lock a user out from elsewhere, and an application with an outdated
+//! password delays no other user at the same address.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -19,10 +20,10 @@ use std::time::{Duration, Instant};
 use argon2::password_hash::{PasswordHash, SaltString};
 use argon2::{Argon2, Params};
 
-/// Bytes of memory for one hash, in KiB, and passes over it: the recommendation of OWASP. It takes about 60 ms here.
+/// The memory for one hash in KiB, and the passes over it, as OWASP recommends. A hash takes about 60 ms.
 const MEMORY_KIB: u32 = 19 << 10;
 const PASSES: u32 = 2;
-/// The most that a hash from elsewhere may need: more would block all logins.
+/// The highest cost that an imported hash may have. A higher cost would block all logins.
 const MEMORY_KIB_MAX: u32 = 64 << 10;
 const PASSES_MAX: u32 = 4;
 /// Bytes of a salt, and of the shortest that Argon2 accepts.
@@ -30,9 +31,11 @@ const SALT_BYTES: usize = 16;
 const SALT_BYTES_MIN: usize = 8;
 /// Wrong passwords for one user that one address may send without a pause.
 const FAILURES_FREE: u32 = 10;
-/// After that, its passwords for this user are checked at this interval. That ends after ten seconds without a wrong one.
+/// After [`FAILURES_FREE`] wrong passwords, the passwords of that address for that user are checked at this
+/// interval. The throttling ends after ten seconds without a wrong password.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Such logins that may wait. More are refused, so that they take no connections from others.
+/// Throttled logins that may wait. More are refused, so that they do not use up the connections of other
+/// clients.
 const SLOWED_MAX: usize = 10;
 /// Right passwords that are remembered.
 const KNOWN_MAX: usize = 10_000;
@@ -57,7 +60,7 @@ impl HashJob {
     }
 }
 
-/// Who may be guessing whose password.
+/// A possible attacker: the network from which a login comes, and the user that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Guesser {
     network: IpAddr,
@@ -78,7 +81,7 @@ struct Request {
     answer: tokio::sync::oneshot::Sender<Arc<str>>,
 }
 
-/// See the module documentation.
+/// The handle of the thread that hashes passwords, and the cache of correct passwords.
 pub(crate) struct PasswordThread {
     // Bounded by --max-connections: each client waits for its answer.
     requests: Sender<Request>,
@@ -104,18 +107,19 @@ impl PasswordThread {
         ring::hmac::sign(&self.key, secret).as_ref().try_into().expect("an HMAC-SHA256 has 32 bytes")
     }
 
-    /// Whether this password has this hash, if the right password is known.
+    /// Whether this password has this hash, according to the cache. `None` if the correct password is not
+    /// cached.
     pub(crate) fn recall(&self, secret: &[u8; 32], hash: &str) -> Option<bool> {
         Some(*self.known.borrow().get(hash)? == self.tag(secret))
     }
 
-    /// Whether there were too many wrong passwords. Then each must be hashed, right or wrong: a quick answer would tell which one is
-    /// right.
+    /// Whether this guesser is throttled because of too many wrong passwords. Each of its passwords must then
+    /// be hashed, right or wrong, because a quick answer would reveal the right password.
     pub(crate) fn is_slowed(&self, guesser: &Guesser) -> bool {
         lock(&self.guessers).pause_ends(guesser, Instant::now()).is_some()
     }
 
-    /// This password has this hash.
+    /// Caches that this password has this hash.
     pub(crate) fn remember(&self, secret: &[u8; 32], hash: &Arc<str>) {
         let mut known = self.known.borrow_mut();
         if known.len() >= KNOWN_MAX {
@@ -131,7 +135,7 @@ impl PasswordThread {
         guesser: Option<Guesser>,
     ) -> tokio::sync::oneshot::Receiver<Arc<str>> {
         let (answer, hashed) = tokio::sync::oneshot::channel();
-        // If the thread is gone, the receiver tells.
+        // If the thread is gone, the receiver returns an error.
         let _ = self.requests.send(Request { job, guesser, answer });
         hashed
     }
@@ -183,7 +187,8 @@ pub(crate) fn is_hash(text: &str) -> bool {
     hash.algorithm == argon2::ARGON2ID_IDENT && hash.hash.is_some() && is_salted && is_affordable
 }
 
-/// Addresses that usually belong to one machine.
+/// Reduces an address to the part that usually identifies one machine: the whole IPv4 address, or the /64
+/// prefix of an IPv6 address.
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -218,7 +223,7 @@ struct Failures {
     last: Instant,
     /// When one of its passwords was last hashed.
     hashed: Instant,
-    /// There were too many. Ends when all are forgiven.
+    /// The guesser is throttled. This ends when all failures have been forgiven.
     is_slowed: bool,
 }
 
@@ -234,7 +239,7 @@ impl Failures {
     }
 }
 
-/// Those who have sent wrong passwords.
+/// The guessers that have sent wrong passwords.
 #[derive(Default)]
 struct Guessers(HashMap<Guesser, Failures>);
 
@@ -265,7 +270,7 @@ fn lock(guessers: &Mutex<Guessers>) -> MutexGuard<'_, Guessers> {
 
 type Waiting = (HashJob, tokio::sync::oneshot::Sender<Arc<str>>);
 
-/// The passwords that wait, by guesser. The guessers take turns.
+/// The passwords that wait, by guesser. The guessers are served round-robin.
 #[derive(Default)]
 struct Queues {
     by_guesser: VecDeque<(Option<Guesser>, VecDeque<Waiting>)>,

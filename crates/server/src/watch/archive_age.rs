@@ -7,7 +7,8 @@ use crate::server::Server;
 
 /// An archive receives something new at least once a minute.
 const AGE_MS_MAX: u64 = 3 * 60_000;
-/// An archiver that the replicated state does not know counts as ended on purpose after a day without a request.
+/// If the replicated state does not know an archiver, and the archiver has sent no request for a day, it
+/// counts as ended on purpose.
 const SILENCE_MS_MAX: u64 = 24 * 3_600_000;
 
 pub(super) fn archive_late(server: &Server, status: &Status) -> Option<Problem> {

@@ -21,23 +21,25 @@ use crate::server::Server;
 use crate::watch::archive_age::archive_late;
 use crate::watch::reach::Reach;
 
-/// Of the memory limit, this part may be used before there is a warning.
+/// The server warns when this fraction of the memory limit is used.
 const MEMORY_PART: (u64, u64) = (9, 10);
 
-/// Memory limits may differ by this part of the larger one.
+/// The memory limits of two servers may differ by this part (1/n) of the larger limit.
 const LIMITS_DIFFERENCE_PART: u64 = 10;
 /// Files that a server may create until its next snapshot is complete, and some for other programs.
 const FILES_NEEDED: u64 = 100;
-/// Of `--max-connections`, this part may be open before there is a warning.
+/// The server warns when this fraction of `--max-connections` is open.
 const CONNECTIONS_PART: (usize, usize) = (9, 10);
-/// A disk is slow if the latest sync took at least this long, or one is under way for so long.
+/// A disk is slow if a recent sync, or the current sync, has taken at least this long.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
 /// Clocks may differ by this much, in milliseconds. Reports of a busy server arrive late.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
-/// The same beside a server whose program is older than [`CLOCKS_DO_NOT_COUNT_SINCE`]. Clocks that are set over the network differ by
-/// less, and the fastest of some reports takes less time.
+/// The allowed difference to the clock of a server whose version is older than [`CLOCKS_DO_NOT_COUNT_SINCE`].
+/// Clocks that are synchronized over the network differ by less, and the fastest of several reports is
+/// delayed by less.
 const OLD_CLOCK_DIFFERENCE_MS_MAX: u64 = 100;
-/// Before this version, lifetimes followed the wall clock of the leader: they end early when another one leads.
+/// Before this version, TTLs followed the wall clock of the leader, so keys could expire early after a change
+/// of the leader.
 const CLOCKS_DO_NOT_COUNT_SINCE: [u64; 2] = [0, 2];
 
 /// The state of the cluster in one sentence, and whether it serves, as far as this server knows.
@@ -125,7 +127,8 @@ pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
     status.members.iter().copied().filter(|id| *id != status.id && is_missing(*id)).collect()
 }
 
-/// `server 3`, and `connection refused`.
+/// The names of these servers and the reasons why they are missing, such as `server 3` and
+/// `connection refused`.
 fn with_reasons(server: &Server, ids: &[NodeId]) -> (String, String) {
     let reason = |id: &NodeId| match server.peers.is_connected(*id) {
         true => match server.peers.reports.excluded(*id) {
@@ -139,7 +142,8 @@ fn with_reasons(server: &Server, ids: &[NodeId]) -> (String, String) {
     (wording::servers(ids.iter().map(|id| id.get())), reasons.join("; "))
 }
 
-/// What to do about servers that run, but do not reach this one, or are not reached.
+/// The advice about servers that run, but that are connected to this server in only one direction, or do not
+/// answer.
 fn next_step(server: &Server, ids: &[NodeId]) -> Option<String> {
     if let Some((id, one_way)) = ids.iter().find_map(|id| Some((id.get(), server.peers.one_way(*id)?))) {
         let OneWay { looked_for, told: address, is_configured } = one_way;
@@ -201,7 +205,8 @@ fn data_refused(status: &Status) -> Option<Problem> {
     Some(Problem { kind: Kind::DataRefused, text })
 }
 
-/// Half of the memory of similar machines differs a little.
+/// Small differences are tolerated, because the default limit is half of the memory, which differs a little
+/// even between similar machines.
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     let own = status.memory_bytes_max;
     let others = server.peers.reports.all();
@@ -343,7 +348,7 @@ fn sessions_full(server: &Server, status: &Status) -> Option<Problem> {
     Some(Problem { kind: Kind::SessionsFull, text })
 }
 
-/// Applications cannot change these databases.
+/// Reports a migration that keeps applications from changing databases.
 fn import_open(status: &Status) -> Option<Problem> {
     let closed = status.moves.iter().filter(|it| it.phase.is_closed());
     let mut texts: Vec<String> = closed.map(|it| closed_by(it, status.time_ms)).collect();
@@ -407,7 +412,8 @@ fn clock_wrong(server: &Server) -> Option<Problem> {
     Some(Problem { kind: Kind::ClockWrong, text })
 }
 
-/// One of the two clocks is wrong, and this server cannot know which.
+/// Reports a small clock difference to a server of an older version. This server cannot know which of the two
+/// clocks is wrong.
 fn beside_old_program(id: NodeId, other: &Heard) -> Option<String> {
     let (id, version) = (id.get(), &other.report.version);
     let numbers = version.split('.').map_while(|part| part.parse::<u64>().ok());

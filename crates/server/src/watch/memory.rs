@@ -1,4 +1,5 @@
-//! Watches how much memory this process has left, so that the data stops growing before the kernel ends it.
+//! Watches how much memory this process has left, so that the data stops growing before the kernel kills the
+//! process.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -16,13 +16,13 @@ use crate::problem::Kind;
 use crate::server::Server;
 use crate::watch::diagnosis::diagnose;
 
-/// The newer of the two text formats. Readers that know it ask for it.
+/// The newer of the two text formats. Scrapers that support it ask for it.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
 /// The name of a label and its value.
 type Label = (&'static str, String);
 
-/// The values at one moment.
+/// The values of all metrics at one point in time.
 #[derive(Debug)]
 struct Page {
     metrics: Vec<Metric>,
@@ -167,7 +167,7 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
     ]
 }
 
-/// For how long nothing has been heard of each move from another server.
+/// For each migration, the time since its last write.
 fn moves(status: &Status) -> Metric {
     let silence = |it: &Migration| {
         let labels = vec![("source", it.address().to_owned()), ("phase", it.phase.name().to_owned())];

@@ -79,7 +79,7 @@ impl Monitor {
         self.looks += 1;
         let counters = &server.figures.counters;
         let counted = std::mem::replace(&mut self.counted, counters.commands.get());
-        // `CONFIG RESETSTAT` begins again with 0.
+        // The subtraction saturates, because `CONFIG RESETSTAT` resets the counter to 0.
         counters.commands_per_s.set(self.counted.saturating_sub(counted));
         server.used_bytes(&status);
     }

@@ -1,4 +1,4 @@
-//! What this server tells the others about itself.
+//! Builds the report that this server sends to the other servers.
 
 use quorate_basis::clock::now_ms;
 use quorate_raft::NodeId;

@@ -1,4 +1,5 @@
-//! How many servers may fail before the cluster stops. A leader needs a majority that it reaches, so not every majority that is alive will do.
+//! How many servers may fail before the cluster stops. A leader must reach a majority, so during a partition
+//! a majority of live servers is not always enough.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::peers::reports::Heard;
 use crate::server::Server;
 use crate::watch::diagnosis::missing;
 
-/// All servers have connected to one that has started, and have reported it.
+/// Within this time after a server starts, all other servers have connected to it and have reported that.
 const FOUND_WITHIN: Duration = Duration::from_secs(4);
 
 /// The voters that take part, and which of them reach each other.
@@ -19,7 +20,7 @@ pub(crate) struct Reach {
     voters: usize,
     /// Ascending.
     up: Vec<NodeId>,
-    /// For each of them the others that it reaches, and that reach it, one bit each.
+    /// For each server in `up`, a bit mask of the servers to which it is connected in both directions.
     reached: Vec<u32>,
 }
 
@@ -33,14 +34,14 @@ impl Reach {
         Self { voters, up, reached }
     }
 
-    /// As far as the servers have said it.
+    /// The connections between the voters, according to their reports.
     pub(crate) fn of(server: &Server, status: &Status) -> Self {
         let lost = missing(server, status);
         let up = status.members.iter().copied().filter(|id| !lost.contains(id)).collect();
         let reports = server.peers.reports.all();
         let reaches = |from: NodeId, to: NodeId| {
             let told = reports.get(&from).and_then(|heard| heard.report.reaches.as_ref());
-            // After a start, the others need a moment to find it, and to say so.
+            // After a server starts, the other servers need some time to connect to it and to report that.
             let has_just_come = |id| {
                 let uptime =
                     |heard: &Heard| Duration::from_secs(heard.report.uptime_s).min(heard.since.elapsed());
@@ -59,7 +60,8 @@ impl Reach {
         self.reached.iter().enumerate().any(is_leader)
     }
 
-    /// How many servers may fail, whichever they are; and the first of them whose failure would be one too many.
+    /// How many servers may fail, whichever they are. Also the first set of servers, as a bit mask, whose
+    /// failure would stop the cluster.
     fn limit(&self) -> (usize, Option<u32>) {
         let all = (1_u32 << self.up.len()) - 1;
         for count in 0..=self.up.len() {
@@ -77,7 +79,7 @@ impl Reach {
         self.limit().0
     }
 
-    /// What to repair if fewer may fail than there are servers to spare.
+    /// The advice if missing connections let fewer servers fail than the number of live servers would allow.
     pub(crate) fn problem(&self) -> Option<String> {
         let (may_fail, failed) = self.limit();
         if may_fail >= self.up.len().saturating_sub(quorum(self.voters)) {

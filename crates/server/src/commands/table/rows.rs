@@ -1,4 +1,4 @@
-//! The rows of the commands that this server answers itself, and of those about the cluster.
+//! The rows of the commands that this server answers itself, and of the commands about the cluster.
 
 use quorate_frontend::Kind;
 use quorate_keyspace::{Categories, Flags, Spec};
@@ -20,9 +20,9 @@ const SLOW: Flags = Flags::LOADING.and(Flags::STALE);
 const FAST: Flags = SLOW.and(Flags::FAST);
 const NO_LOGIN: Flags = FAST.and(Flags::NO_LOGIN);
 const ADMIN: Flags = SLOW.and(Flags::ADMIN);
-/// It changes this server.
+/// The command changes this server.
 const CHANGES: Flags = ADMIN.and(AUDITED).and(NOT_IN_MULTI);
-/// It changes the members.
+/// The command changes the members.
 const MEMBERS: Flags = CHANGES.and(Flags::BY_LEADER);
 const AUDITED: Flags = Flags::AUDITED;
 const NOT_IN_MULTI: Flags = Flags::NOT_IN_MULTI;
@@ -55,7 +55,7 @@ impl Row {
         Self { spec: self.spec.about(syntax, summary), ..self }
     }
 
-    /// Users get the permission to run it by these categories, too.
+    /// Adds ACL categories that also grant the permission to run the command.
     const fn also(self, categories: Categories) -> Self {
         Self { spec: self.spec.also(categories), ..self }
     }
@@ -256,7 +256,8 @@ pub(super) static ROWS: &[Row] = &[
             "session sequence acknowledged command [arg [arg ...]]",
             "Runs a command exactly once, even if it is sent several times.",
         ),
-    // It needs no permission: if it failed, the next write would get the number of another one.
+    // `SESSION AT` needs no permission: if it failed, the next write would get the sequence number of another
+    // write.
     row("session", Flags::FAST.and(Flags::NO_LOGIN).and(AT_ONCE), "session|at", 3, OURS, session::at)
         .about("sequence", "Says which number the next command of this connection has."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|close", 3, OURS, session::close)
