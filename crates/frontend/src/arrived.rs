@@ -1,5 +1,8 @@
-//! Commands that have arrived and did not run yet. Each waits for the answers of its client that change what it does, and the
-//! clients take turns.
+//! The queue of each client's commands that have arrived but have not run yet.
+//!
+//! A command waits for the earlier answers that change the connection state, such as the answer to `WATCH`.
+//! Clients with queued commands run round-robin: each runs its fair share, which the identifiers here call a
+//! `turn`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,37 +14,38 @@ use crate::client::Client;
 use crate::clients::{Clients, bytes_of};
 use crate::page::Part;
 
-/// Bytes of one client's commands that may wait for their turn. Above this, its connection is not read, …
+/// Bytes of one client's commands that may be queued. Above this, the client's connection is not read.
 const WAITING_BYTES_MAX: usize = 64 << 10;
-/// … until only this many are left.
+/// The connection is read again when only this many bytes are queued.
 const WAITING_BYTES_FEW: usize = WAITING_BYTES_MAX / 2;
-/// Commands up to this size are copied if they wait for longer than a turn of the server, because they share a buffer with others.
+/// Commands up to this size are copied if they stay queued after the client's fair share, because they share
+/// a read buffer with other commands.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
-/// What a client has sent.
+/// A command as a client has sent it.
 #[derive(Debug)]
 pub struct SentCommand {
-    /// The name and the arguments; or why this cannot run.
+    /// The name and the arguments, or the error if the command cannot run.
     pub words: Result<Vec<Bytes>, Box<str>>,
-    /// When it came, since the start of the server.
+    /// When the command arrived, since the start of the server.
     pub arrived: Duration,
 }
 
-/// What a client has sent that did not run yet.
+/// The size of a client's queue of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backlog {
-    /// Nothing.
+    /// The queue is empty.
     None,
-    /// It may send more.
+    /// The client may send more.
     Small,
-    /// Whether it may send more does not change.
+    /// Between the two thresholds: a paused connection stays paused, and any other is still read.
     Medium,
-    /// It must not send more for now.
+    /// The connection must not be read for now.
     Large,
 }
 
 impl SentCommand {
-    /// Its memory.
+    /// The memory of the command, in bytes.
     pub fn bytes(&self) -> usize {
         self.words.as_ref().map_or_else(|why| why.len(), |words| bytes_of(words))
     }
@@ -52,19 +56,19 @@ impl SentCommand {
 pub(crate) struct Arrived {
     pub(crate) commands: VecDeque<SentCommand>,
     bytes: usize,
-    /// This many of them share no buffer.
+    /// This many commands at the front share no read buffer.
     kept: usize,
     /// The client is in [`FairShare::ready`].
     has_turn: bool,
-    /// What must happen before the next command can run, see [`Clients::hold`].
+    /// The number of holds that must be released before the next command can run, see [`Clients::hold`].
     holds: usize,
-    /// The client has to read first.
+    /// The client must read its answers before its next command runs.
     leaves_answers: bool,
     /// No more commands come.
     has_ended: bool,
 }
 
-/// The clients whose commands wait.
+/// The clients whose queued commands can run, in the order in which they get their fair share.
 #[derive(Debug, Default)]
 pub(crate) struct FairShare {
     ready: VecDeque<ConnectionId>,
@@ -87,7 +91,7 @@ impl Client {
         self.arrived.bytes
     }
 
-    /// Whether it sends nothing more, and has got all answers.
+    /// Whether the client sends nothing more, and has all its answers.
     fn is_over(&self) -> bool {
         let Arrived { commands, holds, has_ended, .. } = &self.arrived;
         *has_ended && commands.is_empty() && *holds == 0 && self.outbox.is_empty()
@@ -95,7 +99,8 @@ impl Client {
 }
 
 impl Clients {
-    /// A client has sent this. Returns it if it can run at once. Otherwise, it waits for [`Clients::next_command`].
+    /// Takes a command of a client, and returns it if it can run at once. Otherwise, the command is queued
+    /// for [`Clients::next_command`].
     #[must_use]
     pub fn arrive(&mut self, id: ConnectionId, command: SentCommand) -> Option<SentCommand> {
         let client = self.by_id.get_mut(&id).filter(|client| !client.arrived.has_ended)?;
@@ -106,7 +111,8 @@ impl Clients {
         None
     }
 
-    /// The same, but others have their turn first.
+    /// Queues a command for [`Clients::next_command`] even if it could run, so that other clients get their
+    /// fair share first.
     pub fn keep(&mut self, id: ConnectionId, command: SentCommand) {
         let client = self.by_id.get_mut(&id).filter(|client| !client.arrived.has_ended);
         let Some(Client { arrived, .. }) = client else { return };
@@ -115,7 +121,7 @@ impl Clients {
         self.give_turn(id);
     }
 
-    /// The next client whose commands can run. [`Clients::end_turn`] must follow.
+    /// Begins the fair share of the next client whose commands can run. [`Clients::end_turn`] must follow.
     pub fn begin_turn(&mut self) -> Option<ConnectionId> {
         loop {
             let id = self.turns.ready.pop_front()?;
@@ -136,7 +142,8 @@ impl Clients {
         Some(command)
     }
 
-    /// Other clients have their turn. The commands that are left have to wait, and must not keep the buffer in memory that they share with others.
+    /// Ends the fair share of this client. The commands that stay queued are copied, so that they do not keep
+    /// the shared read buffer in memory.
     pub fn end_turn(&mut self, id: ConnectionId) -> Backlog {
         self.give_turn(id);
         let Some(Client { arrived, .. }) = self.by_id.get_mut(&id) else { return Backlog::None };
@@ -164,12 +171,13 @@ impl Clients {
         }
     }
 
-    /// Whether commands wait only for their turn.
+    /// Whether any client has commands that only wait for its fair share.
     pub fn has_turns(&self) -> bool {
         !self.turns.ready.is_empty()
     }
 
-    /// This client's next command has to wait for [`Clients::release`]. `command` is one that could not finish, and runs again then.
+    /// Makes this client's next command wait for [`Clients::release`]. `command` is a command that could not
+    /// finish, and runs again after the release.
     pub fn hold(&mut self, id: ConnectionId, command: Option<SentCommand>) {
         let Some(client) = self.by_id.get_mut(&id) else { return };
         client.arrived.holds += 1;
@@ -180,7 +188,7 @@ impl Clients {
         }
     }
 
-    /// Must come once after each [`Clients::hold`].
+    /// Releases one hold. Must be called once after each [`Clients::hold`].
     pub fn release(&mut self, id: ConnectionId) {
         if let Some(client) = self.by_id.get_mut(&id) {
             client.arrived.holds -= 1;
@@ -188,7 +196,7 @@ impl Clients {
         }
     }
 
-    /// The client leaves many answers unread, or has read them. Until then, it gets no more.
+    /// Notes whether the client leaves many answers unread. While it does, none of its commands runs.
     pub fn leaves_answers(&mut self, id: ConnectionId, leaves: bool) {
         if let Some(client) = self.by_id.get_mut(&id) {
             client.arrived.leaves_answers = leaves;
@@ -205,7 +213,7 @@ impl Clients {
         })
     }
 
-    /// Nothing else of what this client has sent runs.
+    /// Drops the queued commands of this client, and all commands that it sends later.
     pub fn ignore(&mut self, id: ConnectionId) {
         if let Some(client) = self.by_id.get_mut(&id) {
             let Arrived { has_turn, holds, .. } = client.arrived;
@@ -213,7 +221,8 @@ impl Clients {
         }
     }
 
-    /// Hands out what this client can get now. Then, its next command may run. Returns whether it sends nothing more, and has all answers.
+    /// Passes the answers that are ready to `give`, which may let the client's next command run. Returns
+    /// whether the client sends nothing more and has all its answers.
     #[must_use]
     pub fn send(&mut self, id: ConnectionId, give: impl FnMut(Part)) -> bool {
         let Some(client) = self.by_id.get_mut(&id) else { return false };

@@ -5,7 +5,8 @@ use std::time::Duration;
 use quorate_keyspace::{Call, Keys};
 use quorate_replica::command::Operation;
 
-/// See the module. Every command has one, so it is small, and shares the arguments with the request.
+/// The facts about a command that statistics need. Every command has one, so it is small, and shares the
+/// arguments with the request.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// When the command arrived, since the start of the server.
@@ -14,9 +15,9 @@ pub struct Asked {
     pub name: &'static str,
     /// The command on the data; the first one of a transaction.
     pub call: Option<Call>,
-    /// It goes through the log.
+    /// The command goes through the log.
     pub is_write: bool,
-    /// It reads a key.
+    /// The command reads a key.
     pub looks_up: bool,
 }
 

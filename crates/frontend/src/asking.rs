@@ -28,18 +28,19 @@ impl Client {
         out.request_bytes += call.bytes;
     }
 
-    /// Keeps a place for the answer.
+    /// Reserves a slot for the answer, and returns the request for the replica.
     pub(crate) fn expect(&mut self, call: &ClientCommand<'_>, operation: Operation, then: Then) -> Request {
         let caller = match (&then, &operation) {
             // These reads are no commands of the client.
             (Then::Subscribe(..) | Then::Tell, _) => Caller::owner(),
-            // The replica checks the command in ONCE, and those of a transaction, which may have waited for long.
+            // The replica checks the permissions for the command in ONCE, and for the commands of a
+            // transaction, which may have been queued for long.
             (Then::Exec(_), _) | (_, Operation::InSession(_, LoggedWrite::Once { .. })) => {
                 call.caller.unchecked()
             }
             _ => call.caller.clone(),
         };
-        // Waiting for an element is not slow.
+        // The time spent waiting for an element must not count as latency.
         let asked = (!matches!(then, Then::Take | Then::Tell))
             .then(|| Asked::new(call.name, &operation, call.arrived));
         self.is_held |= then.holds();
@@ -58,7 +59,8 @@ impl Client {
         out: &mut Output,
     ) -> Result<Option<Bytes>, String> {
         let Some(multi) = self.multi.take() else { return Err("ERR EXEC without MULTI".to_owned()) };
-        // If it was also sent on another connection, the keys may have changed between the two `WATCH`.
+        // If this is a retry from another connection, the keys may have changed between the two `WATCH`
+        // commands.
         let repeats = self.repeats();
         let watched = self.watched.take().filter(|watched| watched.is_empty() || !repeats);
         let bytes = multi.bytes();
@@ -67,7 +69,7 @@ impl Client {
             return Err("EXECABORT Transaction discarded because of previous errors.".to_owned());
         }
         if once.is_some() && multi.commands.iter().any(|queued| !matches!(queued, Queued::Data(_))) {
-            // A repeat returns only what the replica has stored.
+            // A duplicate returns only the reply that the replica has stored.
             let text = "EXECABORT Transaction discarded because ONCE EXEC accepts only commands on keys.";
             return Err(text.to_owned());
         }
@@ -96,7 +98,8 @@ impl Client {
         let once = once.or(self.once(&command));
         let operation = match once {
             _ if is_known => transaction::operation(command, once),
-            // It may have run on another connection. If not, it never will.
+            // The transaction may have run on another connection. If it has not, the discard makes sure that
+            // it never runs.
             Some(once) => once.discard(),
             None => {
                 // The versions of the watched keys are not known, so any of them may have changed.
@@ -108,7 +111,7 @@ impl Client {
         let answers = answers.iter().any(Option::is_some).then_some(answers);
         let is_plain = answers.is_none() && counts.is_empty() && multi.database == self.database;
         let executed = (!is_plain).then(|| Box::new(Executed { answers, database: multi.database, counts }));
-        // Also the commands that have waited for this one.
+        // The size includes the queued commands of the transaction.
         let bytes = call.bytes + bytes;
         let call = ClientCommand { bytes: bytes + answers_bytes, order: ClientRequest::Later, ..*call };
         out.requests.push(self.expect(&call, operation, Then::Exec(executed)));

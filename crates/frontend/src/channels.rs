@@ -1,7 +1,7 @@
 //! Which clients of this server receive the messages of which channels.
 //!
-//! Messages are part of the log. So every server sees all of them, in the same order, and passes them on to its own clients. How many
-//! clients the others have is only needed for counting.
+//! Messages are part of the log. So every server sees all of them, in the same order, and passes them on to
+//! its own clients. A server needs the subscriptions of the other servers only to count receivers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,31 +21,32 @@ use crate::patterns::Patterns;
 
 /// Channels and patterns of one client.
 const SUBSCRIPTIONS_MAX: usize = 10_000;
-/// What all patterns of this server may cost together, see [`steps`]. Every message is compared with them.
+/// The most steps that all patterns of this server may cost together, see [`steps`]. Every message is
+/// compared with the patterns.
 const PATTERN_STEPS_MAX: usize = 10_000_000;
-/// Steps for comparing the messages of one moment with patterns, before the clients with the most expensive ones are disconnected. A step
-/// takes about a nanosecond.
+/// Steps for comparing the messages of one input with patterns, before the clients with the most expensive
+/// patterns are disconnected. A step takes about a nanosecond.
 pub(crate) const SEARCH_STEPS_MAX: usize = 50_000_000;
-/// Pieces that clients get in one moment, counted for each client. Beyond that, the next ones are disconnected.
+/// The most batches that one input delivers, summed over all clients. Further receivers are disconnected.
 const DELIVERED_MAX: usize = 500_000;
-/// Messages that clients get in one piece. A longer one is alone.
+/// The most bytes of messages that are delivered as one batch. A longer message has its own batch.
 const BATCH_BYTES_MAX: usize = 64 << 10;
 /// Patterns that do not begin with this are not meant for key events.
 const KEY_EVENTS: &[u8] = b"__key";
 
-/// What a client receives.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// The messages of a channel.
     Channel,
-    /// The messages of a sharded channel. Their names are independent of the others.
+    /// The messages of a sharded channel. Sharded channels have their own namespace.
     Shard,
     /// The messages of all channels whose names match a pattern.
     Pattern,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Shard, Self::Pattern];
 
     /// The commands that begin and end such subscriptions.
@@ -58,7 +59,7 @@ impl Kind {
     }
 }
 
-/// Whose subscribers count.
+/// The servers whose subscribers are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
     /// Only the clients of this server.
@@ -67,35 +68,35 @@ pub enum Counted {
     AllServers,
 }
 
-/// Memory of a subscription besides its name, …
+/// Memory of a subscription besides its name.
 const SUBSCRIPTION_BYTES: usize = 200;
-/// … and what a pattern needs besides that.
+/// Additional memory of a subscription to a pattern.
 const PATTERN_BYTES: usize = 600;
 
 pub(crate) type Name = (Kind, Bytes);
 
-/// See the module.
+/// The subscriptions of this server's clients, and the numbers of subscribers on the other servers.
 #[derive(Debug, Default)]
 pub struct Channels {
     subscribers: BTreeMap<Name, BTreeSet<ConnectionId>>,
     by_client: BTreeMap<ConnectionId, Subscriptions>,
     patterns: Patterns,
-    /// See [`PATTERN_STEPS_MAX`].
+    /// The cost of all patterns, limited by [`PATTERN_STEPS_MAX`].
     pattern_steps: usize,
     elsewhere: Elsewhere,
     /// Subscriptions that begin when the other servers know of them, in the order in which they were asked for.
     pending: VecDeque<Pending>,
-    /// The clients that have asked for each of these.
+    /// The clients that wait for each pending subscription.
     awaited: BTreeMap<Name, BTreeSet<ConnectionId>>,
 }
 
 #[derive(Debug)]
 struct Pending {
     client: ConnectionId,
-    /// Of the command.
+    /// The tag of the command that subscribes.
     tag: u64,
     names: Vec<Name>,
-    /// See [`Elsewhere::knows`].
+    /// The number of the announcement, see [`Elsewhere::knows`].
     number: u64,
 }
 
@@ -103,13 +104,13 @@ struct Pending {
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     names: BTreeSet<Name>,
-    /// How many of them are sharded channels, …
+    /// How many of the names are sharded channels.
     shards: usize,
-    /// … and patterns.
+    /// How many of the names are patterns.
     patterns: usize,
     /// Bytes of all names.
     bytes: usize,
-    /// Of its patterns, see [`steps`].
+    /// The cost of the client's patterns, see [`steps`].
     pattern_steps: usize,
 }
 
@@ -138,7 +139,8 @@ impl Subscriptions {
     }
 }
 
-/// What a pattern costs for the longest name of a channel. One with a star only at its end costs as much as it has letters.
+/// The cost of comparing a pattern with the longest name of a channel. A pattern whose only star is at its
+/// end costs one step for each byte.
 fn steps(pattern: &[u8]) -> usize {
     steps_max(pattern, CHANNEL_BYTES_MAX)
 }
@@ -273,7 +275,8 @@ impl Channels {
         self.tell_others(None, out);
     }
 
-    /// Tells the other servers what has changed, and at this time also what they have not confirmed.
+    /// Tells the other servers what has changed. If `now` is given, also resends the messages that they have
+    /// not confirmed.
     pub(crate) fn tell_others(&mut self, now: Option<Duration>, out: &mut Output) {
         let Self { subscribers, awaited, elsewhere, .. } = self;
         let count = |name: &Name| {
@@ -404,7 +407,7 @@ impl Channels {
         out: &mut Output,
     ) {
         if published.has_gap {
-            // They would miss messages without noticing it.
+            // The subscribers would miss messages without noticing it, so they are disconnected.
             out.closed.extend(self.by_client.keys().map(|id| (*id, Closed::MissesMessages)));
             return;
         }
@@ -475,7 +478,7 @@ impl Channels {
         }
     }
 
-    /// This client would miss messages without noticing it.
+    /// Disconnects a subscriber that would otherwise miss messages without noticing it.
     fn close(&mut self, client: ConnectionId, out: &mut Output) {
         if self.by_client.contains_key(&client) {
             self.forget(client);
@@ -483,7 +486,8 @@ impl Channels {
         }
     }
 
-    /// Comparing messages with all patterns takes too long. Closes the connections whose patterns cause nearly all of it.
+    /// Called when matching takes too long. Closes the connections whose patterns cause nearly all of the
+    /// cost.
     fn close_most_expensive(&mut self, out: &mut Output) {
         let mut clients: Vec<(usize, ConnectionId)> =
             self.by_client.iter().map(|(id, all)| (all.pattern_steps, *id)).collect();
@@ -498,7 +502,8 @@ impl Channels {
         }
     }
 
-    /// The clients that receive messages of this channel, each with the pattern that matches. `None` if finding them takes more steps.
+    /// The clients that receive messages of this channel, each with the pattern that matches. `None` if
+    /// finding them exceeds `steps_left`.
     fn receivers_of(&self, route: Route, channel: &[u8], steps_left: &mut usize) -> Option<Vec<Receiver>> {
         let kind = if route == Route::Shard { Kind::Shard } else { Kind::Channel };
         let direct = self.subscribers.get(&(kind, Bytes::copy_from_slice(channel)));
@@ -518,7 +523,7 @@ impl Channels {
 /// A client, and the pattern because of which it gets a message.
 type Receiver = (ConnectionId, Option<Bytes>);
 
-/// Messages that the same clients receive. Each gets them in one piece.
+/// Consecutive messages with the same receivers. Each receiver gets them in one piece.
 #[derive(Default)]
 struct Batch<'a> {
     receivers: Vec<Receiver>,
@@ -527,8 +532,8 @@ struct Batch<'a> {
 }
 
 impl Batch<'_> {
-    /// Whether these clients get this message together with the others. A client that receives it in several ways would get them in
-    /// another order.
+    /// Whether this message can join the batch. It cannot if the receivers match through different patterns:
+    /// a client that receives a message in several ways would get the messages in another order.
     fn takes(&self, receivers: &[Receiver], message: &Sent) -> bool {
         let pattern = |receiver: Option<&Receiver>| receiver.and_then(|(_, pattern)| pattern.clone());
         self.bytes + bytes_of(message) <= BATCH_BYTES_MAX
@@ -537,12 +542,12 @@ impl Batch<'_> {
     }
 }
 
-/// What a message needs in a batch.
+/// The bytes that a message needs in a batch.
 fn bytes_of(message: &Sent) -> usize {
     MESSAGE_BYTES + message.channel.len() + message.text.len()
 }
 
-/// The budget for all messages of one moment.
+/// The budget for delivering all messages of one input.
 struct Delivery<'a> {
     clients: &'a mut ById,
     messages_left: usize,
@@ -551,7 +556,7 @@ struct Delivery<'a> {
     told: BTreeSet<ConnectionId>,
 }
 
-/// `text` is that of the only message.
+/// Encodes a batch. If the batch has only one message, `text` is its payload, which is shared and not copied.
 fn encode(protocol: Protocol, pattern: Option<&Bytes>, messages: &[&Sent], text: Option<&Value>) -> Message {
     let parts = |message: &Sent| match (message.route, pattern) {
         (Route::Shard, _) => vec![Bytes::from_static(b"smessage"), message.channel.clone()],

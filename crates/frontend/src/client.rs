@@ -1,4 +1,4 @@
-//! The state of one client between its commands.
+//! The connection state of one client, which lasts from one command to the next.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace as keyspace;
@@ -20,10 +20,10 @@ const WAITING_MAX: usize = 8_192;
 /// advance delays all others. Two commands of the maximum size fit, so that one is always being processed.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// See the module.
+/// The connection state of one client.
 #[derive(Debug)]
 pub struct Client {
-    /// For its next answer.
+    /// The protocol of the next answer.
     pub protocol: Protocol,
     /// The number of the selected database.
     pub database: u8,
@@ -32,10 +32,10 @@ pub struct Client {
     /// The commands between `MULTI` and `EXEC`.
     pub(crate) multi: Option<Multi>,
     pub(crate) watched: Watched,
-    /// It continues a session on this connection.
+    /// Set if the client continues a session on this connection (`SESSION USE`).
     pub(crate) numbering: Option<Numbering>,
     pub(crate) outbox: Outbox,
-    /// An answer that is still to come changes this state, so its next command waits.
+    /// A pending answer will change this state, so the client's next command waits.
     pub(crate) is_held: bool,
     pub(crate) arrived: Arrived,
 }
@@ -43,14 +43,14 @@ pub struct Client {
 /// Which commands are answered (`CLIENT REPLY`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replies {
-    /// All.
+    /// All commands are answered.
     #[default]
     On,
-    /// None.
+    /// No command is answered.
     Off,
-    /// Not the current command, and not the next.
+    /// Neither the current command nor the next command is answered.
     SkipNext,
-    /// Not the current command.
+    /// The current command is not answered.
     SkipThis,
 }
 
@@ -71,7 +71,7 @@ impl Default for Client {
 }
 
 impl Client {
-    /// Its answers.
+    /// The answers that the client has not been given yet.
     pub fn outbox(&self) -> &Outbox {
         &self.outbox
     }
@@ -81,12 +81,13 @@ impl Client {
         self.multi.is_some()
     }
 
-    /// How many commands it has sent since `MULTI`, if it has sent that, and how many keys it watches.
+    /// The number of commands since `MULTI` (`None` outside a transaction), and the number of watched keys.
     pub fn transaction(&self) -> (Option<usize>, usize) {
         (self.multi.as_ref().map(|multi| multi.commands.len()), self.watched.len())
     }
 
-    /// The commands since `MULTI` that only the server can run. It must do so before `EXEC`, see [`ClientRequest::Exec`](crate::ClientRequest).
+    /// The commands since `MULTI` that only the server can run. The server must run them before `EXEC`, see
+    /// [`ClientRequest::Exec`](crate::ClientRequest).
     pub fn own_commands(&self) -> Vec<Vec<Bytes>> {
         let queued = self.multi.iter().flat_map(|multi| &multi.commands);
         let own =
@@ -105,7 +106,7 @@ impl Client {
         self.multi.as_ref().map_or(0, Multi::bytes) + self.watched.bytes()
     }
 
-    /// How many sessions it has asked for that may not be open yet.
+    /// How many sessions the client has asked for that may not be open yet.
     pub fn awaited_sessions(&self) -> usize {
         self.outbox.awaited_sessions()
     }
@@ -138,20 +139,21 @@ impl Client {
         self.watched = Watched::default();
     }
 
-    /// A command was refused. If it was to be part of a transaction, that must not run.
+    /// Makes the open transaction fail, if there is one, because one of its commands was refused.
     pub(crate) fn fail_transaction(&mut self) {
         if let Some(multi) = &mut self.multi {
             multi.fail();
         }
     }
 
-    /// The name of its next command, if that is a write of a session.
+    /// The session and sequence number of this command, if the command is a write and the client continues a
+    /// session.
     pub(crate) fn once(&self, command: &keyspace::Command) -> Option<Once> {
         let is_unnumbered = || matches!(command, keyspace::Command::Single(call) if call.spec.has(keyspace::Flags::UNNUMBERED));
         self.numbering.filter(|_| command.is_write() && !is_unnumbered()).map(|numbering| numbering.once())
     }
 
-    /// `has_watched`: it has watched keys on a connection that has ended.
+    /// `SESSION USE`. `has_watched`: the client has watched keys on a connection that has ended.
     pub(crate) fn continue_session(&mut self, numbering: Numbering, has_watched: bool) -> Bytes {
         self.numbering = Some(numbering);
         if has_watched {
@@ -160,17 +162,17 @@ impl Client {
         Bytes::from_static(OK)
     }
 
-    /// `SESSION AT`. `None` if it continues no session, or the number is too low.
+    /// The numbering after `SESSION AT`. `None` if the client continues no session, or the number is too low.
     pub fn numbering_at(&self, next: Seq) -> Option<Numbering> {
         self.numbering?.at(next)
     }
 
-    /// The session that it continues.
+    /// The session that the client continues.
     pub fn session(&self) -> Option<SessionId> {
         self.numbering.as_ref().map(Numbering::session)
     }
 
-    /// Whether its next command was perhaps sent on another connection, too.
+    /// Whether the client's next command may be a retry of a command that was sent on another connection.
     pub fn repeats(&self) -> bool {
         self.numbering.is_some_and(|numbering| numbering.repeats())
     }
@@ -205,7 +207,7 @@ impl Client {
         self.outbox.push(answer);
     }
 
-    /// Answers the current command as those of many other clients.
+    /// Answers the current command with bytes that many clients share.
     pub(crate) fn answer_shared(&mut self, answer: Message) {
         if !self.is_silent() {
             self.outbox.push_shared(answer);

@@ -1,4 +1,4 @@
-//! [`Clients::step`], see the [crate].
+//! [`Clients`], the state of all clients, and [`Clients::step`], which applies one input to it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::tracking::Tracking;
 use crate::transaction::{Multi, Queued, operation};
 use crate::waiting::{Block, Look, Waiting};
 
-/// See [`Clients::limit_messages`].
+/// The default of [`Clients::limit_messages`].
 const MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// Memory that an argument uses besides its bytes.
 const ARGUMENT_BYTES: usize = 64;
@@ -78,7 +78,7 @@ pub fn bytes_of(arguments: &[Bytes]) -> usize {
 }
 
 impl Clients {
-    /// Everything that can change a client.
+    /// Applies one input, and adds the effects to `out`.
     pub fn step(&mut self, input: Input<'_>, out: &mut Output) {
         let before = out.requests.len();
         let begins_pause = self.pause.is_begun_by(&input);
@@ -163,7 +163,7 @@ impl Clients {
         }
     }
 
-    /// Lets those go on whose time has come.
+    /// Continues the commands that no longer have to wait.
     fn look(&mut self, look: &Look<'_>, out: &mut Output) {
         self.pause.pass(if look.is_leaving { Duration::MAX } else { look.now }, out);
         self.waiting.look(look, out);
@@ -202,8 +202,8 @@ impl Clients {
         self.want(out);
     }
 
-    /// Messages of one step may need this many bytes besides the texts that were published or shown, which clients share. If they would need
-    /// more, clients are told that any key may have changed, or are disconnected because they would miss messages.
+    /// Limits the memory of one step's messages, not counting shared payloads. Above the limit, tracking
+    /// clients are told that any key may have changed, and subscribers are disconnected.
     pub fn limit_messages(&mut self, bytes_max: usize) {
         self.message_bytes_max = bytes_max;
     }
@@ -218,7 +218,7 @@ impl Clients {
         self.by_id.get_mut(&id)
     }
 
-    /// Who receives which messages.
+    /// The subscriptions to channels.
     pub fn channels(&self) -> &Channels {
         &self.channels
     }
@@ -228,7 +228,7 @@ impl Clients {
         &self.tracking
     }
 
-    /// Whether a client gets messages that it has not asked for one by one.
+    /// Whether any client subscribes to channels or tracks keys.
     pub fn has_subscribers(&self) -> bool {
         self.channels.clients() > 0 || !self.tracking.is_empty()
     }
@@ -372,7 +372,7 @@ impl Clients {
                 client.end_transaction();
                 Ok(Some(Bytes::from_static(OK)))
             }
-            // `EXEC` ends it anyway.
+            // `EXEC` unwatches the keys anyway.
             ClientRequest::Unwatch if client.multi.is_some() => {
                 queue(client, Queued::Answered(Bytes::from_static(OK)))
             }
@@ -519,7 +519,7 @@ fn finish(
         }
         // A transaction whose keys were watched on another connection has not run.
         Then::Exec(_) if reply == Reply::OK => Content::Reply(Reply::Data(Data::NilArray)),
-        // After the first two: it is an error, or the transaction has not run.
+        // For `Count` and `Exec`: the reply is an error, or the transaction has not run.
         Then::Send | Then::Take | Then::Count(_) | Then::Exec(_) | Then::Subscribe(..) => {
             Content::Reply(reply)
         }
@@ -564,7 +564,7 @@ fn errors_in(reply: &Reply, is_transaction: bool) -> Vec<String> {
     }
 }
 
-/// A read that has no other effect than its answer: this server knows everything that was acknowledged before.
+/// An empty read. Its answer proves that this server has applied everything that was acknowledged before.
 pub fn up_to_date() -> Operation {
     Operation::Read(keyspace::Command::Transaction(Box::default()))
 }

@@ -1,16 +1,17 @@
-//! The subscriptions at the other servers, to count who receives a message.
+//! The subscriptions on the other servers, which are needed to count the receivers of a message.
 //!
-//! Each server tells every other one how many of its clients have each subscription. One message at a time is on its way to each
-//! server, and what changes meanwhile comes with the next one. A new subscription is answered when all connected servers know of it.
+//! Each server tells every other server how many of its clients have each subscription. Only one message at a
+//! time is in flight to each server, and later changes go into the next message. A new subscription is
+//! answered when all connected servers know of it.
 //!
-//! A message has the bytes of these fields, all numbers little-endian:
+//! A message has these fields, with all numbers in little-endian:
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | 1 = forget what I have told before; 2 = tell me everything; 3 = both |
-//! | 8 | its number; 0 = it only confirms |
+//! | 1 | flags: 1 = forget the sender's earlier counts; 2 = send all your counts; 3 = both |
+//! | 8 | the number of the message; 0 = the message only confirms |
 //! | 8 | the number of the last message that came from the recipient |
-//! | 1, 4, 2, … | for each subscription: its kind, how many clients have it, the length of its name, the name |
+//! | 1, 4, 2, … | for each subscription: its kind, its number of clients, the length of its name, the name |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,9 +30,9 @@ const RESEND_AFTER: Duration = Duration::from_millis(200);
 /// After this many messages without a confirmation, a server no longer delays new subscriptions, and its clients are not counted.
 const TRIES_MAX: u32 = 5;
 
-/// Higher numbers make no sense.
+/// A message with a higher number is invalid.
 const NUMBER_MAX: u64 = 1 << 60;
-/// The numbers of the messages of one process: those of the next one are higher.
+/// The range of message numbers for one process. The next process of the server starts in a higher range.
 const NUMBERS: u64 = 1 << 32;
 
 const STARTS_OVER: u8 = 1;
@@ -39,29 +40,29 @@ const ASKS: u8 = 2;
 /// Bytes of a subscription besides its name.
 const ITEM_BYTES: usize = 1 + 4 + 2;
 
-/// See the module.
+/// The exchange of subscription counts with all connected servers.
 #[derive(Debug, Default)]
 pub(crate) struct Elsewhere {
     servers: BTreeMap<NodeId, Server>,
-    /// Of the last message to any of them.
+    /// The number of the last message to any server.
     number: u64,
     /// Counts the calls of [`Elsewhere::announce`].
     announced: u64,
 }
 
-/// What a connected server has told this one, and the other way round.
+/// The state of the exchange with one connected server.
 #[derive(Debug, Default)]
 struct Server {
     counts: BTreeMap<Name, u32>,
-    /// Those among them.
+    /// The patterns among the names in `counts`.
     patterns: Patterns,
-    /// The number of its last message.
+    /// The number of the last message from that server.
     heard: u64,
-    /// It must be told how many clients have these.
+    /// The subscriptions whose counts that server must still be told.
     untold: BTreeSet<Name>,
-    /// It knows everything that was announced up to this number.
+    /// That server knows everything that was announced up to this number.
     known: u64,
-    /// The last message to it.
+    /// The last message to that server.
     last: Message,
 }
 
@@ -70,9 +71,9 @@ struct Message {
     number: u64,
     state: State,
     flags: u8,
-    /// The subscriptions in it.
+    /// The subscriptions in the message.
     names: BTreeSet<Name>,
-    /// See [`Server::known`], when this is confirmed.
+    /// The value of [`Server::known`] once this message is confirmed.
     known: u64,
     /// How often it was sent.
     tries: u32,
@@ -82,9 +83,9 @@ struct Message {
 enum State {
     #[default]
     Confirmed,
-    /// It must be sent, even if it names no subscription.
+    /// The message must be sent, even if it names no subscription.
     IsDue,
-    /// When it was sent, as far as the clock has been read since.
+    /// The message is in flight. The time is that of the first tick after it was sent.
     IsSent(Option<Duration>),
 }
 
@@ -94,7 +95,7 @@ impl Server {
         self.patterns.clear();
     }
 
-    /// It has this number of clients with this subscription.
+    /// Stores how many clients of that server have this subscription.
     fn note(&mut self, name: Name, count: u32) {
         if name.0 == Kind::Pattern {
             if count > 0 { self.patterns.add(&name.1) } else { self.patterns.remove(&name.1) }
@@ -106,7 +107,7 @@ impl Server {
         }
     }
 
-    /// Neither side knows what the other one has told it before.
+    /// Restarts the exchange: that server must be told all subscriptions again.
     fn start_over(&mut self, own: impl Iterator<Item = Name>, flags: u8) {
         self.untold = own.collect();
         self.known = 0;
@@ -140,7 +141,7 @@ impl Server {
         bytes.freeze()
     }
 
-    /// Returns the answer.
+    /// Takes a message from that server, and returns the confirmation.
     fn hears(
         &mut self,
         mut message: Bytes,
@@ -152,7 +153,7 @@ impl Server {
         if number.max(confirmed) > NUMBER_MAX {
             return None;
         }
-        // Perhaps this server had another data folder before, with higher numbers.
+        // Perhaps this server had another data directory before, with higher numbers.
         *sent = confirmed.max(*sent);
         if confirmed == self.last.number && matches!(self.last.state, State::IsSent(_)) {
             self.known = self.last.known;
@@ -209,7 +210,7 @@ impl Elsewhere {
         count
     }
 
-    /// The number of clients with this subscription has changed.
+    /// Notes that the number of clients with this subscription has changed.
     pub(crate) fn changes(&mut self, name: &Name) {
         sabotage!(changes(name));
         for server in self.servers.values_mut() {
@@ -234,7 +235,7 @@ impl Elsewhere {
         self.servers.values().any(|server| matches!(server.last.state, State::IsSent(_)))
     }
 
-    /// `own` are the subscriptions of this server's clients.
+    /// Takes news about another server. `own` are the subscriptions of this server's clients.
     pub(crate) fn heard(&mut self, heard: Heard, own: impl Iterator<Item = Name>, out: &mut Output) {
         match heard {
             Heard::Connected(node, boot) => {
@@ -244,9 +245,10 @@ impl Elsewhere {
             }
             Heard::Disconnected(node) => drop(self.servers.remove(&node)),
             Heard::Message(node, message) => {
-                // It may be late: from a server that has gone. One that was early comes again.
+                // Ignore a late message from a server that has disconnected. A message that came before the
+                // connection is sent again.
                 let Some(server) = self.servers.get_mut(&node) else { return };
-                // A message that makes no sense is ignored.
+                // An invalid message is ignored.
                 out.told.extend(server.hears(message, &mut self.number, own).map(|answer| (node, answer)));
             }
         }

@@ -1,11 +1,39 @@
-//! The clients of one server as a pure function: the order of their answers, `MULTI` and `WATCH`, waiting for elements,
-//! subscriptions, and the limits of each client.
+//! The frontend of a server: the connection state of all its clients, without I/O. It handles the order of
+//! answers, `MULTI` and `WATCH`, blocking commands, subscriptions, client-side caching, and the limits of
+//! each client.
 //!
-//! [`Clients::step`] takes an [`Input`] and adds to an [`Output`]. Nothing here has a socket, a clock or a shared cell, so the
-//! simulator runs the same code as the server.
+//! [`Clients::step`] takes an [`Input`] and adds to an [`Output`]. Nothing here has a socket, a clock or a
+//! shared cell, so the simulator runs the same code as the server.
 //!
-//! A command of a client becomes an [`ClientRequest`]. If the replica has to answer it, it gets a place among the client's answers, and
-//! [`Then`] in that place says what happens with the answer. A new kind of command is a variant of these two.
+//! A command of a client becomes a [`ClientRequest`]. If the replica has to answer it, the command gets a
+//! slot among the client's answers. The slot is identified by a *tag*, which counts the answers of that
+//! client. The [`Then`] in the slot says what happens with the answer. A new kind of command is a new variant
+//! of `ClientRequest` and of `Then`.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `messages` | the inputs and outputs of a step |
+//! | `clients` | the state of all clients, and the step |
+//! | `client` | the connection state of one client |
+//! | `arrived` | commands that have not run yet, and the fair share of each client |
+//! | `asking` | requests to the replica |
+//! | `asked` | the facts about a command that statistics need |
+//! | `outbox` | the answers to one client, in the order of its commands |
+//! | `page` | encoding answers as fast as the socket takes them |
+//! | `message` | pushed messages, whose bytes all receivers share |
+//! | `sizes` | the memory of answers |
+//! | `members_reply` | encoding the answers to `MEMBERS` |
+//! | `transaction` | `MULTI` and `WATCH` |
+//! | `numbering` | the sequence numbers of `SESSION USE` |
+//! | `waiting` | blocking commands, such as `BLPOP` and `XREAD` |
+//! | `offered` | reads that wait until a blocked client has taken its element |
+//! | `pause` | `CLIENT PAUSE` |
+//! | `channels` | subscriptions, and the delivery of published messages |
+//! | `patterns` | finding the patterns that match a channel |
+//! | `elsewhere` | the numbers of subscribers on the other servers |
+//! | `tracking` | client-side caching (`CLIENT TRACKING`) |
+//! | `notices` | the invalidation messages of one step |
+//! | `sabotage` | deliberate bugs for the simulator |
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Messages that answer no command. All clients that get one share its bytes.
+//! Messages that answer no command. All receivers of a message share its bytes.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Value;
@@ -16,9 +16,9 @@ const LINE_END: &[u8] = b"\r\n";
 /// One or more encoded replies.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// Few bytes.
+    /// The short beginning of the message.
     pub(crate) head: Bytes,
-    /// What follows, without the last line end.
+    /// The rest of the message, without the last line end.
     pub(crate) text: Value,
 }
 
@@ -46,12 +46,12 @@ impl Message {
         Self { head: head.freeze(), text: text.clone() }
     }
 
-    /// All of it in one piece.
+    /// The whole message in one buffer.
     pub fn to_bytes(&self) -> Bytes {
         [&self.head, &*self.text.to_bytes(), LINE_END].concat().into()
     }
 
-    /// Gives it to a client, before the answers that are still to come.
+    /// Gives the message to a client, before the answers that are still pending.
     pub(crate) fn push_to(self, id: ConnectionId, clients: &mut ById, out: &mut Output) {
         match clients.get_mut(&id).map(|client| client.tell(client.outbox.answered(), self)) {
             Some(Err(why)) => out.closed.push((id, why)),
@@ -66,7 +66,7 @@ impl Message {
     }
 }
 
-/// One message for many clients, in the protocol of each. It is made when the first one needs it.
+/// One message for many clients, in each protocol. An encoding is made when the first client needs it.
 #[derive(Default)]
 pub(crate) struct Shared([Option<Message>; 2]);
 

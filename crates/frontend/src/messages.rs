@@ -1,4 +1,4 @@
-//! What goes into [`Clients::step`](crate::Clients::step), and what comes out.
+//! The inputs and outputs of [`Clients::step`](crate::Clients::step).
 
 use std::time::Duration;
 
@@ -23,19 +23,20 @@ use crate::waiting::Look;
 /// Everything that can happen to the clients of a server.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A client has come.
+    /// A client has connected.
     Connected(ConnectionId),
-    /// Its connection has ended.
+    /// The connection of a client has ended.
     Disconnected(ConnectionId),
-    /// It has sent a command that the server cannot answer alone.
+    /// A client has sent a command that the server cannot answer alone.
     Command(ClientCommand<'a>),
     /// The server has answered a command of this client.
     Answered(ConnectionId, &'a [u8]),
-    /// The server has refused a command of this client, with this error. A transaction of which it was to be part does not run.
+    /// The server has refused a command of this client, with this error. If the client is in a transaction,
+    /// the transaction fails.
     Refused(ConnectionId, &'a str),
     /// The replica has answered a request.
     Answer(Answer),
-    /// It has asked for the state of a new connection (`RESET`).
+    /// A client has sent `RESET`, and gets the state of a new connection.
     Reset(ConnectionId),
     /// `notify-keyspace-events`.
     KeyEvents(Events),
@@ -43,13 +44,16 @@ pub enum Input<'a> {
     Published(&'a Published),
     /// News from another server.
     Heard(Heard),
-    /// What the scripts of clients have run, with the tags of their commands. Must come before [`Input::Changed`].
+    /// The commands that scripts have run, each with the client and the tag of the script. Must come before
+    /// [`Input::Changed`].
     Scripted(&'a [(ConnectionId, u64, Trace)]),
-    /// These keys have changed; `None` if it can be any. Must come before the answers of the same step, which are these.
+    /// These keys have changed; `None` if any key may have changed. The second field has the answers of the
+    /// same step of the replica, which must be given after this input.
     Changed(Option<&'a [ChangedKey]>, &'a [Answer]),
     /// A client that waits for an element gets this answer instead, if it still waits.
     Unblock(ConnectionId, Data),
-    /// `CLIENT PAUSE` until this time: writes wait, and reads if this is true. `None`: the pause ends.
+    /// `CLIENT PAUSE` until this time. Writes wait, and reads wait too if the flag is true. `None` ends the
+    /// pause.
     Pause(Option<(Duration, bool)>),
     /// `MONITOR`.
     Monitor(ConnectionId),
@@ -68,11 +72,11 @@ pub struct ClientCommand<'a> {
     pub from: ConnectionId,
     /// What to do.
     pub order: ClientRequest,
-    /// Its name in statistics.
+    /// The name of the command in statistics.
     pub name: &'static str,
-    /// As they were sent, including all names.
+    /// The words as they were sent, including the names of the command and the subcommand.
     pub arguments: &'a [Bytes],
-    /// [`bytes_of`](crate::bytes_of) them.
+    /// The memory of the arguments, from [`bytes_of`](crate::bytes_of).
     pub bytes: usize,
     /// The user.
     pub caller: &'a Caller,
@@ -80,14 +84,14 @@ pub struct ClientCommand<'a> {
     pub arrived: Duration,
 }
 
-/// What a command does on this side of the cluster.
+/// The action that a command asks of the frontend.
 #[derive(Debug)]
 pub enum ClientRequest {
-    /// It runs on the data.
+    /// The command runs on the data.
     Data(&'static Spec),
     /// Anything else that only the replica can answer.
     Ask(Box<(Operation, Then)>),
-    /// The server runs it when `EXEC` comes, see
+    /// The command is queued in a transaction, and the server runs it when `EXEC` comes. See
     /// [`Client::own_commands`](crate::Client::own_commands).
     Later,
     /// `MULTI`.
@@ -106,7 +110,7 @@ pub enum ClientRequest {
     Subscribe(Kind),
     /// `UNSUBSCRIBE` or `PUNSUBSCRIBE`.
     Unsubscribe(Kind),
-    /// `SESSION USE`. If this is true, the client has watched keys on a connection that has ended.
+    /// `SESSION USE`. The flag is true if the client has watched keys on a connection that has ended.
     Continue(Box<Numbering>, bool),
     /// `CLIENT TRACKING`.
     Track,
@@ -116,47 +120,51 @@ pub enum ClientRequest {
     Answer(Message),
 }
 
-/// See [`ClientRequest::Exec`].
+/// The details of `EXEC` that the server provides.
 #[derive(Debug)]
 pub struct Exec {
-    /// The name of the transaction in `ONCE … EXEC`. With an error, the transaction ends with it.
+    /// The session and sequence number from `ONCE … EXEC`. An error ends the transaction, and becomes its
+    /// answer.
     pub once: Result<Option<Once>, String>,
     /// The answers to [`Client::own_commands`](crate::Client::own_commands).
     pub own: Vec<Bytes>,
 }
 
-/// What happens with the answer of the replica. It lies in the place of the command among the client's answers.
+/// The action to take when the replica answers. It is stored in the command's slot among the client's
+/// answers.
 #[derive(Debug, Default)]
 pub enum Then {
-    /// The client gets it.
+    /// The client gets the answer.
     #[default]
     Send,
-    /// `PUBLISH`: the client gets this number, which only this server knows.
+    /// `PUBLISH`: the client gets this number of receivers, which only this server knows.
     Count(usize),
     /// `EXEC`.
     Exec(Option<Box<Executed>>),
-    /// It contains the versions of these keys.
+    /// `WATCH`: the answer contains the versions of these keys.
     Watch(Vec<Key>),
-    /// It means that this server has seen everything that was published before the command, so the subscriptions begin.
+    /// The answer proves that this server has seen everything that was published before the command, so the
+    /// subscriptions can begin.
     Subscribe(Kind, Vec<Bytes>),
-    /// If it is nothing, the client waits for an element.
+    /// A blocking command: if the answer is nil, the client waits for an element.
     Take,
-    /// `SESSION OPEN` and `SESSION CLOSE`, see [`News::SessionEnded`].
+    /// `SESSION OPEN`. If no session was opened, the server gets [`News::SessionEnded`].
     OpenSession,
-    /// See [`Then::OpenSession`].
+    /// `SESSION CLOSE`. If a session was closed, the server gets [`News::SessionEnded`].
     CloseSession,
     /// No command of the client: the server wants to know when it is up to date, see [`News::UpToDate`].
     Tell,
 }
 
-/// What a transaction does besides what the replica runs.
+/// The effects of a transaction besides the commands that the replica runs.
 #[derive(Debug)]
 pub struct Executed {
-    /// The answers of this server, and `None` for each one of the replica.
+    /// The answers of this server, with `None` for each command that the replica answers.
     pub(crate) answers: Option<Vec<Option<Bytes>>>,
-    /// It has selected this database.
+    /// The database that is selected at the end of the transaction.
     pub(crate) database: u8,
-    /// These answers of the replica are numbers of receivers, which only this server knows.
+    /// For each `PUBLISH`: its place among the replica's answers, and the number of receivers, which only
+    /// this server knows.
     pub(crate) counts: Vec<(usize, usize)>,
 }
 
@@ -172,12 +180,12 @@ impl Then {
     }
 }
 
-/// What the server has to do. The order of the requests matters.
+/// The effects that the server must perform. The order of the requests matters.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// For the replica.
+    /// Requests for the replica.
     pub requests: Vec<Request>,
-    /// The bytes of their commands.
+    /// The bytes of the commands in `requests`.
     pub request_bytes: usize,
     /// These clients have something to read.
     pub answered: Vec<ConnectionId>,
@@ -185,15 +193,15 @@ pub struct Output {
     pub closed: Vec<(ConnectionId, Closed)>,
     /// The replica has answered these commands.
     pub done: Vec<Done>,
-    /// Messages to the clients' sides of other servers.
+    /// Messages to the frontends of other servers.
     pub told: Vec<(NodeId, Bytes)>,
-    /// About clients.
+    /// Events about clients that the server must handle.
     pub news: Vec<(ConnectionId, News)>,
     /// The errors of commands that were refused here, with the names of the commands.
     pub refused: Vec<(&'static str, String)>,
     /// [`Input::Look`] must come before any other input.
     pub looks: bool,
-    /// What the replica must report from now on.
+    /// The changes and events that the replica must report from now on.
     pub wanted: Option<Wanted>,
 }
 
@@ -204,18 +212,18 @@ pub enum Closed {
     LeavesMessages(usize),
     /// The client would miss messages without noticing it.
     MissesMessages,
-    /// It waits for an element, and has gone or must go.
+    /// The client waits for an element, and has disconnected or must go to another server.
     Waits,
 }
 
 /// A command that the replica has answered.
 #[derive(Clone, Debug)]
 pub struct Done {
-    /// Whose.
+    /// The client that sent the command.
     pub from: ConnectionId,
     /// The command.
     pub asked: Asked,
-    /// It was not executed, or its outcome is not known.
+    /// The command was not executed, or its outcome is not known.
     pub is_error: bool,
     /// The errors in its answer.
     pub errors: Vec<String>,
@@ -223,13 +231,13 @@ pub struct Done {
     pub is_hit: bool,
 }
 
-/// See [`Output::news`].
+/// An event about a client that the server must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// The answer to [`Then::Tell`].
     UpToDate(Result<(), ReplyError>),
-    /// It has subscribed. Its permissions may have changed since the command was checked.
+    /// The client has subscribed. Its permissions may have changed since the command was checked.
     Subscribed,
-    /// It has one session less than were counted: one was closed, or not opened.
+    /// The client has one session less than the server has counted: a session was closed, or was not opened.
     SessionEnded,
 }

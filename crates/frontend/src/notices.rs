@@ -1,4 +1,4 @@
-//! Messages about changed keys, while they are collected and sent.
+//! Collects and sends the invalidation messages of client-side caching.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
 /// Memory of a key in a message besides its name.
 pub(crate) const TOLD_KEY_BYTES: usize = 100;
 
-/// What clients are told in one step.
+/// The invalidations of one step.
 pub(crate) struct Notices<'a> {
     pub(crate) clients: &'a mut ById,
     pub(crate) channels: &'a Channels,
@@ -24,7 +24,8 @@ pub(crate) struct Notices<'a> {
     pub(crate) written: BTreeMap<(ConnectionId, Bytes), u64>,
     /// Keys for single clients, each with the tag of the first command whose answer comes later. `None`: any key may have changed.
     pub(crate) single: BTreeMap<(ConnectionId, u64), Option<BTreeSet<Bytes>>>,
-    /// See [`Clients::limit_messages`](crate::Clients::limit_messages).
+    /// The memory that messages may still use in this step, see
+    /// [`Clients::limit_messages`](crate::Clients::limit_messages).
     bytes_left: usize,
     /// The clients that have got a message.
     pub(crate) told: BTreeSet<ConnectionId>,
@@ -47,14 +48,15 @@ impl<'a> Notices<'a> {
         self.clients.get(&client).is_some_and(|client| !client.outbox.is_empty())
     }
 
-    /// Whether there is room for this number of bytes.
+    /// Takes this number of bytes from `bytes_left`. Returns false if too few are left.
     pub(crate) fn takes(&mut self, bytes: usize) -> bool {
         let left = self.bytes_left.checked_sub(bytes);
         self.bytes_left = left.unwrap_or(self.bytes_left);
         left.is_some()
     }
 
-    /// This client must be told of this key, or that any may have changed. `after`: before the answers to the commands from this tag on.
+    /// Adds an invalidation of this key for this client; `None` invalidates all keys. The message comes
+    /// before the answers to the commands from the tag `after` on.
     pub(crate) fn add(&mut self, client: ConnectionId, after: u64, key: Option<&Bytes>) {
         let has_room = key.is_some_and(|key| self.takes(TOLD_KEY_BYTES + key.len()));
         let keys = self.single.entry((client, after)).or_insert_with(|| Some(BTreeSet::new()));

@@ -1,4 +1,5 @@
-//! `SESSION USE`: the commands of a client are numbered here, so that it can send them again on another connection, as they are.
+//! `SESSION USE`: the server numbers the commands of a connection, so that the client can retry them
+//! unchanged on another connection.
 
 use quorate_replica::command::{Seq, SessionId};
 
@@ -8,7 +9,8 @@ use crate::transaction::Once;
 #[derive(Clone, Copy, Debug)]
 pub struct Numbering {
     session: SessionId,
-    /// The number of the next command. Every command has one, also if it is refused, only reads, or is part of a transaction.
+    /// The sequence number of the next command. Every command has a number, even if it is refused, only
+    /// reads, or is part of a transaction.
     next: Seq,
     /// The client has the answers to all commands before this one.
     first: Seq,
@@ -23,7 +25,8 @@ impl Numbering {
         Self { session, next: Seq(first.0 - 1), first, repeated }
     }
 
-    /// The same if the command after this one has this number. `None` if the client has acknowledged that.
+    /// The numbering in which the command after the current command has the number `next`. `None` if the
+    /// client has already acknowledged that number.
     pub(crate) fn at(self, next: Seq) -> Option<Self> {
         (next >= self.first).then(|| Self { next: Seq(next.0 - 1), ..self })
     }
@@ -43,7 +46,7 @@ impl Numbering {
         self.next <= self.repeated
     }
 
-    /// A command has its place among the answers.
+    /// Advances to the next number, because a command has got its slot among the answers.
     pub(crate) fn count(&mut self) {
         self.next.0 += 1;
     }

@@ -1,5 +1,8 @@
-//! Reads that must not see an element which a waiting client gets: `RPUSH` gives it to a client in `BLPOP`, and no one may see it in the
-//! list afterwards. The element is on its way as soon as the answer to `RPUSH` is, so the reads of this server's clients wait for it.
+//! Delays reads that must not see an element which a blocked client gets.
+//!
+//! For example, `RPUSH` gives its element to a client in `BLPOP`, and no client may see that element in the
+//! list afterwards. Here, taking the element is a separate request, which starts when `RPUSH` is answered. So
+//! the reads of this server's clients wait for that request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +14,15 @@ use crate::clients::ById;
 use crate::messages::Output;
 use crate::waiting::Waiting;
 
-/// See the module. After such a read, all commands of the same client wait, too.
+/// The delayed requests. After a delayed read, all later commands of the same client wait too.
 #[derive(Debug, Default)]
 pub(crate) struct Offered {
     requests: Vec<Request>,
-    /// Whose.
+    /// The clients that have delayed requests.
     clients: BTreeSet<ConnectionId>,
 }
 
-/// What decides whether a read must wait.
+/// The state that decides whether a read must wait.
 pub(crate) struct Around<'a> {
     pub(crate) waiting: &'a Waiting,
     pub(crate) clients: &'a ById,
@@ -32,7 +35,7 @@ impl Offered {
         self.requests.is_empty()
     }
 
-    /// Takes those requests from this place on that must wait.
+    /// Removes the requests that must wait from `out.requests`, starting at the index `from`.
     pub(crate) fn hold(&mut self, from: usize, around: &Around<'_>, out: &mut Output) {
         let mut writes = BTreeMap::new();
         let mut is_held = |request: &Request, clients: &BTreeSet<ConnectionId>| {
@@ -52,7 +55,7 @@ impl Offered {
         }
     }
 
-    /// Sends those that need not wait any longer.
+    /// Sends the requests that need not wait any longer.
     pub(crate) fn send(&mut self, around: &Around<'_>, out: &mut Output) {
         if !self.requests.is_empty() {
             self.clients.clear();
@@ -71,7 +74,7 @@ impl Offered {
 }
 
 impl Around<'_> {
-    /// `writes`: the first write of each client that has no answer, as far as it was looked up.
+    /// Whether this request must wait. `writes` caches the tag of each client's first unanswered write.
     fn must_wait(&self, request: &Request, writes: &mut BTreeMap<ConnectionId, Option<u64>>) -> bool {
         let Operation::Read(command) = &request.operation else { return false };
         if !self.waiting.has_queues() || self.is_paused || self.waiting.has_client(request.connection) {
@@ -90,7 +93,7 @@ impl Around<'_> {
 
     /// Whether a client may be about to take something that this command reads.
     fn sees(&self, call: &Call, is_after_write: bool) -> bool {
-        // Entries of streams stay.
+        // Reading a stream does not remove its entries.
         if call.spec.group == "stream" {
             return false;
         }

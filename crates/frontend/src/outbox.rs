@@ -17,8 +17,8 @@ use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_val
 
 /// The answer to a command of a transaction.
 pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
-/// The answers to the commands of a transaction wait for that of `EXEC` if they are not larger than this. Then
-/// everything is one write.
+/// The `QUEUED` answers of a transaction wait for the answer to `EXEC` if they are not larger than this
+/// together. Then one write to the socket sends all of them.
 const QUEUED_BYTES_MAX: usize = 4 << 10;
 /// An idle connection keeps memory for this many slots.
 const SLOTS_KEPT_MAX: usize = 1_024;
@@ -34,11 +34,11 @@ pub struct Outbox {
     slots: VecDeque<Slot>,
     /// The tag of the first slot.
     first_tag: u64,
-    /// Slots without an answer, …
+    /// The number of slots without an answer.
     waiting: usize,
-    /// … those among them whose commands go through the log, …
+    /// The number of slots without an answer whose commands go through the log.
     writes: usize,
-    /// … and the bytes of all their commands.
+    /// The bytes of the commands of all slots without an answer.
     waiting_bytes: usize,
     /// Memory of the answers in slots, and of messages.
     held_bytes: usize,
@@ -64,19 +64,20 @@ pub(crate) enum Content {
     Expected(Expected),
     /// The answer of this server.
     Encoded(Bytes),
-    /// The same, if it is the same for many clients.
+    /// An answer of this server whose bytes many clients share.
     Shared(Message),
     Reply(Reply),
-    /// The answers of this server to commands of a transaction, with `None` for each of the others, which are those of the replica.
+    /// The answers to a transaction. The first list has the answers of this server, with `None` for each
+    /// answer of the replica. The second list has the answers of the replica.
     Transaction(Vec<Option<Bytes>>, Vec<Data>),
 }
 
 /// A command that the replica has to answer.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
-    /// Its size.
+    /// The size of the command in bytes.
     pub(crate) bytes: usize,
-    /// What happens with the answer.
+    /// The action to take when the answer arrives.
     pub(crate) then: Then,
     pub(crate) asked: Option<Asked>,
 }
@@ -104,7 +105,7 @@ impl Outbox {
         self.push_content(Content::Encoded(answer));
     }
 
-    /// The same for an answer whose bytes many clients share.
+    /// Adds a known answer whose bytes many clients share.
     pub(crate) fn push_shared(&mut self, answer: Message) {
         self.push_content(Content::Shared(answer));
     }
@@ -119,7 +120,7 @@ impl Outbox {
     pub(crate) fn push_message(&mut self, before: u64, message: Message) {
         sabotage!(push_message(self));
         self.held_bytes += message.cost();
-        // A message about an answer that is still to come must not delay the others.
+        // A message that waits for a pending answer must not delay the other messages.
         let at = self.messages.partition_point(|(other, _)| *other <= before);
         self.messages.insert(at, (before, message));
     }
@@ -129,7 +130,7 @@ impl Outbox {
         self.first_tag + self.slots.len() as u64
     }
 
-    /// The commands from this tag on have no answer.
+    /// The tag from which on no command has an answer.
     pub(crate) fn answered(&self) -> u64 {
         self.answered
     }
@@ -163,7 +164,7 @@ impl Outbox {
         expected
     }
 
-    /// The command with this tag still has no answer.
+    /// Undoes [`Outbox::take`], because the command with this tag still has no answer.
     pub(crate) fn put_back(&mut self, tag: u64, expected: Expected) {
         self.waiting_bytes += expected.bytes;
         self.writes += usize::from(expected.is_write());
@@ -212,8 +213,8 @@ impl Outbox {
         self.waiting_bytes + self.held_bytes + self.slots.capacity() * size_of::<Slot>()
     }
 
-    /// The same, but a value that the database or other clients hold, too, is divided by the number of
-    /// holders.
+    /// Memory of waiting commands and of answers, in bytes. The size of a value that the database or other
+    /// clients also hold is divided by the number of holders.
     pub fn memory_bytes(&self) -> usize {
         let answers = self.slots.iter().flat_map(|slot| slot.content.answers()).map(shared_bytes);
         let shared = self.slots.iter().filter_map(|slot| slot.content.shared());

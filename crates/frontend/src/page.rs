@@ -1,4 +1,4 @@
-//! What a client has not read yet. Encodes it as the socket takes it.
+//! The output that a client has not read yet. It is encoded only as fast as the socket takes it.
 
 use std::collections::VecDeque;
 
@@ -11,23 +11,24 @@ use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_val
 
 /// Bytes that are encoded before the socket has taken them. Larger values are not encoded at all.
 const ENCODED_BYTES_MAX: usize = 64 << 10;
-/// Bytes of answers that a client may leave unread. Above this, it is not read while it reads.
+/// Bytes of answers that a client may leave unread. Above this, its commands pause as long as it is reading
+/// its answers.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// Bytes of answers and messages that a client may leave unread when another message comes.
 pub const MESSAGES_UNREAD_BYTES_MAX: usize = 32 << 20;
 /// Values up to this size are copied into the encoded bytes. Larger ones are written from where they are.
 const VALUE_COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// One thing that a client gets.
+/// One piece of a client's output.
 #[derive(Debug)]
 pub enum Part {
     /// An answer that is encoded, or a piece of one.
     Encoded(Bytes),
-    /// In the protocol that the client used when it sent the command.
+    /// An answer to encode, in the protocol that the client used when it sent the command.
     Data(Protocol, Data),
-    /// The same, but many clients get it.
+    /// An encoded answer whose bytes many clients share.
     Shared(Message),
-    /// It answers no command.
+    /// A message that answers no command.
     Message(Message),
 }
 
@@ -51,16 +52,18 @@ impl Part {
     }
 }
 
-/// See the module.
+/// The output of one client that was not written to its socket yet. It is written in the order `encoded`,
+/// `value`, `lists`, `later`.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Encoded bytes. They are written first, …
+    /// Bytes that are already encoded.
     encoded: BytesMut,
-    /// … then this value from the given offset on, and a line end, …
+    /// A large value, which is written from the given offset on, and followed by a line end.
     value: Option<(Value, usize)>,
-    /// … then the rest of the innermost list, then that of the list around it, and so on, …
+    /// The remaining items of the nested lists that are being encoded. The innermost list is last, and is
+    /// written first.
     lists: Vec<std::vec::IntoIter<Data>>,
-    /// … then what follows.
+    /// The parts whose encoding has not begun.
     later: VecDeque<Part>,
     /// Memory of `lists` and `later`.
     held_bytes: usize,
@@ -97,8 +100,8 @@ impl Page {
         self.held_bytes + encoded + value
     }
 
-    /// The same, but a value that the database or other clients hold, too, is divided by the number of
-    /// holders.
+    /// Memory in bytes. The size of a value that the database or other clients also hold is divided by the
+    /// number of holders.
     pub fn memory_bytes(&self) -> usize {
         let in_lists = self.lists.iter().flat_map(std::vec::IntoIter::as_slice).map(shared_bytes);
         let later = self.later.iter().map(Part::shared_bytes);
@@ -255,7 +258,7 @@ impl Page {
     }
 
     fn put_list(&mut self, items: Vec<Data>) {
-        // They use memory until each is written.
+        // The items use memory until they are written.
         self.held_bytes += items_bytes(&items);
         self.lists.push(items.into_iter());
     }

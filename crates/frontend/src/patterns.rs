@@ -1,4 +1,5 @@
-//! Finds the patterns that match the name of a channel. A pattern costs nothing if the name does not begin as it does.
+//! Finds the patterns that match the name of a channel. A pattern costs nothing if the name does not begin
+//! with the pattern's literal prefix.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use quorate_keyspace::{Prefixes, beginning, matches, steps_per_byte};
 /// Steps of one comparison besides those for the name. A step takes about a nanosecond.
 const COMPARISON_STEPS: usize = 50;
 
-/// Patterns by their beginnings, each with its steps for a byte of a name.
+/// Patterns by their literal prefixes, each with its cost in steps for one byte of a name.
 #[derive(Debug, Default)]
 pub(crate) struct Patterns(Prefixes<BTreeMap<Bytes, usize>>);
 
@@ -31,7 +32,8 @@ impl Patterns {
         self.0 = Prefixes::default();
     }
 
-    /// Calls `found` with each pattern that matches. `None` if that takes more steps than `left`, from which it takes them.
+    /// Calls `found` with each pattern that matches, and subtracts the steps from `left`. `None` if `left`
+    /// runs out.
     pub(crate) fn find<'a>(
         &'a self,
         name: &[u8],

@@ -10,17 +10,17 @@ use quorate_replica::replica::{ConnectionId, Request};
 
 use crate::messages::{ClientRequest, Input, Output};
 
-/// See the module.
+/// The current pause, and the requests that wait for its end.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
-    /// When it ends, if there is one.
+    /// When the pause ends; `None` if there is no pause.
     until: Option<Duration>,
     /// Reads wait, too.
     is_for_reads: bool,
     waiting: Vec<Request>,
-    /// Whose.
+    /// The clients that have waiting requests.
     clients: BTreeSet<ConnectionId>,
-    /// The command that has begun it still runs.
+    /// The command that has begun the pause is still running.
     begins: bool,
 }
 
@@ -29,7 +29,7 @@ impl Pause {
         self.until.is_some()
     }
 
-    /// Those whose commands wait.
+    /// The clients whose commands wait.
     pub(crate) fn clients(&self) -> &BTreeSet<ConnectionId> {
         &self.clients
     }
@@ -41,7 +41,7 @@ impl Pause {
         self.is_for_reads |= is_for_reads;
     }
 
-    /// Whether this is the transaction that begins the pause. The rest of it still runs.
+    /// Whether this input is the transaction that begins the pause. The rest of that transaction still runs.
     pub(crate) fn is_begun_by(&mut self, input: &Input<'_>) -> bool {
         // While a command runs, its client and all others send nothing else.
         let is_end = matches!(input, Input::Command(_) | Input::Answered(..) | Input::Refused(..));
@@ -49,14 +49,15 @@ impl Pause {
         begins && matches!(input, Input::Command(call) if matches!(call.order, ClientRequest::Exec(_)))
     }
 
-    /// Takes those requests from this place on that must wait.
+    /// Removes the requests that must wait from `out.requests`, starting at the index `from`.
     pub(crate) fn hold(&mut self, from: usize, out: &mut Output) {
         if self.until.is_none() {
             return;
         }
         for request in out.requests.split_off(from) {
             if self.holds(&request) {
-                // Perhaps it runs a script that changes nothing.
+                // The script may change nothing. Only a look at the keyspace can tell, and then the script
+                // may run.
                 out.looks |= !self.is_for_reads && runs_script(&request);
                 self.clients.insert(request.connection);
                 self.waiting.push(request);
@@ -96,7 +97,7 @@ impl Pause {
         }
     }
 
-    /// Ends it, unless it lasts longer than this.
+    /// Ends the pause if its time is over.
     pub(crate) fn pass(&mut self, now: Duration, out: &mut Output) {
         if self.until.is_some_and(|until| until <= now) {
             out.requests.append(&mut std::mem::take(self).waiting);

@@ -14,7 +14,7 @@ use crate::outbox::Outbox;
 use crate::transaction::{Once, Watched};
 use crate::waiting::Waiting;
 
-/// Who came last gets the first element.
+/// The client that came last gets the first element.
 pub(crate) fn first(waiting: &Waiting, numbers: &BTreeSet<u64>, kind: Kind) -> Option<Option<u64>> {
     let last = || numbers.iter().rev().copied().find(|number| waiting.is_for(*number, kind));
     is_on("last-waiter-first").then(last)

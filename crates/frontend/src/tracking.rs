@@ -1,8 +1,14 @@
-//! Client-side caching (`CLIENT TRACKING`): which clients may keep which keys in their own memory, and who is told when a key changes.
+//! Client-side caching (`CLIENT TRACKING`): which clients may cache which keys, and which clients get an
+//! invalidation when a key changes.
 //!
-//! A client is told after the answer to its last read of that key, so that it does not keep a value which was old already, and before
-//! the answers to later commands. So when it gets the answer to any command on keys, it knows of all writes that were acknowledged
-//! before it sent the command. Of its own writes it is told after their answers, because it may keep what it writes.
+//! The order of invalidations and answers follows three rules:
+//!
+//! - An invalidation comes after the answer to the client's last read of that key. Otherwise, the client
+//!   would cache a value that is already outdated.
+//! - An invalidation comes before the answers to later commands. So with the answer to any command on keys,
+//!   the client knows of all writes that were acknowledged before it sent the command.
+//! - The invalidation for a client's own write comes after the answer to that write, because the client may
+//!   cache what it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,63 +25,65 @@ use crate::message::{Message, Shared};
 use crate::notices::{INVALIDATE, Notices, TOLD_KEY_BYTES, invalidation};
 use crate::outbox::Outbox;
 
-/// Keys that the clients of one server may have read since they last changed, …
+/// The most reads that one server tracks. A read is a key that a client has read since the key last changed.
 const READS_MAX: usize = 1_000_000;
-/// … and their memory. Beyond that, clients are told to forget some, and read them again.
+/// The most memory of the tracked reads. Beyond either limit, some keys are invalidated, and clients read
+/// them again.
 const READS_BYTES_MAX: usize = 256 << 20;
-/// Memory of each besides its name.
+/// Memory of a tracked read besides the name of its key.
 const READ_BYTES: usize = 200;
-/// Keys that are forgotten in one moment after their client has gone.
+/// The most reads of disconnected clients that are removed in one step.
 const FORGOTTEN_AT_ONCE: usize = 1_000;
-/// Comparisons of changed keys with what single clients do, in one moment. If there would be more, all clients are told that any key may
-/// have changed.
+/// The most comparisons of changed keys with the reads and writes of single clients, in one step. If more are
+/// needed, all clients are told that any key may have changed.
 const COMPARISONS_MAX: usize = 1_000_000;
 /// Prefixes of one client.
 const PREFIXES_MAX: usize = 1_000;
 
-/// See the module.
+/// The tracking state of all clients of this server.
 #[derive(Debug, Default)]
 pub struct Tracking {
     by_client: BTreeMap<ConnectionId, Tracker>,
     /// The clients that have read a key since it last changed. As in Redis, keys with the same name in different databases are not
     /// distinguished.
     readers: BTreeSet<(Bytes, ConnectionId)>,
-    /// Their memory.
+    /// The memory of `readers`.
     bytes: usize,
-    /// Those that want to know about all keys with a prefix.
+    /// The clients that track all keys with a prefix (`BCAST`).
     listeners: Prefixes<Listeners>,
-    /// Reads of clients that do not want to know anything any more. They are still among `readers`.
+    /// Reads of clients that have stopped tracking. These reads are still in `readers`.
     gone: Vec<(ConnectionId, BTreeMap<Bytes, u64>)>,
 }
 
-/// The clients that want to know about all keys with this prefix.
+/// The clients that track all keys with this prefix.
 #[derive(Debug, Default)]
 struct Listeners {
     prefix: Bytes,
     clients: BTreeSet<ConnectionId>,
 }
 
-/// What one client wants to know.
+/// The tracking state of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracker {
-    /// Which keys.
+    /// Which keys the client tracks.
     pub mode: Mode,
-    /// Not those that it has changed itself.
+    /// `NOLOOP`: the client gets no invalidations for its own writes.
     pub skips_own: bool,
-    /// Another client is told.
+    /// `REDIRECT`: another client gets the invalidations.
     pub redirect: Option<ConnectionId>,
-    /// That client has gone.
+    /// The client of `redirect` has disconnected.
     pub is_broken: bool,
     /// The replica has not reported any changes yet. Its first report says only that any key may have changed.
     is_new: bool,
-    /// What `CLIENT CACHING` has said about the next command.
+    /// The argument of `CLIENT CACHING`, which applies to the next command.
     pub caching: Option<bool>,
-    /// With [`Mode::Prefixes`].
+    /// The tracked prefixes, with [`Mode::Prefixes`].
     pub prefixes: BTreeSet<Bytes>,
-    /// The keys that it has read since they last changed, each with the tag of the last such command. With [`Mode::Prefixes`], those that
-    /// were read since the client had no open answers.
+    /// The keys that the client has read since they last changed, each with the tag of the last read. With
+    /// [`Mode::Prefixes`], only the keys read since the client last had no pending answers.
     reads: BTreeMap<Bytes, u64>,
-    /// The tags of its scripts that have no answer. What they read counts, too.
+    /// The tags of the client's scripts that have no answer. The keys that these scripts read are tracked
+    /// too.
     scripts: BTreeSet<u64>,
     /// Memory of `reads` and `prefixes`.
     bytes: usize,
@@ -85,17 +93,17 @@ fn bytes_of(key: &[u8]) -> usize {
     READ_BYTES + key.len()
 }
 
-/// Which keys a client wants to know about.
+/// Which keys a client tracks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Those that it has read.
+    /// The keys that the client has read.
     #[default]
     All,
-    /// Those that it has read after `CLIENT CACHING YES`.
+    /// The keys that the client has read right after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it has read, but not after `CLIENT CACHING NO`.
+    /// The keys that the client has read, except right after `CLIENT CACHING NO`.
     OptOut,
-    /// Those with certain prefixes.
+    /// All keys with certain prefixes (`BCAST`).
     Prefixes,
 }
 
@@ -146,7 +154,7 @@ impl Tracker {
             self.prefixes.insert(Bytes::new());
             return Ok(self);
         }
-        // In order, a prefix comes right before those that begin with it.
+        // In sorted order, a prefix comes right before the prefixes that begin with it.
         let overlap = self.prefixes.iter().zip(self.prefixes.iter().skip(1));
         if let Some((short, long)) = overlap.into_iter().find(|(short, long)| long.starts_with(short)) {
             let [long, short] = [long, short].map(|text| String::from_utf8_lossy(text).into_owned());
@@ -182,22 +190,22 @@ impl Tracker {
 }
 
 impl Tracking {
-    /// What a client wants to know, if anything.
+    /// The tracking state of a client, if it tracks keys.
     pub fn of_client(&self, client: ConnectionId) -> Option<&Tracker> {
         self.by_client.get(&client)
     }
 
-    /// How many clients want to know anything, and how many keys they have read.
+    /// The number of tracking clients, and the number of tracked reads.
     pub fn count(&self) -> (usize, usize) {
         (self.by_client.len(), self.readers.len())
     }
 
-    /// Memory of what a client wants to know.
+    /// Memory of the tracking state of a client.
     pub(crate) fn bytes(&self, client: ConnectionId) -> usize {
         self.by_client.get(&client).map_or(0, |tracker| tracker.bytes)
     }
 
-    /// All clients that want to know anything.
+    /// All tracking clients.
     pub fn clients(&self) -> impl Iterator<Item = (ConnectionId, &Tracker)> {
         self.by_client.iter().map(|(id, tracker)| (*id, tracker))
     }
@@ -206,7 +214,7 @@ impl Tracking {
         self.by_client.is_empty()
     }
 
-    /// `CLIENT TRACKING`. The replica reports changes already, or will begin with it.
+    /// `CLIENT TRACKING`. `is_reported`: the replica already reports changed keys.
     pub(crate) fn set(
         &mut self,
         id: ConnectionId,
@@ -227,7 +235,7 @@ impl Tracking {
             return Err("ERR The client ID you want redirect to does not exist".to_owned());
         }
         if let Some(old) = self.by_client.get(&id) {
-            // Between the other modes and `Mode::All`, it can change at any time.
+            // A client may switch between `Mode::All` and `OptIn` or `OptOut` at any time.
             let modes = [old.mode, new.mode];
             let what = if old.mode != new.mode && modes.contains(&Mode::Prefixes) {
                 Some("BCAST mode on/off")
@@ -273,7 +281,7 @@ impl Tracking {
         }
     }
 
-    /// The connection has ended, or the client does not want to know anything any more.
+    /// The connection has ended, or the client has turned tracking off.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         let Some(tracker) = self.by_client.remove(&client) else { return };
         self.change_listeners(client, &tracker, false);
@@ -315,14 +323,14 @@ impl Tracking {
                 self.gone.pop();
                 continue;
             };
-            // The same client may have begun again.
+            // The same client may have turned tracking on again, and read this key.
             if !self.by_client.get(&client).is_some_and(|tracker| tracker.reads.contains_key(&key)) {
                 self.remove_reader(&key, client);
             }
         }
     }
 
-    /// A client asks the replica for the answers to these.
+    /// Tracks the keys that these commands read, when a client sends them to the replica.
     pub(crate) fn asks<'a>(
         &mut self,
         client: ConnectionId,
@@ -362,7 +370,7 @@ impl Tracking {
         self.by_client.values().any(|tracker| tracker.mode != Mode::Prefixes)
     }
 
-    /// Clients have read the keys that their scripts have read.
+    /// Tracks the keys that the scripts of clients have read.
     pub(crate) fn scripted(&mut self, scripts: &[(ConnectionId, u64, Trace)], mut notices: Notices<'_>) {
         for (client, tag, trace) in scripts {
             let Some(tracker) = self.by_client.get_mut(client) else { continue };
@@ -379,14 +387,15 @@ impl Tracking {
                 }
             }
             if trace.is_cut {
-                // It must not keep anything.
+                // The list of the script's commands is incomplete, so the client must drop its whole cache.
                 notices.add(*client, tag + 1, None);
             }
         }
         self.send(notices);
     }
 
-    /// These keys have changed; `None` if it can be any. `answers` follow.
+    /// Sends the invalidations for these keys; `None` if any key may have changed. `answers` are the answers
+    /// of the same step, which clients get afterwards.
     pub(crate) fn changed(
         &mut self,
         changed: Option<&[ChangedKey]>,
@@ -433,7 +442,8 @@ impl Tracking {
             }
             let tag = tracker.and_then(|tracker| tracker.forgets(key));
             self.remove_reader(key, client);
-            // If it has written the key in the same step, it may keep that value.
+            // If the client has written the key in the same step, it may cache that value, so the
+            // invalidation follows the write's answer.
             let written = notices.written.get(&(client, key.clone())).copied().unwrap_or(0);
             tag.into_iter().for_each(|tag| notices.add(client, written.max(tag + 1), Some(key)));
         }
@@ -461,8 +471,9 @@ impl Tracking {
         (comparisons <= COMPARISONS_MAX).then(|| found.collect())
     }
 
-    /// Tells clients that want to know about all these keys. They share one message, except those that have changed some of the keys, or
-    /// have read some and wait for the answers.
+    /// Sends invalidations to clients that track a prefix of these keys. The clients share one message. A
+    /// client gets its own message if it has changed one of the keys, or waits for the answer to a read of
+    /// one.
     fn tell_listeners(
         &mut self,
         clients: &[ConnectionId],
@@ -485,7 +496,8 @@ impl Tracking {
                 self.pass_on(*client, 0, shared_names, &mut shared, notices);
                 continue;
             }
-            // If it writes a key itself, it may keep that value, unless another client writes it after that.
+            // A client may cache a value that it writes itself, unless another client writes the key
+            // afterwards.
             let mut written: BTreeMap<&Bytes, u64> = BTreeMap::new();
             for ChangedKey { key: (_, key), by } in changed {
                 if let Some((_, tag)) = by.filter(|(by, _)| by == client) {
@@ -516,7 +528,8 @@ impl Tracking {
             // The replica reports changes only from now on, but a new client has read nothing before.
             if !is_new {
                 let (first, write) = answered.get(client).copied().unwrap_or((0, None));
-                // Perhaps another client has changed the keys, before it has sent the first one.
+                // Another client may have changed the keys before this client sent its first answered
+                // command.
                 if write.is_none_or(|write| first < write) {
                     notices.add(*client, after, None);
                 }
@@ -524,7 +537,7 @@ impl Tracking {
                     notices.add(*client, write + 1, None);
                 }
             }
-            // Their answers may still come from the state before.
+            // The answers to pending reads may still come from the state before the change.
             for (key, tag) in reads.into_iter().filter(|(_, tag)| is_new || *tag >= after) {
                 notices.add(*client, tag + 1, Some(&key));
             }
@@ -540,8 +553,8 @@ impl Tracking {
         notices.out.answered.extend(notices.told);
     }
 
-    /// Tells a client, or the one that it has named, that these keys have changed; `None` if it can be any. The message comes before the
-    /// answers to the commands from the tag `after` on.
+    /// Tells a client, or the target of its `REDIRECT`, that these keys have changed; `None` if any key may
+    /// have changed. The message comes before the answers to the commands from the tag `after` on.
     fn pass_on(
         &mut self,
         id: ConnectionId,
@@ -575,7 +588,7 @@ impl Tracking {
     }
 }
 
-/// The clients that want to know about all keys with a prefix, and those that have changed.
+/// The clients that track a prefix, and the changed keys with that prefix.
 type Heard<'a> = (Vec<ConnectionId>, Vec<&'a ChangedKey>);
 
 /// The tag of the command that is being asked.

@@ -18,28 +18,28 @@ const QUEUED_BYTES: usize = 96;
 /// Memory of all keys of `WATCH`, at most. They become part of the transaction in the log.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
 
-/// The name of a command of a client's session.
+/// Identifies a command by its session and sequence number, so that it runs exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Once {
-    /// Which session.
+    /// The session of the client.
     pub session: SessionId,
-    /// The number of the command.
+    /// The sequence number of the command.
     pub seq: Seq,
-    /// The client has the replies up to this one.
+    /// The client has the replies up to this sequence number.
     pub acknowledged: Seq,
-    /// See [`LoggedWrite::Once`].
+    /// The command was numbered by `SESSION USE`, not by `ONCE`. See [`LoggedWrite::Once`].
     pub is_counted: bool,
 }
 
 impl Once {
-    /// Runs this command under its name.
+    /// The operation that runs this command under this sequence number.
     #[must_use]
     pub fn run(self, command: keyspace::Command) -> Operation {
         let Self { session: SessionId { cluster, key: session }, seq, acknowledged, is_counted } = self;
         Operation::InSession(cluster, LoggedWrite::Once { session, seq, acknowledged, is_counted, command })
     }
 
-    /// Makes sure that the command never runs.
+    /// The operation that makes sure that no command runs under this sequence number any more.
     #[must_use]
     pub fn discard(self) -> Operation {
         let Self { session: SessionId { cluster, key: session }, seq, acknowledged, is_counted } = self;
@@ -63,7 +63,7 @@ pub(crate) enum Queued {
     Data(keyspace::Call),
     /// Runs on this server when `EXEC` comes.
     Own(Vec<Bytes>),
-    /// This is its answer.
+    /// The answer to the command is already known.
     Answered(Bytes),
 }
 
@@ -109,7 +109,7 @@ impl Multi {
     }
 }
 
-/// What the replica has to do for a command.
+/// The operation that the replica must perform for a command.
 pub(crate) fn operation(command: keyspace::Command, once: Option<Once>) -> Operation {
     match once {
         Some(once) => once.run(command),
@@ -126,7 +126,7 @@ pub(crate) struct Watched {
     bytes: usize,
 }
 
-/// What `WATCH` has observed of a key. See [`WatchedKey`].
+/// The state of a key that `WATCH` has observed. See [`WatchedKey`].
 #[derive(Clone, Copy, Debug)]
 struct Observed {
     version: u64,
@@ -175,7 +175,7 @@ impl Watched {
         if let Some(watched) = &mut self.keys {
             for (key, version) in keys.into_iter().zip(numbers) {
                 let bytes = bytes_of(&key.1);
-                // If the key is watched already, what counts is the first time.
+                // If the key is watched already, the first observation counts.
                 if let Entry::Vacant(place) = watched.entry(key) {
                     place.insert(Observed { version, observed });
                     self.bytes += bytes;

@@ -1,9 +1,9 @@
-//! Clients that wait for an element of a list or a sorted set (`BLPOP` and its relatives), or for entries of streams (`XREAD` and
-//! `XREADGROUP`).
+//! Blocking commands: clients that wait for an element of a list or a sorted set (such as `BLPOP`), or for
+//! entries of streams (`XREAD` and `XREADGROUP`).
 //!
-//! Such a client waits only on the server that it is connected to; nothing about it is replicated. While it waits, it costs no log
-//! entries. When this server sees an element, it sends the command to the replica like any other. If a client of another server was
-//! faster, the answer is that there is nothing, and the client continues to wait in its old place.
+//! A client waits only on the server that it is connected to. The wait is not replicated, and costs no log
+//! entries. When this server sees an element, it sends the command to the replica like any other command. If
+//! a client of another server was faster, the answer is nil, and the client keeps its place in the queue.
 
 mod queues;
 mod sessions;
@@ -36,15 +36,16 @@ const KEYS_MAX: usize = 100_000;
 const KEY_BYTES: usize = 400;
 /// After the last client has stopped waiting, the replica reports changed keys for this long. Workers come back soon.
 const REPORTS_FOR: Duration = Duration::from_secs(10);
-/// How often some waiting clients are checked for a closed connection, …
+/// How often some waiting clients are checked for a closed connection.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
-/// … and how many.
+/// How many waiting clients are checked each time.
 const CHECKED_AT_ONCE: usize = 64;
 
-/// The data and the time, for clients that wait.
+/// The current data and time, against which waiting clients are checked. Each such check is called a *look*.
 #[derive(Clone, Copy)]
 pub struct Look<'a> {
-    /// The data; `None` if this server has none that counts.
+    /// The data; `None` if this server has no current data, for example because it was removed from the
+    /// cluster.
     pub keyspace: Option<&'a Keyspace>,
     /// The sessions that belong to the data.
     pub sessions: Option<&'a Sessions>,
@@ -54,7 +55,7 @@ pub struct Look<'a> {
     pub now: Duration,
     /// The server is about to end.
     pub is_leaving: bool,
-    /// Whether this client is still there. Otherwise, an element that is taken for it would be lost.
+    /// Whether a client is still connected. An element that is taken for a disconnected client would be lost.
     pub is_connected: &'a dyn Fn(ConnectionId) -> bool,
 }
 
@@ -67,26 +68,27 @@ impl fmt::Debug for Look<'_> {
     }
 }
 
-/// What a client waits for.
+/// The keys and conditions for which a client waits.
 #[derive(Debug)]
 pub(crate) struct Block {
     /// The type that the keys must have.
     kind: Kind,
-    /// The keys, but no feeds.
+    /// The keys, except the change feeds.
     keys: Vec<Key>,
-    /// Those in whose queues it does not stand.
+    /// The keys in whose queues the client is currently missing.
     absent: Vec<Key>,
-    /// It stands among those that wait for changes.
+    /// The client is among those that wait for a change feed.
     follows: bool,
-    /// Memory that it needs as long as it waits.
+    /// Memory that the client needs as long as it waits.
     bytes: usize,
-    /// If it waits for entries of streams.
+    /// Set if the client waits for entries of streams.
     entries: Option<WantedEntries>,
-    /// `None` if it waits forever.
+    /// The timeout; `None` if the client waits forever.
     wait: Option<Duration>,
     /// The session that the client continues.
     session: Option<SessionId>,
-    /// The command of a session was perhaps sent through another server, too.
+    /// The command belongs to a session, and may be a retry of a command that was sent through another
+    /// server.
     is_repeat: bool,
 }
 
@@ -111,59 +113,62 @@ impl Block {
 struct Waiter {
     request: Request,
     block: Block,
-    /// When its time is over.
+    /// When the timeout ends.
     deadline: Option<Duration>,
     stage: Stage,
 }
 
-/// What the replica was asked for a client.
+/// The stage of a blocking command: which request to the replica is in flight for it.
 #[derive(Debug)]
 enum Stage {
-    /// Nothing, and no look at the data yet.
+    /// No request is in flight, and the command has not had its first look at the data.
     Begins,
-    /// Nothing.
+    /// No request is in flight: the client waits.
     Waits,
-    /// To run the command, because this key has an element.
+    /// The replica runs the command, because this key has an element.
     Takes(Key),
-    /// Whether there are elements that this server has not seen yet, because the time is over.
+    /// The timeout has ended, and the replica checks for elements that this server has not seen yet.
     Looks,
-    /// To run the command for the last time.
+    /// The replica runs the command for the last time.
     TakesLast,
-    /// Not to run the command any more, because the time is over. It was perhaps sent through another server, too, and must not take
-    /// an element that no one waits for. Its last answer was this: nothing, or that the number belongs to another command, perhaps to
-    /// an earlier one of these.
+    /// The timeout has ended, and the replica discards the command's sequence number. The command may also
+    /// have been sent through another server, and must not take an element that no client waits for.
+    ///
+    /// The field is the command's last answer. It is either nil, or the error that the sequence number
+    /// belongs to another command, which may be an earlier discard.
     GivesUp(Reply),
 }
 
-/// See the module.
+/// All clients of this server that wait in a blocking command.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// By the numbers of their commands.
+    /// The waiting commands, by numbers that are assigned in the order of arrival.
     waiters: BTreeMap<u64, Waiter>,
     /// Each client waits for one command at most.
     by_client: BTreeMap<ConnectionId, u64>,
     queues: BTreeMap<Key, Queue>,
-    /// The commands that the replica runs now because of a key.
+    /// The number of commands in [`Stage::Takes`].
     taking: usize,
-    /// Those that wait for changes.
+    /// The clients that wait for a change feed.
     followers: Followers,
     deadlines: BTreeSet<(Duration, u64)>,
-    /// Commands that have come since the last look, …
+    /// Commands that have arrived since the last look.
     fresh: Vec<u64>,
-    /// … and those that have begun to wait.
+    /// Commands that have begun or resumed waiting since the last look.
     idle: Vec<u64>,
     /// The number of the latest command.
     latest: u64,
     /// Keys that may have more elements for clients that wait.
     doubtful: BTreeSet<Key>,
     extended: Extended,
-    /// The time of the last look, …
+    /// The time of the last look.
     now: Duration,
-    /// … and of the last one at which a client waited. `None` if the replica does not report changed keys.
+    /// The time of the last look at which a client waited. `None` if the replica does not report changed
+    /// keys.
     waited: Option<Duration>,
-    /// The last client whose connection was checked, …
+    /// The number of the last command whose connection was checked.
     checked: u64,
-    /// … and when.
+    /// When connections were last checked.
     checked_at: Duration,
 }
 
@@ -195,10 +200,11 @@ impl Waiting {
         matches!(waiter.stage, Stage::Begins | Stage::Waits).then_some(waiter.request.tag)
     }
 
-    /// What a client waits for if this command finds no element. `None` if it does not wait.
+    /// The conditions for which a client waits if this command finds no element. `None` if the command does
+    /// not wait.
     pub(crate) fn block(&self, call: &Call, numbering: Option<&Numbering>) -> Result<Option<Block>, String> {
         let arguments = call.arguments();
-        // With a mistake, it gets its error at once.
+        // An invalid command does not wait, but gets its error at once.
         let limits = Limits {
             key_bytes_max: u64::MAX,
             value_bytes_max: u64::MAX,
@@ -218,7 +224,7 @@ impl Waiting {
             ));
         }
         let wait = (wait_ms > 0).then(|| Duration::from_millis(wait_ms));
-        // The name in the queue, and that among the wanted entries.
+        // The name of each key is stored twice: in the queue, and among the wanted entries.
         let bytes = keys.iter().map(|key| KEY_BYTES + 2 * key.len()).sum();
         let keys = keys.into_iter().filter(|key| !is_feed(key));
         let keys: Vec<Key> = keys.map(|key| (call.database, Bytes::copy_from_slice(key))).collect();
@@ -274,7 +280,8 @@ impl Waiting {
                 waiter.take(Stage::TakesLast, out);
                 return None;
             }
-            // There was a reason to ask at once, but the client can wait.
+            // The command was sent to the replica at once, but its timeout has not ended, so the client
+            // waits.
             Stage::TakesLast if is_nothing && !is_over => {
                 self.wait(number);
                 return None;
@@ -303,7 +310,7 @@ impl Waiting {
         Some(reply)
     }
 
-    /// The client has this answer, unless its command has taken an element through another server.
+    /// Ends the wait with this answer, unless the command has taken an element through another server.
     fn give_up(&mut self, number: u64, answer: Reply, out: &mut Output) -> Option<Reply> {
         sabotage!(give_up(self, number, &answer));
         let waiter = self.waiters.get_mut(&number)?;
@@ -340,13 +347,14 @@ impl Waiting {
         }
         self.waited = Some(look.now);
         if look.is_leaving {
-            // The others may have an element already.
+            // Only idle clients are disconnected, because the other clients may already have taken an
+            // element.
             let is_idle = |it: &&Waiter| matches!(it.stage, Stage::Begins | Stage::Waits | Stage::Looks);
             self.waiters.values().filter(is_idle).for_each(|waiter| waiter.hang_up(out));
             return;
         }
         let Some(keyspace) = look.keyspace else {
-            // The replica says why.
+            // Send all commands to the replica, whose error says why there is no data.
             let waiting: Vec<u64> = self.waiters.keys().copied().collect();
             waiting.into_iter().for_each(|number| self.end(number, Stage::TakesLast, out));
             return;

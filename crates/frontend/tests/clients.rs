@@ -34,7 +34,7 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
     assert_eq!(server.clients.waiting(), 0);
 }
 
-/// Then the replica says why, but only once.
+/// The replica's error says why there is no data, and the client gets it only once.
 #[test]
 fn a_client_that_begins_to_wait_without_data_gets_one_answer() {
     let mut server = Server::new(1);
@@ -267,7 +267,7 @@ fn a_client_is_told_of_its_own_writes_after_their_answers() {
     }
 }
 
-/// Then the value that it has written is outdated when it gets the answer.
+/// The value that the client has written is already outdated when it gets the answer.
 #[test]
 fn a_client_is_told_of_a_write_that_came_right_after_its_own() {
     for mode in ["client tracking on noloop", "client tracking on bcast noloop"] {

@@ -1,4 +1,5 @@
-//! What clients that wait, subscribe or keep copies cost the server with each write, with the largest arguments that are allowed.
+//! The cost that blocked, subscribed and tracking clients add to each write, with the largest arguments that
+//! are allowed.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -97,7 +98,7 @@ fn waiting_for_the_largest_number_of_keys() {
     assert_eq!(server.clients.state_bytes(ConnectionId(1)), 0);
 }
 
-/// Each was looked at for each element.
+/// A new element must not cause a scan of the clients that wait for another type.
 #[test]
 fn elements_of_another_type_cost_nothing() {
     let mut server = Server::new(10_002);
@@ -250,7 +251,7 @@ fn a_burst_of_messages_reaches_all_subscribers_in_order() {
     assert!(server.reads(7) == expected.trim());
 }
 
-/// Each of them receives each message in two ways.
+/// Each subscriber receives each message through two patterns.
 #[test]
 fn a_burst_of_messages_ends_with_subscribers_that_would_miss_some() {
     let mut server = Server::new(2_001);

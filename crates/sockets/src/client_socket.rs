@@ -1,4 +1,4 @@
-//! One client, for the main loop, on whichever thread its socket is.
+//! The socket of one client as the main loop sees it, whichever thread serves the socket.
 
 use std::rc::Rc;
 
@@ -10,7 +10,8 @@ use crate::socket::{Reading, Socket};
 use crate::stream::is_gone;
 use crate::thread::FarSocket;
 
-/// See the module. On a socket thread, everything happens a little later, but in the same order.
+/// The main loop's handle of a client's socket. If a socket thread serves the socket, each call takes effect
+/// a little later, but in the same order.
 #[derive(Clone)]
 pub struct ClientSocket(pub(crate) Whereabouts);
 
@@ -23,7 +24,7 @@ pub(crate) enum Whereabouts {
 use Whereabouts::{Far, Here};
 
 impl ClientSocket {
-    /// The client gets this next. [`ClientSocket::flush`] or [`ClientSocket::wake`] must follow.
+    /// Appends to the client's output. [`ClientSocket::flush`] or [`ClientSocket::wake`] must follow.
     #[inline]
     pub fn give(&self, part: Part) {
         match &self.0 {
@@ -32,8 +33,8 @@ impl ClientSocket {
         }
     }
 
-    /// Sends as much as possible. The task of this socket does the rest. Returns how the client reads, if that has changed and the receiver
-    /// will not hear it.
+    /// Sends as much as possible. The task of this socket does the rest. Returns the client's pace if it has
+    /// changed and the [`Receiver`] will not be told.
     #[inline]
     #[must_use]
     pub fn flush(&self) -> Option<Pace> {
@@ -44,7 +45,7 @@ impl ClientSocket {
         None
     }
 
-    /// Runs the task of this socket. A socket thread does that by itself.
+    /// Wakes the task of this socket. A socket thread does that by itself.
     pub fn wake(&self) {
         if let Here(socket) = &self.0 {
             socket.wake();
@@ -83,7 +84,7 @@ impl ClientSocket {
         }
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A value that others hold, too, counts in part.
+    /// Memory of the unfinished command and of unread answers, in bytes. A shared value counts in part.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Here(socket) => socket.memory_bytes(),
@@ -99,7 +100,7 @@ impl ClientSocket {
         }
     }
 
-    /// Lets a client that has broken the protocol read why. Must follow [`ClientSocket::serve`].
+    /// After a protocol error, gives the client time to read the error. Must follow [`ClientSocket::serve`].
     pub async fn linger(&self) {
         match &self.0 {
             Here(socket) => socket.linger().await,

@@ -1,4 +1,5 @@
-//! A thread of its own does the TLS handshakes, because each takes as long as many commands. After that, [`ClientStream`] encrypts.
+//! A thread of its own does the TLS handshakes, because each handshake takes as long as many commands. After
+//! that, [`ClientStream`] encrypts.
 
 use std::io;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub struct TlsThread {
 }
 
 impl TlsThread {
-    /// Ends with this value.
+    /// Starts the thread. It ends when the returned value is dropped.
     pub fn start() -> io::Result<Self> {
         // Bounded by --max-connections: each newcomer is a client.
         let (newcomers, receiver) = unbounded_channel();
@@ -43,7 +44,7 @@ impl TlsThread {
         Ok(Self { newcomers })
     }
 
-    /// Agrees with a client on the keys.
+    /// Performs the TLS handshake with a client.
     pub async fn handshake(&self, acceptor: TlsAcceptor, stream: TcpStream) -> io::Result<ClientStream> {
         let (answer, outcome) = oneshot::channel();
         let newcomer = Newcomer { acceptor, stream: stream.into_std()?, answer };

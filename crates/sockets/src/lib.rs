@@ -1,19 +1,22 @@
-//! The sockets of clients: accepting them, TLS, reading commands, writing answers. What a command does is decided elsewhere: a [`Receiver`] gets
-//! what a client sends, and [`ClientSocket`] takes what the client gets.
+//! The sockets of clients: accepting them, TLS, reading commands, and writing answers. This crate does not
+//! run commands. A [`Receiver`] gets the commands of a client, and [`ClientSocket`] takes the answers.
 //!
-//! | module | content |
+//! | module | contents |
 //! |---|---|
-//! | `sockets` | what the sockets of a thread share |
-//! | `client_socket` | one client, for the main loop |
-//! | `socket` | the same on its thread: what it still has to get |
+//! | `sockets` | the state that all sockets of one thread share |
+//! | `client_socket` | one client's socket, as the main loop sees it |
+//! | `socket` | one client's socket and its unsent output, on the thread that serves it |
 //! | `reader` | the task of a socket |
-//! | `receiver` | who hears what a client does |
-//! | `turns` | sockets wait when the main loop is late |
-//! | `thread`, `worker` | a socket thread from the outside, and from the inside |
-//! | `orders`, `mailbox` | what it tells the main loop and the reverse, and how that travels |
-//! | `buffers` | memory for reading and writing |
-//! | `stream`, `handshakes` | encrypted or not |
-//! | `listener` | ports |
+//! | `receiver` | the trait through which the server gets commands and events |
+//! | `poll_budget` | pausing sockets when the main loop is late |
+//! | `thread` | a socket thread, as the main loop sees it |
+//! | `worker` | the code that runs on a socket thread |
+//! | `requests` | the messages between the main loop and a socket thread |
+//! | `mailbox` | the channel that carries those messages in batches |
+//! | `buffers` | shared buffers for reading and writing |
+//! | `stream` | a TCP stream with or without TLS |
+//! | `handshakes` | the thread for TLS handshakes |
+//! | `listener` | listening on ports |
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Ports.
+//! Listens on ports, and sets the options of accepted sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Sets what a socket of a client needs.
+/// Sets the options of a client's socket: no delay, and TCP keepalive.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     /// Idle time before the kernel checks whether the client still exists. Redis uses the same, and so a dead client is noticed
     /// after ten minutes.

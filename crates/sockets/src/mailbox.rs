@@ -1,7 +1,9 @@
-//! Carries items from one thread to another, in order. Waking a thread costs as much as the system call for a command, so a batch has what
-//! has happened to many clients, and only a receiver that has found nothing is woken.
+//! Carries items from one thread to another, in order.
 //!
-//! There is no limit here: each sender pauses after a number of bytes.
+//! Waking a thread costs as much as the system call for a command. So the items of many clients travel in one
+//! batch, and the receiver is woken only if it has found the mailbox empty.
+//!
+//! The mailbox has no limit of its own: each sender pauses after a number of bytes.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -9,7 +11,7 @@ use std::mem::{replace, swap};
 use std::sync::PoisonError;
 use std::task::{Poll, Waker};
 
-// `tests/mailbox.rs` has those of `loom`.
+// `tests/mailbox.rs` provides the `Arc` and `Mutex` of `loom` instead.
 use super::sync::{Arc, Mutex};
 
 /// A batch with this many items leaves at the next opportunity, so that both threads work at the same time.
@@ -30,7 +32,8 @@ pub(crate) struct Batches<T>(Arc<Mutex<Shared<T>>>);
 
 /// Invariant: there is a waker only if there are no items, and the mailbox is not closed.
 struct Shared<T> {
-    /// Changes places with the lists of both threads, so that no thread frees what the other has allocated.
+    /// This list is swapped with the lists of both threads, so that no thread frees what the other has
+    /// allocated.
     items: Vec<T>,
     is_closed: bool,
     receiver: Option<Waker>,
@@ -45,7 +48,7 @@ impl<T> Mailbox<T> {
         )
     }
 
-    /// The item leaves when all tasks that are ready now have had their turn, or earlier.
+    /// Adds an item. It is sent at the latest after all tasks that are ready now have been polled.
     pub(crate) fn push(&self, item: T) {
         self.items.borrow_mut().push(item);
         if let Some(waker) = self.waker.take() {
@@ -64,14 +67,15 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Must not come within the turn of a client: the other thread would see half of it.
+    /// Sends the items if they fill a batch. Must not be called in the middle of one client's items, because
+    /// the other thread would see only half of them.
     pub(crate) fn send_if_many(&self) {
         if self.items.borrow().len() >= BATCH_ITEMS {
             self.send();
         }
     }
 
-    /// Sends what is pushed. Never ends, and needs a task of its own.
+    /// Sends the items that are pushed. Never ends, and needs a task of its own.
     pub(crate) async fn run(&self) {
         poll_fn(|context| {
             self.send();

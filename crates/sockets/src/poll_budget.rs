@@ -1,28 +1,29 @@
-//! Keeps sockets from delaying the main loop, which runs only after all tasks that are ready. If they keep it waiting too long, its messages
-//! to other servers are late.
+//! Keeps sockets from delaying the main loop, which runs only after all ready tasks have been polled. If the
+//! main loop waits too long, its messages to other servers are late.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-/// If the last turn of the main loop is older than this, sockets wait for the next one.
+/// If the last loop iteration ended longer ago than this, sockets wait for the next iteration.
 const OVERDUE_AFTER: Duration = Duration::from_millis(20);
-/// Turns of sockets between two looks at the clock. A look each time would slow down small commands by some percent.
+/// Polls of sockets between two readings of the clock. Reading it at each poll would slow down small commands
+/// by some percent.
 const TURNS_PER_LOOK: u32 = 8;
 
-/// See the module.
+/// Decides whether sockets may be polled, or must wait for the next loop iteration.
 #[derive(Debug, Default)]
 pub(crate) struct PollBudget {
-    /// When the last turn of the main loop ended; `None` before the first.
+    /// When the last loop iteration ended; `None` before the first.
     ended: Cell<Option<Instant>>,
     is_overdue: Cell<bool>,
-    /// Turns of sockets so far.
+    /// The number of polls of sockets.
     count: Cell<u32>,
     waiting: RefCell<Vec<Waker>>,
 }
 
 impl PollBudget {
-    /// Whether this socket must wait. Then, its task is woken after the next turn of the main loop.
+    /// Whether this socket must wait. If so, its task is woken after the next loop iteration.
     pub(crate) fn must_wait(&self, context: &Context<'_>) -> bool {
         self.count.set(self.count.get().wrapping_add(1));
         if self.count.get().is_multiple_of(TURNS_PER_LOOK) {
@@ -34,7 +35,7 @@ impl PollBudget {
         self.is_overdue.get()
     }
 
-    /// Whether the main loop should have had its turn, when the clock was last looked at.
+    /// Whether a loop iteration was overdue when the clock was last read.
     pub(crate) fn is_overdue(&self) -> bool {
         self.is_overdue.get()
     }
@@ -46,7 +47,7 @@ impl PollBudget {
         }
     }
 
-    /// A turn of the main loop has ended.
+    /// A loop iteration has ended, so sockets may continue.
     pub(crate) fn ended(&self, now: Instant) {
         self.ended.set(Some(now));
         self.go_on();

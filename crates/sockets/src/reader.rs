@@ -18,11 +18,11 @@ use crate::socket::{Reading, Socket, State, Taking, Written};
 const READ_BYTES: usize = 16 << 10;
 /// Bytes of the largest read.
 const READ_BYTES_MAX: usize = 256 << 10;
-/// Bytes read in one turn. A client that never pauses must not delay other clients or the main loop.
+/// Bytes read in one poll. A client that never pauses must not delay other clients or the main loop.
 const READ_BYTES_PER_TURN: usize = 64 << 10;
 /// Bytes that are read from one client after the shutdown has begun.
 const LAST_BYTES_MAX: usize = 1 << 20;
-/// After sockets have gained this much memory, the receiver must look.
+/// After sockets have gained this much memory, [`Receiver::grows`] is called.
 const GROWTH_TOLD_BYTES: usize = 64 << 10;
 /// A client that takes no answers for this long may want to send everything before it reads.
 const NOT_READING_AFTER: Duration = Duration::from_millis(200);
@@ -32,7 +32,7 @@ fn is_http(command: &CommandWords) -> bool {
     command.is_inline() && command.arguments().last().is_some_and(|last| last.starts_with(b"HTTP/"))
 }
 
-/// See the module.
+/// The state of the task that serves one socket.
 pub(crate) struct Reader<'a, R> {
     socket: &'a Socket,
     receiver: &'a R,
@@ -41,7 +41,7 @@ pub(crate) struct Reader<'a, R> {
     input: BytesMut,
     /// `input` is part of the buffer that all sockets share.
     is_lent: bool,
-    /// Commands were passed on in this turn.
+    /// Commands were passed on since the last [`Receiver::turn_ends`].
     has_commands: bool,
     /// When the last bytes came, since the start of the server.
     arrived: Duration,
@@ -200,7 +200,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
                 self.end();
             } else if reading == Reading::One {
                 socket.reading.set(Reading::Nothing);
-                // What it may send next depends on this command.
+                // The limits for the next command depend on this command, which may be a login.
                 self.end_turn();
             }
         }

@@ -1,19 +1,21 @@
-//! Who hears what a client does.
+//! The interface through which sockets deliver commands and events to the server.
 
 use quorate_frontend::SentCommand;
 
-/// The side of the server that knows what commands do. The task of a socket calls it, or the one that hears from its thread.
+/// The part of the server that runs the commands of one client. It is called by the task of the socket, or by
+/// the task that takes the reports of a socket thread.
 pub trait Receiver {
-    /// The client has sent this.
+    /// The client has sent this command.
     fn command(&self, command: SentCommand);
 
-    /// No other command has arrived, or others have their turn. What the client can get now must be given to its socket.
+    /// The poll of the socket ends: no other command has arrived, or other tasks must run. The answers that
+    /// are ready must be given to the socket.
     fn turn_ends(&self);
 
     /// The client sends no more, but still reads.
     fn ended(&self);
 
-    /// It has begun to read faster or slower.
+    /// The client has begun to read its answers faster or slower.
     fn reads(&self, pace: Pace);
 
     /// Sockets use more memory, see [`Sockets::take_growth`](crate::Sockets::take_growth).
@@ -26,9 +28,9 @@ pub enum Closed {
     /// The client has closed it, or [`ClientSocket::close`](crate::ClientSocket::close) or
     /// [`ClientSocket::end`](crate::ClientSocket::end) was called.
     Regularly,
-    /// It has sent an HTTP request. A web page may be trying to write to this database.
+    /// The client has sent an HTTP request. A web page may be trying to write to this database.
     IsBrowser,
-    /// It has not read this many bytes when a message for it came.
+    /// The client had this many unread bytes when another message for it came.
     LeavesMessages(usize),
 }
 
@@ -37,8 +39,9 @@ pub enum Closed {
 pub enum Pace {
     /// Few answers are unread.
     Fast,
-    /// Many are, and it takes some of them.
+    /// Many answers are unread, and the client is reading some.
     Slow,
-    /// Many are, and it takes none. It may want to send everything before it reads.
+    /// Many answers are unread, and the client reads none. It may want to send all its commands before it
+    /// reads.
     Never,
 }

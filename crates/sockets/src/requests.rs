@@ -1,4 +1,4 @@
-//! What the main loop and a socket thread tell each other.
+//! The messages between the main loop and a socket thread.
 
 use quorate_frontend::{Part, SentCommand};
 use tokio::sync::oneshot;
@@ -7,18 +7,19 @@ use crate::receiver::{Closed, Pace};
 use crate::socket::Reading;
 use crate::stream::ClientStream;
 
-/// A client of one thread. No number is used twice, so what comes late for one client cannot reach another.
+/// Identifies a client within one thread. No number is used twice, so a late message for one client cannot
+/// reach another client.
 pub(crate) type ClientNumber = u64;
 
-/// To a socket thread.
+/// A message from the main loop to a socket thread.
 pub(crate) enum SocketRequest {
     Serve(Box<Newcomer>),
     For(ClientNumber, ClientOrder),
     /// The answer to [`Report::Pauses`].
     GoOn,
-    /// The thread drops this, which shows that it has taken all earlier orders.
+    /// The thread drops this sender, which shows that it has taken all earlier requests.
     Confirm(oneshot::Sender<()>),
-    /// See [`Sockets::leave`](crate::Sockets::leave).
+    /// The server is shutting down, see [`Sockets::leave`](crate::Sockets::leave).
     Leave,
 }
 
@@ -30,7 +31,7 @@ pub(crate) struct Newcomer {
     pub(crate) is_open: oneshot::Sender<()>,
 }
 
-/// The methods of [`Socket`](crate::socket::Socket).
+/// A call of a method of [`Socket`](crate::socket::Socket).
 pub(crate) enum ClientOrder {
     Give(Part),
     Read(Reading),
@@ -40,23 +41,24 @@ pub(crate) enum ClientOrder {
     Close,
 }
 
-/// To the main loop.
+/// A message from a socket thread to the main loop.
 pub(crate) enum Report {
     Of(ClientNumber, ClientReport),
-    /// The thread has passed on much, and reads from no client until the loop has seen this.
+    /// The thread has passed on many bytes of commands, and reads from no client until the main loop answers
+    /// this.
     Pauses,
 }
 
-/// The methods of [`Receiver`](crate::Receiver).
+/// A call of a method of [`Receiver`](crate::Receiver), or other news about one client.
 pub(crate) enum ClientReport {
     Command(SentCommand),
     TurnEnds,
-    /// The same as [`Report::Pauses`] for one client.
+    /// The thread does not read from this client until the main loop answers this.
     Pauses,
     Ended,
     Reads(Pace),
-    /// Its socket has this many bytes of memory.
+    /// The client's socket uses this many bytes of memory.
     Holds(usize),
-    /// Nothing follows.
+    /// The connection has ended. This is the last report about the client.
     Closed(Closed),
 }

@@ -1,4 +1,4 @@
-//! One client, on the thread that reads from it and writes to it.
+//! The socket of one client, on the thread that reads from it and writes to it.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -15,12 +15,13 @@ use crate::receiver::{Closed, Pace, Receiver};
 use crate::sockets::Sockets;
 use crate::stream::ClientStream;
 
-/// Bytes written in one turn. A client that reads fast must not delay others or the main loop.
+/// The most bytes written in one poll. A client that reads fast must not delay other clients or the main
+/// loop.
 const WRITE_BYTES_PER_TURN: usize = 512 << 10;
 /// How long a client may take to read a protocol error before its connection is closed. A socket that is closed while unread bytes arrive
 /// discards what it has sent.
 const LINGER: Duration = Duration::from_secs(1);
-/// The same when the server shuts down: how long a client may take to read the last answers.
+/// How long a client may take to read its last answers when the server shuts down.
 const SHUTDOWN_LINGER: Duration = Duration::from_millis(100);
 
 /// What may be read from a client.
@@ -34,7 +35,7 @@ pub enum Reading {
     All,
 }
 
-/// See the module.
+/// The socket of one client, with its unsent output.
 pub(crate) struct Socket {
     pub(crate) all: Rc<Sockets>,
     pub(crate) stream: ClientStream,
@@ -44,7 +45,7 @@ pub(crate) struct Socket {
     pub(crate) is_paused: Cell<bool>,
     pub(crate) state: Cell<State>,
     pub(crate) taking: Cell<Taking>,
-    /// What the receiver has heard last.
+    /// The pace that was last reported to the receiver.
     pace: Cell<Pace>,
     /// Memory of the unfinished command.
     pub(crate) input_bytes: Cell<usize>,
@@ -60,7 +61,7 @@ pub(crate) enum State {
     Open,
     /// Nothing more is read.
     Ended,
-    /// The same, and the connection ends when everything was written.
+    /// Nothing more is read, and the connection ends when everything was written.
     Ending,
     /// The connection ends at once.
     Closed(Closed),
@@ -70,9 +71,9 @@ pub(crate) enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taking {
     Lately,
-    /// Not since there were too many.
+    /// The client has read nothing since too many answers became unread.
     NotYet,
-    /// Not for a while.
+    /// The client has read nothing for a while.
     Nothing,
 }
 
@@ -106,7 +107,7 @@ impl Socket {
         }
     }
 
-    /// The client gets this next. [`Socket::flush`] must follow.
+    /// Appends to the client's output. [`Socket::flush`] must follow.
     pub(crate) fn give(&self, part: Part) {
         let mut page = self.page.borrow_mut();
         if matches!(part, Part::Message(_)) && page.unsent_bytes() > MESSAGES_UNREAD_BYTES_MAX {
@@ -159,12 +160,13 @@ impl Socket {
         self.wake();
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A value that others hold, too, counts in part.
+    /// Memory of the unfinished command and of unread answers, in bytes. A shared value counts in part.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.input_bytes.get() + self.page.borrow().memory_bytes()
     }
 
-    /// The same after the last turn, if no value is shared. This is quick.
+    /// The memory after the last poll or flush, with shared values counted in full. Faster than
+    /// [`Socket::memory_bytes`].
     pub(crate) fn noted_bytes(&self) -> usize {
         self.noted_bytes.get()
     }
@@ -175,7 +177,7 @@ impl Socket {
         self.all.growth_bytes.set(self.all.growth_bytes.get() + growth);
     }
 
-    /// Runs the task of this socket.
+    /// Wakes the task of this socket.
     pub(crate) fn wake(&self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -255,13 +257,14 @@ impl Socket {
             return why;
         }
         if self.all.is_leaving.get() {
-            // The server ends when it has heard of the end of all connections.
+            // Linger before reporting the end, because the process exits as soon as all connections have
+            // ended.
             let _ = timeout(SHUTDOWN_LINGER, self.stream.linger()).await;
         }
         Closed::Regularly
     }
 
-    /// Lets a client that has broken the protocol read why. Must follow [`Socket::serve`].
+    /// After a protocol error, gives the client time to read the error. Must follow [`Socket::serve`].
     pub(crate) async fn linger(&self) {
         if self.is_out_of_step.get() && !matches!(self.state.get(), State::Closed(_)) {
             // The result does not matter: the connection ends.

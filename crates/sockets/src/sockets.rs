@@ -1,4 +1,4 @@
-//! What the sockets of one thread share. Those of the main loop also know the socket threads.
+//! The state that the sockets of one thread share. On the main thread, it also holds the socket threads.
 
 use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
@@ -20,18 +20,19 @@ use crate::thread::SocketThread;
 
 /// The next socket thread gets clients when all before it have this many. A thread with few clients sends small batches.
 const THREAD_CLIENTS: usize = 64;
-/// How long one turn of the main loop waits for threads that are behind. Its heartbeats must leave in time.
+/// How long one loop iteration waits for threads that are behind. The heartbeats of the main loop must leave
+/// in time.
 const BEHIND_WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// See the module.
+/// The buffers, counters and poll budget that the sockets of one thread share.
 pub struct Sockets {
     pub(crate) buffers: Buffers,
     pub(crate) turns: PollBudget,
     /// When the server started.
     pub(crate) started: Instant,
-    /// See [`Sockets::leave`].
+    /// The server is shutting down, see [`Sockets::leave`].
     pub(crate) is_leaving: Cell<bool>,
-    /// See [`Sockets::take_growth`].
+    /// Bytes of memory gained since the last [`Sockets::take_growth`].
     pub(crate) growth_bytes: Cell<usize>,
     pub(crate) counts: Arc<Counts>,
     /// The sums at the last [`Sockets::reset_counts`].
@@ -97,14 +98,14 @@ impl Sockets {
     /// Chooses a socket thread for a client, if there is any.
     pub fn assign(&self, stream: ClientStream) -> io::Result<ClientStream> {
         let threads = self.threads().iter().enumerate();
-        // The first of those with equal numbers.
+        // Among equally loaded threads, this takes the first.
         match threads.min_by_key(|(_, thread)| thread.clients().max(THREAD_CLIENTS - 1)) {
             Some((number, thread)) => stream.move_to(number, &thread.runtime),
             None => Ok(stream),
         }
     }
 
-    /// A client has come. [`ClientSocket::serve`] must follow before the next `await`.
+    /// Opens the socket of a new client. [`ClientSocket::serve`] must follow before the next `await`.
     pub fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> ClientSocket {
         ClientSocket(match stream.thread {
             Some(number) => Whereabouts::Far(Rc::new(self.threads()[number].open(stream, reading))),
@@ -112,24 +113,25 @@ impl Sockets {
         })
     }
 
-    /// Whether commands must wait for the next turn of the main loop.
+    /// Whether commands must wait for the next loop iteration.
     pub fn must_wait(&self) -> bool {
         self.turns.is_overdue()
     }
 
-    /// A command has perhaps taken long.
+    /// Checks whether the main loop is overdue. Call this after a command that may have taken long.
     pub fn look_at_clock(&self) {
         self.turns.look();
     }
 
-    /// The main loop has ended a turn.
+    /// A loop iteration has ended, so sockets may continue.
     pub fn turned(&self, now: Instant) {
         self.turns.ended(now);
-        // The next turn may follow at once, and take long.
+        // Send now, because the next loop iteration may follow at once, and take long.
         self.threads().iter().for_each(|thread| thread.orders.send());
     }
 
-    /// Slows down the main loop while a socket thread has not taken many answers and messages. Nothing else limits their memory.
+    /// Slows down the main loop while a socket thread has a large backlog of answers and messages. Nothing
+    /// else limits their memory.
     pub async fn wait_for_threads(&self) {
         for thread in self.threads().iter().filter(|thread| thread.may_be_behind()) {
             let most = BEHIND_WAIT_MAX / self.threads().len() as u32;
@@ -137,8 +139,8 @@ impl Sockets {
         }
     }
 
-    /// The server is shutting down: commands that have begun to arrive are still read, and no others. [`ClientSocket::wake`] must follow for
-    /// each.
+    /// The server is shutting down: commands that have begun to arrive are still read, and no others.
+    /// [`ClientSocket::wake`] must follow for each socket.
     pub fn leave(&self) {
         self.is_leaving.set(true);
         self.threads().iter().for_each(|thread| thread.orders.push(SocketRequest::Leave));

@@ -20,14 +20,14 @@ const LINGER_BYTES_MAX: usize = 16 << 20;
 /// Bytes of one read that is discarded.
 const LINGER_READ_BYTES: usize = 16 << 10;
 
-/// See the module documentation.
+/// The TCP stream of a client, with its TLS state if the connection is encrypted.
 #[derive(Debug)]
 pub struct ClientStream {
     /// Only [`ClientStream::weak`] shares it.
     socket: Arc<TcpStream>,
-    /// The number of the socket thread that hears when it is ready.
+    /// The number of the socket thread with whose runtime the socket is registered.
     pub(crate) thread: Option<usize>,
-    /// After the handshake.
+    /// The TLS state after the handshake; `None` without encryption.
     tls: Option<RefCell<Box<ServerConnection>>>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn is_gone(socket: &TcpStream) -> bool {
 }
 
 impl ClientStream {
-    /// `tls`: after the handshake.
+    /// `tls` is the state after the handshake, or `None` without encryption.
     pub fn new(socket: TcpStream, tls: Option<ServerConnection>) -> Self {
         let tls = tls.map(|mut tls| {
             tls.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
@@ -80,19 +80,19 @@ impl ClientStream {
         Self { socket: Arc::new(socket), thread: None, tls }
     }
 
-    /// The same stream for the socket thread with this number and runtime.
+    /// Moves the stream to the socket thread with this number and runtime.
     pub(crate) fn move_to(self, thread: usize, runtime: &Handle) -> io::Result<Self> {
         let socket = Arc::into_inner(self.socket).expect("nothing shares it yet").into_std()?;
         let _entered = runtime.enter();
         Ok(Self { socket: Arc::new(TcpStream::from_std(socket)?), thread: Some(thread), tls: self.tls })
     }
 
-    /// The socket below, for another thread.
+    /// A weak reference to the TCP stream, for another thread.
     pub(crate) fn weak(&self) -> Weak<TcpStream> {
         Arc::downgrade(&self.socket)
     }
 
-    /// The socket below.
+    /// The underlying TCP stream.
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }
@@ -189,7 +189,8 @@ impl ClientStream {
         }
     }
 
-    /// Tells the client that this is the end and not a lost connection, if the socket takes it.
+    /// Sends the TLS `close_notify` if the socket takes it, so that the client can distinguish the end from a
+    /// lost connection.
     pub fn say_goodbye(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().send_close_notify();

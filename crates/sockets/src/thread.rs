@@ -24,33 +24,35 @@ use crate::sockets::{Counts, Sockets};
 use crate::stream::{ClientStream, is_gone};
 use crate::worker;
 
-/// The main loop waits if the thread has not taken between one and two times this many bytes of answers and messages.
+/// The main loop waits if the thread's backlog of answers and messages exceeds one to two times this many
+/// bytes.
 const UNTAKEN_BYTES: usize = 8 << 20;
 
-/// See the module.
+/// The main loop's handle of a socket thread.
 pub(crate) struct SocketThread {
     pub(crate) runtime: Handle,
     pub(crate) counts: Arc<Counts>,
     pub(crate) orders: Mailbox<SocketRequest>,
     clients: RefCell<HashMap<ClientNumber, Rc<Served>, FixedState>>,
     last_number: Cell<ClientNumber>,
-    /// Bytes of answers and messages since the last [`SocketRequest::Confirm`], and the last of those orders.
+    /// Bytes of answers and messages since the last [`SocketRequest::Confirm`]. `unconfirmed` has the
+    /// confirmations that are pending.
     given_bytes: Cell<usize>,
     unconfirmed: RefCell<VecDeque<oneshot::Receiver<()>>>,
 }
 
-/// A socket on such a thread.
+/// A socket that a socket thread serves.
 pub(crate) struct FarSocket {
     thread: Rc<SocketThread>,
     number: ClientNumber,
     /// Does not keep the socket open.
     stream: Weak<TcpStream>,
-    /// As the thread has reported it.
+    /// The memory of the socket, as the thread last reported it.
     pub(crate) memory_bytes: Cell<usize>,
     is_open: Cell<Option<oneshot::Receiver<()>>>,
 }
 
-/// Who gets the reports about one client.
+/// The destination of the reports about one client.
 struct Served {
     socket: Rc<FarSocket>,
     receiver: Rc<dyn Receiver>,
@@ -67,7 +69,7 @@ impl SocketThread {
             let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
             let Ok(runtime) = runtime.map_err(|error| tell.send(Err(error))) else { return };
             let _ = tell.send(Ok(runtime.handle().clone()));
-            // In a task, so that it takes turns with the sockets.
+            // In a task, so that it is polled in the same queue as the sockets.
             let _ = runtime.block_on(runtime.spawn_local(worker::run(started, own_counts, reports, ordered)));
         })?;
         let thread = Rc::new(Self {
@@ -103,7 +105,8 @@ impl SocketThread {
         self.unconfirmed.borrow().len() > 1
     }
 
-    /// `Pending` while the thread is far behind with its orders. It never waits for the main loop to take them.
+    /// `Pending` while the thread is far behind with its requests. The thread never waits for the main loop
+    /// before it takes them.
     pub(crate) fn poll_caught_up(&self, context: &mut Context<'_>) -> Poll<()> {
         while self.may_be_behind() {
             let unconfirmed = &mut *self.unconfirmed.borrow_mut();
@@ -180,7 +183,7 @@ impl FarSocket {
         }
     }
 
-    /// The client has got all that there is for now.
+    /// Marks the end of this client's output for now, so that a full batch may be sent.
     pub(crate) fn flush(&self) {
         self.thread.orders.send_if_many();
     }

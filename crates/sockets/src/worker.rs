@@ -1,4 +1,5 @@
-//! The inside of a socket thread. Its sockets are the same as those of the main loop, but their receiver only writes reports.
+//! The code that runs on a socket thread. Its sockets work like those of the main thread, but their receiver
+//! only sends reports to the main loop.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -21,11 +22,13 @@ use crate::sockets::{Counts, Sockets};
 
 /// After commands of this many bytes, a client waits until the main loop has seen them, so that it cannot delay the others.
 const CLIENT_AHEAD_BYTES: usize = 64 << 10;
-/// The same for all clients together. This limits the memory of the reports.
+/// After commands of this many bytes from all clients together, the thread waits for the main loop. This
+/// limits the memory of the reports.
 const THREAD_AHEAD_BYTES: usize = 4 << 20;
 /// The memory of a socket is reported at once if it has changed by this part (1/n). Measuring looks at each unread answer.
 const CHANGED_PART: usize = 8;
-/// In any case, it is reported this often: its part of a shared value changes when others drop theirs.
+/// The memory of a socket is measured at least this often, because its share of a value changes when other
+/// holders drop the value.
 const MEASURE_EVERY: Duration = Duration::from_millis(100);
 
 struct Worker {
@@ -47,7 +50,7 @@ struct Forwarder {
     measured: Cell<(usize, usize)>,
 }
 
-/// Follows orders until the main loop has ended.
+/// Performs the requests of the main loop until that loop has ended.
 pub(crate) async fn run(
     started: Instant,
     counts: Arc<Counts>,
@@ -170,7 +173,7 @@ impl Forwarder {
     }
 }
 
-/// Whether the count has reached this limit. Then it begins again.
+/// Whether the count has reached this limit. If so, the count is reset.
 fn is_reached(count: &Cell<usize>, limit: usize) -> bool {
     count.get() >= limit && count.take() > 0
 }

@@ -104,7 +104,7 @@ fn a_thread_stops_reading_while_the_main_loop_is_stuck() {
     });
 }
 
-/// An answer whose thread is stuck until the sender is dropped.
+/// An answer that blocks its socket thread until the sender is dropped.
 struct Stuck(mpsc::Receiver<()>);
 
 impl AsRef<[u8]> for Stuck {
@@ -119,7 +119,8 @@ impl Drop for Stuck {
     }
 }
 
-/// A thread is like that while hundreds of clients read large values. The leader would lose its office.
+/// A thread takes no answers while hundreds of clients read large values. If the main loop waited for it, the
+/// leader would lose its leadership.
 #[test]
 fn the_main_loop_goes_on_while_a_thread_takes_no_answers() {
     with_clients(1, async |Clients { sockets, all, .. }| {

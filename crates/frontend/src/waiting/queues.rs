@@ -1,4 +1,4 @@
-//! Who stands in the queues of which keys, and gets what comes there.
+//! The queues of blocked clients for each key, and which client gets a new element.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +10,22 @@ use super::{Block, Look, Stage, Waiter, Waiting, command_of};
 use crate::Key;
 use crate::messages::Output;
 
-/// The clients that wait for one key. Those whose command the replica runs now may still stand here.
+/// The clients that wait for one key. A client whose command the replica is running may still be in the
+/// queue.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// The numbers of their commands. Who came first gets the first element.
+    /// The numbers of the commands that wait for a list or a sorted set. The oldest command gets the first
+    /// element.
     lists: BTreeSet<u64>,
     sorted_sets: BTreeSet<u64>,
-    /// The same for clients that wait for entries, all of which may get them, by the last entries that they know.
+    /// The `XREAD` commands, ordered by the last entry that each knows. All of them may get a new entry.
     readers: BTreeSet<(Id, u64)>,
-    /// The same by groups. One consumer of each gets the entries.
+    /// The `XREADGROUP` commands, by consumer group. One consumer of each group gets a new entry.
     consumers: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
-    /// Commands that the replica runs now because of this key.
+    /// The number of commands that the replica is running because of this key.
     taking: usize,
-    /// The groups for which one of them reads. The next consumer may get what is left.
+    /// The consumer groups for which one of those commands reads. The next consumer may get the entries that
+    /// are left.
     groups: BTreeSet<Box<[u8]>>,
 }
 
@@ -125,7 +128,7 @@ impl Waiting {
         block.absent.push(key.clone());
     }
 
-    /// A command that this key has caused was answered.
+    /// Notes the answer to a command that was sent because this key had an element.
     pub(super) fn taken(&mut self, key: &Key, number: u64) {
         let queue = self.queues.get_mut(key).expect("a queue stays as long as it is in use");
         queue.taking -= 1;
@@ -152,7 +155,7 @@ impl Waiting {
         }
     }
 
-    /// Who of these clients has waited longest for an element of this type.
+    /// The command among `numbers` that has waited longest for an element of this type.
     fn first(&self, numbers: &BTreeSet<u64>, kind: Kind) -> Option<u64> {
         sabotage!(first(self, numbers, kind));
         numbers.iter().copied().find(|number| self.is_for(*number, kind))
@@ -172,7 +175,8 @@ impl Waiting {
         }
     }
 
-    /// Whether the replica can be asked to run this command because of this key. If not, it leaves the queue.
+    /// Whether the replica can be asked to run this command because of this key. If not, the client leaves
+    /// the queue.
     fn is_free(&mut self, number: u64, key: &Key, look: &Look<'_>, out: &mut Output) -> bool {
         let waiter = &self.waiters[&number];
         if !matches!(waiter.stage, Stage::Waits) {
@@ -193,7 +197,8 @@ impl Waiting {
         self.taking > 0
     }
 
-    /// The same for this key; or with `or_waits`, whether clients wait for it.
+    /// Whether the replica is running a command that takes from this key. With `or_waits`, also true if
+    /// clients only wait for the key.
     pub(crate) fn is_taken_from(&self, (database, key): (u8, &[u8]), or_waits: bool) -> bool {
         let queue = self.queues.get(&(database, Bytes::copy_from_slice(key)));
         queue.is_some_and(|queue| or_waits || queue.taking > 0)
@@ -276,8 +281,8 @@ impl Waiting {
         }
     }
 
-    /// The client does not wait any longer. What the replica answers is the last answer, unless `stage` is [`Stage::Looks`] and there
-    /// is an element after all.
+    /// Ends the wait of a client. The replica's next answer is final, unless `stage` is [`Stage::Looks`] and
+    /// there is an element after all.
     pub(super) fn end(&mut self, number: u64, stage: Stage, out: &mut Output) {
         self.leave_queues(number);
         let Some(waiter) = self.waiters.get_mut(&number) else { return };

@@ -10,13 +10,13 @@ use quorate_replica::replica::{ConnectionId, Request};
 use super::{Look, Waiting};
 use crate::messages::Output;
 
-/// A session is extended after this part of its lifetime, so two attempts may fail.
+/// A session is extended after this part (1/n) of its TTL, so two attempts may fail.
 const EXTEND_PART: u32 = 3;
 /// No client has this id, so no one gets the answer.
 const NO_CLIENT: ConnectionId = ConnectionId(0);
 
-/// When the sessions of these clients were last extended because they waited. Many ask again every few seconds, which must not cost a log
-/// entry each time.
+/// When the session of each waiting client was last extended. Many clients repeat their blocking command
+/// every few seconds, which must not cost a log entry each time.
 #[derive(Debug, Default)]
 pub(super) struct Extended(BTreeMap<ConnectionId, (SessionId, Duration)>);
 

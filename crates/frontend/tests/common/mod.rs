@@ -147,7 +147,7 @@ impl Server {
     }
 }
 
-/// `own` are the versions that clients of this server have made.
+/// `own` are the versions of keys that clients of this server have written.
 pub(crate) fn changed(
     keyspace: &mut Keyspace,
     own: &[(u64, (ConnectionId, u64))],
