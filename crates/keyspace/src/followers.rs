@@ -1,4 +1,7 @@
-//! Which of the clients that wait for changes a change concerns. The work for a change depends on those that it concerns, not on the others.
+//! Finds the waiting readers of feeds that a change concerns.
+//!
+//! A *follower* in this file is a blocked `XREAD` on a [`Feed`](crate::feed::Feed), not a Raft follower. The
+//! work for a change depends only on the number of followers that it concerns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -11,21 +14,23 @@ use crate::keyspace::Keyspace;
 use crate::prefixes::Prefixes;
 use crate::wanted_entries::WantedEntries;
 
-/// By the numbers of their commands: the id of the last change that each knows of a feed.
+/// For the followers of one feed, by the number of each command: the id of the last change that the client
+/// knows.
 type Known = BTreeMap<u64, Id>;
 
-/// See the module.
+/// An index of the blocked commands that wait for changes, by the keys and prefixes that they follow.
 #[derive(Debug, Default)]
 pub struct Followers {
-    /// Those of single keys. A name begins with the number of the database.
+    /// The followers of single keys. A name begins with the number of the database.
     keys: BTreeMap<Bytes, Known>,
-    /// Those of prefixes.
+    /// The followers of prefixes.
     prefixes: Prefixes<Known>,
-    /// All of them, each with the lowest id that it knows.
+    /// All followers, each with the lowest id that it knows.
     oldest: BTreeSet<(Id, u64)>,
-    /// Those that have come since the last look, each with the id up to which it has seen all changes.
+    /// The followers that were added since the last `look`, each with the id up to which it has seen all
+    /// changes.
     fresh: Known,
-    /// The id up to which all others have.
+    /// The id up to which all other followers have seen all changes.
     seen: Id,
 }
 
@@ -35,17 +40,17 @@ fn name(database: u8, key: &[u8]) -> Vec<u8> {
 }
 
 impl Followers {
-    /// How many keys and prefixes they follow.
+    /// How many keys and prefixes are followed.
     pub fn count(&self) -> usize {
         self.keys.len() + self.prefixes.count()
     }
 
-    /// All changes up to this one were seen by those whom they concern.
+    /// The id up to which [`Followers::look`] has examined the changes.
     pub fn seen(&self) -> Id {
         self.seen
     }
 
-    /// All changes up to this one were seen by this follower, if they concern it.
+    /// The id up to which this follower has seen all changes that concern it.
     pub fn seen_by(&self, number: u64) -> Id {
         self.fresh.get(&number).copied().unwrap_or(self.seen)
     }
@@ -74,7 +79,7 @@ impl Followers {
         }
     }
 
-    /// This command does not wait any longer.
+    /// Removes a command that no longer waits.
     pub fn remove(&mut self, number: u64, entries: &WantedEntries) {
         let mut oldest = None;
         for (feed, after) in entries.feeds() {
@@ -97,8 +102,11 @@ impl Followers {
         }
     }
 
-    /// The commands for which there is something new since the last call, each with the id up to which there is nothing. That is the lowest
-    /// one if its client needs a newer position, because the history will soon forget the one that it knows.
+    /// The commands that have something to read since the last call, each with the id up to which nothing
+    /// concerned it.
+    ///
+    /// A command is also returned, with the lowest possible id, if the history will soon forget the id that
+    /// its client knows. The client then needs a newer id.
     pub fn look(&mut self, keyspace: &Keyspace) -> BTreeMap<u64, Id> {
         let history = keyspace.history();
         let old = self.oldest.iter().take_while(|(after, _)| history.is_old(*after));
@@ -110,7 +118,8 @@ impl Followers {
                 Some(changes) => {
                     changes.for_each(|change| self.note(&change, history.id(change.place), &mut ready));
                 }
-                // The replica tells them that they have missed something.
+                // The changes are no longer in the history. The replica tells the clients that they have
+                // missed some.
                 None => ready.extend(self.oldest.iter().map(|(_, number)| (*number, Id::default()))),
             }
         }
@@ -132,7 +141,7 @@ impl Followers {
         if change.key.is_some() {
             self.keys.get(&name[..]).into_iter().chain(self.prefixes.of(&name)).for_each(note);
         } else {
-            // It concerns all keys of the database.
+            // The change concerns all keys of the database.
             let keys = self.keys.range::<[u8], _>((Included(&name[..]), Unbounded));
             let keys = keys.take_while(|(key, _)| key.starts_with(&name));
             keys.map(|(_, known)| known).chain(self.prefixes.below(&name)).for_each(&mut note);

@@ -1,7 +1,8 @@
-//! Places on the earth as numbers that are close to each other if the places are. They are the scores of a sorted set, as in Redis.
+//! Geohashes: locations on the earth as numbers, so that nearby locations tend to have nearby numbers. These
+//! numbers are the scores of a sorted set, as in Redis.
 //!
-//! Latitude and longitude are divided into 2^26 steps each, and their bits alternate. All servers must compute the same distances, so the
-//! functions come from `libm`, not from the system.
+//! Latitude and longitude are divided into 2^26 steps each, and their bits alternate. All servers must
+//! compute equal distances, so the trigonometric functions come from `libm`, not from the system.
 
 use crate::costs::{DISTANCE_NS, EXACT_DISTANCE_NS};
 use crate::data_budget::pay_ns;
@@ -48,7 +49,7 @@ fn gather(bits: u64) -> u32 {
 struct Cell {
     latitude: u32,
     longitude: u32,
-    /// The number of bits of each.
+    /// The number of bits of each coordinate.
     steps: u32,
 }
 
@@ -65,8 +66,8 @@ impl Cell {
         spread(self.latitude) | spread(self.longitude) << 1
     }
 
-    /// Another cell, by the number of steps to it. Behind the last one follows the first. The highest latitude and longitude lie behind the
-    /// last cell, as in Redis.
+    /// The cell that lies this many steps away. The grid wraps around after its last cell. As in Redis, the
+    /// highest latitude and longitude lie beyond the last cell.
     fn moved(self, [latitude, longitude]: [i32; 2], is_corrected: bool) -> Self {
         let mask = (1u32 << self.steps) - 1;
         let moved = |step: u32, by: i32| {
@@ -85,13 +86,13 @@ impl Cell {
 }
 
 impl Place {
-    /// `None` if there is no such place on the map.
+    /// `None` if the coordinates are outside of the map.
     pub(crate) fn new(longitude: f64, latitude: f64) -> Option<Self> {
         let exists = longitude.abs() <= LONGITUDE_MAX && latitude.abs() <= LATITUDE_MAX;
         exists.then_some(Self { longitude, latitude })
     }
 
-    /// Where old logs see a member with this score.
+    /// The location of a member with this score at the lower format levels, which ignore the highest bits.
     pub(crate) fn of_old_score(score: f64) -> Self {
         Self::of_score((score as u64 & ((1 << (2 * STEPS)) - 1)) as f64)
     }
@@ -111,7 +112,7 @@ impl Place {
         }
     }
 
-    /// The text that other systems call geohash. It has latitudes up to 90 degrees.
+    /// The standard geohash text, which covers latitudes up to 90 degrees.
     pub(crate) fn text(self) -> String {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let bits = Cell::of(self, 90.0, STEPS).bits();
@@ -119,13 +120,13 @@ impl Place {
         (0..11).map(|place| char::from(LETTERS[letter(place) as usize])).collect()
     }
 
-    /// In meters. Good enough for all but scores.
+    /// The distance in meters. Precise enough for everything but stored scores.
     pub(crate) fn distance(self, other: Self) -> f64 {
         pay_ns(DISTANCE_NS);
         self.distance_by([libm::sin, libm::cos, libm::asin], other)
     }
 
-    /// The same with the last digit that Redis has.
+    /// The distance in meters, equal to that of Redis in the last digit.
     pub(crate) fn exact_distance(self, other: Self) -> f64 {
         pay_ns(EXACT_DISTANCE_NS);
         self.distance_by([sine, cosine, arcsine], other)
@@ -159,7 +160,7 @@ pub(crate) enum Shape {
 }
 
 impl Shape {
-    /// The distance of a place that is in the area.
+    /// The distance of a location from the center, or `None` if the location is outside of the area.
     pub(crate) fn distance(self, center: Place, place: Place) -> Option<f64> {
         let is_inside = match self {
             Self::Circle(radius) => center.distance(place) <= radius,
@@ -186,8 +187,8 @@ impl Shape {
         [[latitude - up, latitude + up], [longitude - along, longitude + along]]
     }
 
-    /// Ranges of scores in which all members of the area are, without the ends. `is_corrected`: also those at the highest latitude and
-    /// longitude.
+    /// Ranges of scores, without their upper ends, that contain all members in the area. With `is_corrected`,
+    /// they also cover the highest latitude and longitude.
     pub(crate) fn scores(self, center: Place, is_corrected: bool) -> Vec<(u64, u64)> {
         let radius = match self {
             Self::Circle(radius) => radius,
@@ -228,7 +229,8 @@ impl Shape {
     }
 }
 
-/// With this many steps, an area with this radius touches no cells besides those around its center.
+/// The precision at which an area with this radius touches only the cell of its center and the neighbours of
+/// that cell.
 fn steps_for(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEPS;
@@ -262,7 +264,7 @@ mod tests {
     #[test]
     fn a_stored_distance_has_the_last_digit_of_redis() {
         let center = Place::new(13.361389, 52.115556).unwrap();
-        // Of members that Redis 8.8 has stored.
+        // Scores and distances that Redis 8.8 has stored.
         for (score, kilometers) in [
             (3_665_406_363_021_372.0, 564.882_546_838_947_1),
             (1_968_870_626_430_482.0, 1_925.204_501_600_082_3),

@@ -2,7 +2,8 @@
 
 use memchr::memmem;
 
-/// Up to this product of their lengths, a piece of a pattern is simply tried at each place of a text.
+/// If the possible places times the length of a piece are at most this, the piece is simply tried at each
+/// place of the text.
 const TRIED_MAX: usize = 1_024;
 /// The characters that do not stand for themselves.
 const SPECIAL: &[u8] = b"*?[\\";
@@ -10,7 +11,8 @@ const SPECIAL: &[u8] = b"*?[\\";
 /// Whether `text` matches a pattern of Redis: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a character that
 /// stands for itself.
 ///
-/// Takes about one step for each byte of both, and for long pieces with `?`, `[` or `\` between two stars as many for every 64 characters.
+/// Takes about one step for each byte of pattern and text. A long piece between two stars that contains `?`,
+/// `[` or `\` takes one pass over the text for every 64 of its characters.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut rest, mut left) = (pattern, text);
     while rest.first().is_some_and(|byte| *byte != b'*') {
@@ -27,14 +29,16 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         if rest.is_empty() {
             return left.len().checked_sub(piece.length).is_some_and(|at| piece.begins(&left[at..]));
         }
-        // The first place leaves most for the other pieces.
+        // The earliest match leaves the most text for the remaining pieces.
         let Some(at) = piece.find(left) else { return false };
         left = &left[at + piece.length..];
     }
     false
 }
 
-/// The steps that [`matches()`] may count for a text of this length. Prices in the log depend on it, so it never changes, although fewer are
+/// An upper bound for the steps of [`matches()`] on a text of this length.
+///
+/// **Part of the log format:** costs depend on this formula, so it must not change, although fewer steps are
 /// needed.
 pub fn steps_max(pattern: &[u8], length: usize) -> usize {
     let star = pattern.iter().position(|byte| *byte == b'*').unwrap_or(pattern.len());
@@ -54,7 +58,7 @@ pub fn steps_per_byte(pattern: &[u8]) -> usize {
     let mut steps = 0;
     loop {
         let piece = Piece::first_of(rest);
-        // What follows the last star can be only at the end.
+        // The piece after the last star can match only at the end.
         let Some(after) = rest[piece.pattern.len()..].strip_prefix(b"*") else { return steps };
         steps =
             steps.max(if piece.is_plain { usize::from(piece.length > 0) } else { piece.length.div_ceil(64) });
@@ -62,10 +66,10 @@ pub fn steps_per_byte(pattern: &[u8]) -> usize {
     }
 }
 
-/// What stands between two stars.
+/// The part of a pattern between two stars.
 struct Piece<'a> {
     pattern: &'a [u8],
-    /// The bytes of a text for which it stands.
+    /// How many bytes of a text the piece matches.
     length: usize,
     /// Every character stands for itself.
     is_plain: bool,
@@ -84,14 +88,14 @@ impl<'a> Piece<'a> {
         Self { pattern: &pattern[..pattern.len() - rest.len()], length, is_plain }
     }
 
-    /// Whether a text begins with it. The text is long enough.
+    /// Whether a text begins with the piece. The text must be long enough.
     fn begins(&self, text: &[u8]) -> bool {
         let rest =
             text.iter().take(self.length).try_fold(self.pattern, |rest, byte| matches_one(rest, *byte));
         rest.is_some()
     }
 
-    /// Its first place in a text.
+    /// The first place in a text at which the piece matches.
     fn find(&self, text: &[u8]) -> Option<usize> {
         if self.is_plain {
             return memmem::find(text, self.pattern);
@@ -122,12 +126,12 @@ impl<'a> Piece<'a> {
 /// Up to 64 characters of a piece, for a search that takes one step for each byte of a text.
 struct Characters {
     count: usize,
-    /// For each byte, at which of them it may stand.
+    /// For each byte, a bit for each of the characters that it matches.
     allowed: [u64; 256],
 }
 
 impl Characters {
-    /// The first ones, and the rest of the piece, which is not empty.
+    /// Takes up to 64 characters from a piece, which must not be empty. Also returns the rest of the piece.
     fn of(mut piece: &[u8]) -> (Self, &[u8]) {
         let (mut count, mut allowed, mut any) = (0, [0; 256], 0);
         while count < 64 && !piece.is_empty() {
@@ -146,9 +150,9 @@ impl Characters {
         (Self { count, allowed }, piece)
     }
 
-    /// All places of a text at which they fit.
+    /// All places of a text at which the characters match.
     fn places(&self, text: &[u8]) -> impl Iterator<Item = usize> {
-        // A bit for each character up to which they fit here.
+        // Bit n is set if the first n + 1 characters match the text that ends here.
         let (mut begun, last) = (0u64, 1 << (self.count - 1));
         text.iter().enumerate().filter_map(move |(at, byte)| {
             begun = (begun << 1 | 1) & self.allowed[usize::from(*byte)];
@@ -176,7 +180,7 @@ pub(crate) enum One {
 }
 
 impl One {
-    /// The first one, and the rest of the pattern, which is not empty.
+    /// Parses the first part of a pattern, which must not be empty. Also returns the rest of the pattern.
     pub(crate) fn of(pattern: &[u8]) -> (Self, &[u8]) {
         match pattern {
             [b'?', rest @ ..] => (Self::Any, rest),
@@ -237,7 +241,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// As simple as possible: tries everything.
+    /// A reference implementation that tries every possibility.
     fn tries(pattern: &[u8], text: &[u8]) -> bool {
         match pattern {
             [] => text.is_empty(),

@@ -1,7 +1,9 @@
-//! The last changes of all keys in the order of the log, for clients that follow them ([`Feed`](crate::feed::Feed)).
+//! The latest changes of all keys in the order of the log, for clients that follow a
+//! [`Feed`](crate::feed::Feed).
 //!
-//! Each server keeps its own history, and snapshots contain it. It is no part of the replicated state: nothing in the log may depend on
-//! it. A change is a few bytes without the new value, which the key still has unless a later change follows.
+//! Each server keeps its own history, and snapshots contain it. The history is not part of the replicated
+//! state: nothing in the log may depend on it. A change takes only a few bytes, because it omits the new
+//! value. The key still has that value unless a later change follows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,11 +11,13 @@ use std::sync::Arc;
 use crate::collection::Id;
 use crate::tree::{put_length, take_length};
 
-/// Bytes of changes that are remembered, unless [`History::limit`] says something else. Most need 15 bytes and those of the key.
+/// The default size of the history in bytes, see [`History::limit`]. Most changes need 15 bytes plus the
+/// length of the key.
 pub const HISTORY_BYTES_MAX: usize = 16 << 20;
-/// The history forgets as many changes at once, and a reader looks at as many to find its place.
+/// Bytes of a chunk. The history forgets a whole chunk at once, and a reader scans one chunk to find its
+/// place.
 const CHUNK_BYTES: usize = 4 << 10;
-/// Room for the last change of a chunk. Most are smaller.
+/// A chunk with less room than this gets no further change. Most changes are smaller.
 const CHANGE_BYTES: usize = 128;
 
 /// In the byte with the number of the database: the key no longer exists.
@@ -33,32 +37,33 @@ pub struct Change<'a> {
     pub(crate) version: u64,
     /// The number of the database.
     pub database: u8,
-    /// `None` if it is about all keys of the database, which no longer exist.
+    /// The key. `None` if all keys of the database were deleted.
     pub key: Option<&'a [u8]>,
     /// Whether the key no longer exists.
     pub is_removed: bool,
-    /// As in key events.
+    /// The name of the key event.
     pub event: &'a [u8],
 }
 
-/// Some changes, one after the other: index and version, both minus those of the change before; database (1); length and name of the
-/// event; length of the key plus 1, and the key.
+/// A sequence of encoded changes. Each change consists of: its index and its version, both relative to the
+/// previous change; the database (1 byte); the length and name of the event; the length of the key plus 1,
+/// and the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chunk {
-    /// Tells its places from those of other clusters.
+    /// Distinguishes the places of this cluster from those of other clusters.
     cluster: u32,
-    /// The place of the change before the first one, …
+    /// The place of the change before the first change of this chunk.
     before: Place,
-    /// … and its version.
+    /// The version of that previous change.
     version: u64,
     bytes: Vec<u8>,
 }
 
-/// See the module.
+/// The latest changes of all keys, in the order of the log.
 #[derive(Clone, Debug)]
 pub struct History {
     bytes_max: usize,
-    /// Tells the places of this cluster from those of others.
+    /// Distinguishes the places of this cluster from those of other clusters.
     cluster: u32,
     chunks: VecDeque<Arc<Chunk>>,
     bytes: usize,
@@ -73,7 +78,7 @@ pub struct History {
     entry: u64,
 }
 
-/// See [`History::reverse_to`].
+/// The end of the history at one time, to which [`History::reverse_to`] returns.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
     chunks: u64,
@@ -115,7 +120,8 @@ impl Chunk {
     }
 }
 
-/// The next change after one with this place and version. `None` at the end, or if it is malformed.
+/// Decodes the change that follows the change with this place and version. `None` at the end, or if the bytes
+/// are malformed.
 fn take<'a>(rest: &mut &'a [u8], before: Place, version: u64) -> Option<Change<'a>> {
     let entries = take_length(rest)? as u64;
     let version = version.checked_add(take_length(rest)? as u64)?;
@@ -145,7 +151,7 @@ fn take<'a>(rest: &mut &'a [u8], before: Place, version: u64) -> Option<Change<'
 }
 
 impl History {
-    /// Without changes, at the end of this log entry.
+    /// An empty history that begins after this log entry.
     pub fn new(cluster: u32, entry: u64) -> Self {
         let start = if entry == 0 { Id::default() } else { Id { ms: entry, seq: LAST } };
         Self {
@@ -183,12 +189,12 @@ impl History {
         }
     }
 
-    /// See [`History::limit`].
+    /// The size of the history in bytes, as [`History::limit`] has set it.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// For a snapshot.
+    /// The chunks, for a snapshot.
     pub fn chunks(&self) -> Vec<Arc<Chunk>> {
         self.chunks.iter().cloned().collect()
     }
@@ -198,7 +204,7 @@ impl History {
         self.entry = entry;
     }
 
-    /// A key of this database has changed, or all of them if there is none.
+    /// Records a change of a key. Without a key, all keys of the database have changed.
     pub(crate) fn add(
         &mut self,
         version: u64,
@@ -259,7 +265,7 @@ impl History {
         }));
     }
 
-    /// Earlier changes no longer say what the keys are: two databases were exchanged.
+    /// Forgets all changes, because two databases were swapped and the changes no longer describe their keys.
     pub(crate) fn forget(&mut self) {
         self.forgotten += self.chunks.len() as u64;
         (self.chunks, self.bytes) = (VecDeque::new(), 0);
@@ -274,7 +280,7 @@ impl History {
         Mark { chunks: self.forgotten + self.chunks.len() as u64, bytes, last, version }
     }
 
-    /// The changes since then have not happened.
+    /// Removes the changes since this mark, because they were undone.
     pub(crate) fn reverse_to(&mut self, mark: &Mark) {
         if self.last == mark.last {
             return;
@@ -290,12 +296,12 @@ impl History {
 
     // --- reading ---
 
-    /// The last change, as clients see it.
+    /// The id of the last change, as clients see it.
     pub fn last(&self) -> Id {
         self.id(self.last)
     }
 
-    /// A place as clients see it. The high half of its second number says to which cluster it belongs.
+    /// A place as clients see it. The high half of its second number identifies the cluster.
     pub(crate) fn id(&self, place: Place) -> Id {
         Id { seq: place.seq | u64::from(self.cluster) << 32, ..place }
     }
@@ -320,7 +326,8 @@ impl History {
         Some(changes.skip_while(move |change| change.place <= after))
     }
 
-    /// Whether half of the history has come after this change. Its reader should get a newer id, or it may come too late.
+    /// Whether half of the history is newer than this change. Its reader should get a newer id before the
+    /// history forgets the change.
     pub(crate) fn is_old(&self, id: Id) -> bool {
         self.place(id).is_none_or(|place| {
             let later = self.chunks.len() - self.chunks.partition_point(|chunk| chunk.before < place);

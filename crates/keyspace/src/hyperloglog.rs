@@ -1,4 +1,5 @@
-//! Estimates how many different elements there are (`HyperLogLog`), in the form of Redis: a string with a head and 16,384 registers.
+//! Estimates the number of distinct elements (`HyperLogLog`), in the format of Redis: a string with a head
+//! and 16,384 registers.
 //!
 //! The head has `HYLL`, the encoding, and 11 more bytes for an estimate that is not stored here: a read may change nothing. The dense
 //! encoding has 6 bits for each register. The sparse one has runs of equal registers, which begin with
@@ -14,13 +15,13 @@ use crate::data_budget::pay_ns;
 
 const MAGIC: &[u8; 4] = b"HYLL";
 const HEAD_BYTES: usize = 16;
-/// The bits of a hash that choose the register, …
+/// The bits of a hash that choose the register.
 const REGISTER_BITS: u32 = 14;
 const REGISTERS: usize = 1 << REGISTER_BITS;
-/// … and the others, whose zeros are counted.
+/// The remaining bits of a hash, whose trailing zeros are counted.
 const COUNTED_BITS: u32 = 64 - REGISTER_BITS;
 pub(crate) const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * 6 / 8;
-/// A larger sparse form becomes dense.
+/// A larger sparse form becomes dense. **Part of the log format:** the encoding is the value of the key.
 const SPARSE_BYTES_MAX: usize = 3_000;
 /// The highest value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
@@ -49,7 +50,7 @@ fn hash(element: &[u8]) -> u64 {
     hash ^ hash >> 47
 }
 
-/// The register of an element, and the value that it gets at least.
+/// The register of an element, and the value to which the element raises it.
 pub(crate) fn place_of(element: &[u8]) -> (usize, u8) {
     let hash = hash(element);
     let counted = hash >> REGISTER_BITS | 1 << COUNTED_BITS;
@@ -106,7 +107,7 @@ impl Registers {
         (at == REGISTERS).then_some(registers)
     }
 
-    /// Returns whether it has changed.
+    /// Raises a register to this value. Returns whether the register has changed.
     pub(crate) fn raise(&mut self, (register, value): (usize, u8)) -> bool {
         let is_higher = value > self.0[register];
         self.0[register] = self.0[register].max(value);
@@ -122,7 +123,7 @@ impl Registers {
         [&MAGIC[..], &[encoding, 0, 0, 0], &[0, 0, 0, 0, 0, 0, 0, 0x80]].concat()
     }
 
-    /// The string: sparse as long as that is small.
+    /// Encodes the registers as a string, which is sparse as long as that is small.
     pub(crate) fn encode(&self) -> Vec<u8> {
         pay_ns(REGISTERS_NS);
         self.sparse().unwrap_or_else(|| {
@@ -159,10 +160,10 @@ impl Registers {
 
     /// The estimate, by the method of Otmar Ertl (2017), as in Redis.
     pub(crate) fn count(&self) -> u64 {
-        // Also for a missing key, which has no registers to read.
+        // Charged even for a missing key, which has no registers to read.
         pay_ns(3 * REGISTERS_NS / 4);
         const ALPHA: f64 = 0.721_347_520_444_481_7;
-        // Four tables, because the processor would wait for each count of the same value.
+        // Four tables, because the processor would stall on repeated increments of one counter.
         let mut counts = [[0u32; 1 << 6]; 4];
         for four in self.0.as_chunks::<4>().0 {
             four.iter().zip(&mut counts).for_each(|(value, count)| count[usize::from(value & 0x3f)] += 1);

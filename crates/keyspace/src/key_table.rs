@@ -1,5 +1,6 @@
-//! A part of the keys of a database: a hash table of [pages](crate::page). It grows and shrinks by one page at a time (linear hashing), so
-//! its memory always follows its keys.
+//! A key table: one of the hash tables over which a database spreads its keys. Its buckets are
+//! [pages](crate::page). The table grows and shrinks by one page at a time (linear hashing), so its memory
+//! always follows the number of its keys.
 
 use std::fmt;
 use std::hint::black_box;
@@ -11,23 +12,24 @@ use crate::slot::Slot;
 
 /// The average [`Page::weight`] is at most this: a dozen counters, or four values of 200 bytes. Heavier pages would save little memory.
 const PAGE_WEIGHT: usize = 1_024;
-/// With less than this, two pages are joined.
+/// If the average weight falls below this, two pages are joined.
 const JOINED_WEIGHT: usize = PAGE_WEIGHT * 7 / 8;
 
-/// See the module documentation.
+/// A hash table with a part of the keys of a database.
 #[derive(Default)]
 pub(crate) struct KeyTable {
     pages: Vec<Page>,
     keys: usize,
     /// The sum of the weights of all pages.
     weight: usize,
-    /// The highest version of a key that was removed from this shard. A transaction that watches a missing
-    /// key fails if this is newer, because the key may have existed in between.
+    /// The highest version of a key that was removed from this key table. A transaction that watches a
+    /// missing key fails if this is newer, because the key may have existed in between.
     pub(crate) removed: u64,
 }
 
-/// Each page counts its holders, and changing a count waits for memory. Reading all of them first is faster, because the processor
-/// fetches several at once. While a snapshot is taken, writers wait for this.
+/// Cloning increments the reference count of each page, and each increment waits for memory. Reading all
+/// pages first is faster, because the processor fetches several at once. Writers wait for this clone while a
+/// snapshot is taken.
 impl Clone for KeyTable {
     fn clone(&self) -> Self {
         black_box(self.pages.iter().fold(0, |all, page| all ^ page.keys()));
@@ -41,7 +43,8 @@ impl fmt::Debug for KeyTable {
     }
 }
 
-/// The lowest bits of the hash. If that page does not exist yet, the key is in the one that will be split for it.
+/// The page of a hash, from its lowest bits. If that page does not exist yet, the key is in the page that
+/// will be split to create it.
 #[inline]
 fn page_of(hash: u64, pages: usize) -> usize {
     let all = pages.next_power_of_two();
@@ -50,7 +53,8 @@ fn page_of(hash: u64, pages: usize) -> usize {
 }
 
 impl KeyTable {
-    /// A shard with the records at these places, which have these hashes. `None` if a key is there twice.
+    /// Builds a key table from the records at these places, which have these hashes. `None` if a key occurs
+    /// twice.
     pub(crate) fn of(
         records: Records<'_>,
         places: &mut [(u64, Place)],
@@ -88,7 +92,7 @@ impl KeyTable {
         self.iter_from(0)
     }
 
-    /// The same without the first ones.
+    /// All keys but the first `skipped`, in the order of `iter`.
     pub(crate) fn iter_from(&self, mut skipped: usize) -> impl Iterator<Item = Record<'_>> {
         let mut pages = &self.pages[..];
         while let [first, rest @ ..] = pages
@@ -99,7 +103,7 @@ impl KeyTable {
         pages.iter().flat_map(|page| page.records().iter()).skip(skipped)
     }
 
-    /// Any key. Those in pages with few others are chosen more often.
+    /// A random key. Keys in pages with few other keys are chosen more often.
     pub(crate) fn sample(&self, random: u64) -> Option<Record<'_>> {
         let (before, after) = self.pages.split_at((random as usize).checked_rem(self.pages.len())?);
         let page = after.iter().chain(before).find(|page| page.keys() > 0)?;
@@ -113,7 +117,7 @@ impl KeyTable {
         self.pages.get(page_of(hash, self.pages.len()))
     }
 
-    /// The wanted one of the keys that may have this hash.
+    /// The record for which `is_it` holds, among those that may have this hash.
     #[inline]
     pub(crate) fn find<'a>(&'a self, hash: u64, is_it: impl Fn(Record<'a>) -> bool) -> Option<Record<'a>> {
         Some(self.page(hash)?.records().find(tag_of(hash), is_it)?.1)
@@ -157,7 +161,7 @@ impl KeyTable {
         self.pages.push(halves[1].finish());
     }
 
-    /// The reverse of [`KeyTable::split`]. A shard without keys has no page.
+    /// The reverse of [`KeyTable::split`]. A key table without keys has no page.
     fn join(&mut self) {
         let last = self.pages.pop().expect("a shard that has changed has a page");
         let count = self.pages.len();

@@ -31,7 +31,8 @@ use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
 pub use prefetch::PREFETCHED_MAX;
 
-/// A transaction with no more commands that write changes few keys.
+/// A transaction with at most this many writes is not checked against the budget in advance. Part of the log
+/// format.
 const FEW_CHANGES: u64 = 1_000;
 
 /// All keys and values.
@@ -46,9 +47,9 @@ pub struct Keyspace {
     now_ms: u64,
     imported: Imported,
     placement: Placement,
-    /// Keys that were removed because they had expired, since this server has loaded its state, …
+    /// How many keys have expired since this server loaded its state. Not replicated.
     expired: u64,
-    /// … and because memory was full. Neither is part of the replicated state.
+    /// How many keys were evicted since this server loaded its state. Not replicated.
     evicted: u64,
     /// Emptied databases. The caller frees them on another thread, because that can take seconds.
     discarded: Vec<Discarded>,
@@ -68,7 +69,7 @@ impl std::fmt::Debug for Discarded {
 }
 
 impl Keyspace {
-    /// Without keys. `seed` is a secret of the cluster, see [`Keyspace::set_seed`].
+    /// An empty keyspace. `seed` is a secret of the cluster, see [`Keyspace::set_seed`].
     pub fn new(seed: u64) -> Self {
         Self {
             databases: vec![Database::default(); DATABASES],
@@ -93,13 +94,13 @@ impl Keyspace {
         state
     }
 
-    /// The same with the scripts of a snapshot.
+    /// This keyspace with the scripts of a snapshot.
     #[must_use]
     pub fn with_scripts(self, scripts: Arc<Scripts>) -> Self {
         Self { scripts, ..self }
     }
 
-    /// The current state for commands that only read, on any thread. Copies only pointers to the shards.
+    /// A read-only copy of the state, for any thread. Copies only pointers to the key tables.
     #[must_use]
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
@@ -108,12 +109,12 @@ impl Keyspace {
         Self { databases, scripts, history, version, now_ms, placement, ..Self::new(self.seed) }
     }
 
-    /// The last changes. No part of the replicated state.
+    /// The latest changes. They are not part of the replicated state.
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// See [`Keyspace::history`].
+    /// Mutable access to the history of changes.
     pub fn history_mut(&mut self) -> &mut History {
         &mut self.history
     }
@@ -147,7 +148,7 @@ impl Keyspace {
         self.placement
     }
 
-    /// Sets what the founding entry or a snapshot contains.
+    /// Sets which keys this group has, from the founding entry or a snapshot.
     pub fn set_placement(&mut self, placement: Placement) {
         self.placement = placement;
     }
@@ -178,45 +179,45 @@ impl Keyspace {
         self.databases.iter().map(|database| database.sizes.data).sum()
     }
 
-    /// Memory of all keys and values, and memory besides, by a formula that is the same on all servers whose logs have this level.
+    /// The accounted memory at this format level: that of keys and values, and the overhead.
     pub fn used_bytes(&self, level: u16) -> [u64; 2] {
         let used = self.databases.iter().filter(|database| database.keys > 0);
         let parts = used.map(|it| it.sizes.used_bytes(level, it.keys, it.deadlines.len() as u64));
         parts.fold([0, self.scripts.bytes()], |[data, overhead], part| [data + part[0], overhead + part[1]])
     }
 
-    /// Equal on all servers that have applied the same entries.
+    /// A digest of the state, equal on all servers that have applied the same entries.
     pub fn digest(&self) -> u64 {
         mix(self.data_digest() ^ mix(self.version ^ mix(self.now_ms)))
     }
 
-    /// The same without time, so it stays equal until the next write.
+    /// A digest of the data without the time, so it stays equal until the next write.
     pub fn data_digest(&self) -> u64 {
         let seed = mix(self.seed).wrapping_add(self.scripts.digest());
         self.databases.iter().fold(seed, |sum, database| mix(sum ^ database.whole_digest()))
     }
 
-    /// The emptied databases since the last call.
+    /// Takes the databases that were emptied since the last call.
     pub fn take_discarded(&mut self) -> Vec<Discarded> {
         std::mem::take(&mut self.discarded)
     }
 
-    /// The messages since the last call.
+    /// Takes the messages that were published since the last call.
     pub fn take_published(&mut self) -> Published {
         std::mem::take(&mut self.news.published)
     }
 
-    /// From now on, this server wants to know these things about the log.
+    /// Sets which changes and events are collected for this server's clients.
     pub fn want(&mut self, wanted: Wanted) {
         self.news.wanted = wanted;
     }
 
-    /// What this server wants to know about the log.
+    /// Which changes and events are collected for this server's clients.
     pub fn wanted(&self) -> Wanted {
         self.news.wanted
     }
 
-    /// The keys that have changed since the last call. `None` if it can be any.
+    /// Takes the keys that have changed since the last call. `None` if any key may have changed.
     pub fn take_changed(&mut self) -> Option<Vec<Changed>> {
         self.news.take_changed()
     }
@@ -244,7 +245,7 @@ impl Keyspace {
         &self.databases[usize::from(number)]
     }
 
-    /// A key that may have expired.
+    /// Finds a key, even if it has expired.
     pub(crate) fn find(&self, database: u8, key: &[u8]) -> Option<Record<'_>> {
         self.database(database).find(self.hasher.hash(key), key)
     }
@@ -290,8 +291,8 @@ impl Keyspace {
         }
     }
 
-    /// The same call as a command that only reads, if it changes nothing: it stores no result, or runs a script that is known and has the flag
-    /// `no-writes`.
+    /// The read-only form of a write, if the write changes nothing: it stores no result, or runs a known
+    /// script that has the flag `no-writes`.
     pub fn as_read(&self, call: &Call) -> Option<Call> {
         let (number, changes_nothing) = call.spec.read_form?;
         if !changes_nothing(self, &call.arguments()) {
@@ -302,7 +303,7 @@ impl Keyspace {
         Some(read)
     }
 
-    /// Whether this runs a script that changes no key. Its text may be new.
+    /// Whether this runs a script that changes no key. The script may be unknown.
     pub fn changes_no_key(&self, call: &Call) -> bool {
         let is_plain = |text| {
             split_head(text, Edition::Exact).is_ok_and(|(flags, _)| flags.is_some_and(|it| it.no_writes))
@@ -343,7 +344,7 @@ impl Keyspace {
             Some(value) if !is_expired(value.meta, self.now_ms) => {
                 value.meta().version == *version && database.emptied <= *observed
             }
-            // It is missing now. If it was missing then, it must not have existed in between.
+            // The key is missing. If it was missing at `WATCH`, it must not have existed since.
             expired => {
                 let removed = database.key_table(key_table_of(hash)).map_or(0, |key_table| key_table.removed);
                 let last = expired.map_or(0, |value| value.meta().version);
@@ -406,7 +407,8 @@ impl Keyspace {
         }
     }
 
-    /// Runs all commands or none. A command may fail like any other; the rest still run, as in Redis.
+    /// Runs all commands or none. As in Redis, the other commands still run if one fails with an ordinary
+    /// error.
     fn run_transaction(
         &mut self,
         transaction: &Transaction,
@@ -443,7 +445,7 @@ impl Keyspace {
         result.into()
     }
 
-    /// The memory of everything, as a command of this log counts it.
+    /// All accounted memory, at the format level of this command.
     pub(crate) fn used_by(&self, context: &Context) -> u64 {
         self.used_bytes(context.level()).into_iter().sum()
     }
@@ -488,7 +490,7 @@ impl Keyspace {
         Hashed { bytes: key, hash: self.hasher.hash(key) }
     }
 
-    /// See [`Database::change`].
+    /// Changes a key, see [`Database::change`].
     #[inline]
     pub(crate) fn change(
         &mut self,
@@ -501,7 +503,7 @@ impl Keyspace {
         self.databases[usize::from(database)].change(at, key, edit)
     }
 
-    /// See [`Database::remove`].
+    /// Removes a key, see [`Database::remove`].
     pub(crate) fn remove(&mut self, database: u8, key: &[u8]) -> Option<(Meta, usize)> {
         let removed = self.databases[usize::from(database)].remove(self.hasher, key)?;
         self.news.changes(database, key, self.version);

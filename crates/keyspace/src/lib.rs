@@ -1,12 +1,51 @@
 //! Keys, values and commands as pure data structures.
 //!
 //! **The rule of this crate: it knows nothing about Raft, sessions, servers, clocks, sockets or sources of
-//! randomness. The same commands with the same times, limits and seeds produce the same state and replies.** That is why
-//! all servers that apply the same log have the same data.
+//! randomness. Equal commands with equal times, limits and seeds produce equal states and replies.** That is
+//! why all servers that apply the same log have the same data.
 //!
 //! To add a command, write its function and its row of the command table in one of the files in `commands/`,
 //! add its number to `tests/command_numbers.txt`, and run `UPDATE_README=1 cargo test -p quorate commands`.
 //! Dispatch, `COMMAND`, the documentation, key lookup and memory limits follow from the row.
+//!
+//! # Costs are part of the log format
+//!
+//! Every command runs under a budget for work and memory. The data structures charge that budget themselves,
+//! so a new command cannot forget to. A command that exceeds its budget or the memory limit fails and changes
+//! nothing. Costs, limits and the formulas of accounted memory therefore decide the effect of a log entry,
+//! and so does every threshold that chooses between two ways with different costs.
+//!
+//! Such a number may change only with a new *format level*: the version of the log's format and of the effect
+//! of its entries. The code keeps the behaviour of each lower level, and asks [`Context`] which level
+//! applies.
+//!
+//! # Modules
+//!
+//! | module | what it holds |
+//! |---|---|
+//! | `keyspace` | All databases, and how commands and transactions run on them |
+//! | `command` | A command or transaction, and its encoding in the log |
+//! | `spec`, `flags`, `categories` | One row of the command table |
+//! | `commands` | The command table, with one file for each family of commands |
+//! | `view` | The interface for reading, the limits and the format levels |
+//! | `edit` | The interface for writing, with undo |
+//! | `reply`, `error` | Replies and errors, and their stored encoding |
+//! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
+//! | `sizes` | The formulas of accounted memory |
+//! | `database`, `key_table`, `page` | A database, its hash tables, and their buckets |
+//! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
+//! | `deadlines` | The keys with a TTL, in the order in which they expire |
+//! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
+//! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
+//! | `slots` | Sharding: which group has a key |
+//! | `load` | The keyspace in a snapshot, and loading it |
+//! | `dump` | The payloads of `DUMP` and `RESTORE` |
+//! | `sample` | Candidates for eviction |
+//! | `news` | Messages, key events and changed keys for the clients of a server |
+//! | `history`, `feed` | The latest changes of all keys, and how clients read them |
+//! | `wanted_entries`, `followers` | The entries and changes for which blocked `XREAD` commands wait |
+//! | `glob`, `patterns`, `prefixes` | Matching a text against one pattern, many patterns or many prefixes |
+//! | `geohash`, `trigonometry`, `hyperloglog` | The mathematics of the geospatial and `HyperLogLog` commands |
 
 #![forbid(unsafe_code)]
 
@@ -72,7 +111,10 @@ pub use wanted_entries::WantedEntries;
 
 /// The number of databases that `SELECT` can choose.
 pub const DATABASES: usize = 16;
-/// Each database is split into this many hash tables. A power of two. A snapshot copies one pointer for each of
-/// them, and the next write to a shard copies that shard. So more shards make snapshots slower, and the writes
-/// after them faster.
+/// Each database is split into this many key tables (hash tables). A power of two. A snapshot copies one
+/// pointer for each key table, and the next write to a key table copies that table. So more key tables make
+/// snapshots slower, and the writes after them faster.
+///
+/// **Part of the format of the log and of snapshots:** the digest, the cursor of `SCAN` and the result of
+/// `WATCH` depend on the key table of a key.
 pub const KEY_TABLES: usize = 16_384;

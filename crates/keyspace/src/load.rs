@@ -1,5 +1,7 @@
-//! The keyspace in a snapshot, and how to fill one from it. That is faster than setting the keys: a snapshot has the keys of a shard together,
-//! so each page is built once. Several threads can do it, each with a [`KeyLoader`] for some of the keys.
+//! The keyspace in a snapshot, and how to load a keyspace from a snapshot.
+//!
+//! Loading is faster than setting each key: a snapshot has the keys of a key table together, so each page is
+//! built once. Several threads can load, each with a [`KeyLoader`] for some of the keys.
 
 use std::sync::Arc;
 
@@ -15,13 +17,13 @@ use crate::record::{Held, Record};
 use crate::scripts::Scripts;
 use crate::value::{Meta, SMALL_BYTES_MAX, Value};
 
-/// Builds shards of the keys that it gets, in any order.
+/// Builds key tables from the keys that it gets, in any order.
 #[derive(Default)]
 pub struct KeyLoader {
     databases: [LoadedDatabase; DATABASES],
-    /// The numbers of the database and the shard to which the last keys belong, …
+    /// The numbers of the database and the key table to which the latest keys belong.
     current: (u8, usize),
-    /// … these keys, and their hashes.
+    /// The latest keys, and their hashes.
     keys: PageBuilder,
     places: Vec<(u64, Place)>,
     /// A field, so that its memory is reused.
@@ -31,11 +33,12 @@ pub struct KeyLoader {
     keeps_nothing: bool,
 }
 
-/// What one loader has of a database.
+/// The part of a database that one loader has built.
 #[derive(Default)]
 struct LoadedDatabase {
     database: Database,
-    /// How many keys expire, and how many have fields that do. Lists that grow while the keys come would need four times their memory.
+    /// How many keys have a TTL, and how many have fields with a TTL. Only counted at first, because lists
+    /// that grow while the keys arrive would need four times their memory.
     deadlines: usize,
     field_deadlines: usize,
 }
@@ -45,9 +48,9 @@ struct LoadedDatabase {
 pub struct DatabaseHead {
     /// The number of the database.
     pub number: u8,
-    /// The number of the write command that last emptied or swapped it.
+    /// The number of the write command that last emptied or swapped the database.
     pub emptied: u64,
-    /// For each shard from which keys were removed: its number, and the highest version of a removed key.
+    /// For each key table from which keys were removed: its number, and the highest version of a removed key.
     pub removed: Vec<(u16, u64)>,
 }
 
@@ -65,13 +68,13 @@ pub struct KeyspaceSnapshot {
     pub heads: Vec<DatabaseHead>,
     /// The scripts that the servers know.
     pub scripts: Arc<Scripts>,
-    /// The last changes.
+    /// The history of the latest changes.
     pub changes: Vec<Arc<Chunk>>,
-    /// All shards with their databases.
+    /// The key tables of all databases.
     pub key_tables: Vec<KeyTableSnapshot>,
 }
 
-/// A shard in a snapshot. As long as it exists, a write to the shard has to copy it first.
+/// A key table in a snapshot. As long as this exists, a write to the key table has to copy the table first.
 pub struct KeyTableSnapshot {
     /// The number of the database.
     pub database: u8,
@@ -81,7 +84,7 @@ pub struct KeyTableSnapshot {
 }
 
 impl KeyTableSnapshot {
-    /// All keys but the first ones, in an arbitrary order that never changes.
+    /// All keys but the first `skipped`, in an arbitrary order that never changes.
     pub fn records(&self, skipped: usize) -> impl Iterator<Item = Record<'_>> {
         self.key_table.iter_from(skipped)
     }
@@ -120,7 +123,7 @@ impl Keyspace {
 }
 
 impl KeyLoader {
-    /// A loader that only counts the keys. Its keyspace has the right digest, and is good for nothing else.
+    /// A loader that only counts the keys. Its keyspace has the right digest, but no data.
     pub fn without_keys() -> Self {
         Self { keeps_nothing: true, ..Self::default() }
     }
@@ -168,7 +171,7 @@ impl KeyLoader {
         self.places.clear();
     }
 
-    /// Assembles what all loaders have. `None` if a key occurs twice.
+    /// Joins the parts of all loaders into a keyspace. `None` if a key occurs twice.
     pub fn join(
         loaders: Vec<Self>,
         (seed, version, now_ms): (u64, u64, u64),
@@ -193,7 +196,7 @@ impl KeyLoader {
     }
 }
 
-/// Adds the keys of another part of the same shard. Returns `false` if both have the same key.
+/// Adds the keys of another part of the same key table. Returns `false` if a key is in both parts.
 fn merge(key_table: &mut KeyTable, mut other: KeyTable, hasher: Hasher) -> bool {
     if other.len() > key_table.len() {
         std::mem::swap(key_table, &mut other);
@@ -217,7 +220,7 @@ impl LoadedDatabase {
         self.field_deadlines += usize::from(field_deadline_ms != 0);
     }
 
-    /// Returns `false` if both have the same key.
+    /// Adds the part of another loader. Returns `false` if a key is in both parts.
     fn add(&mut self, Self { database, deadlines, field_deadlines }: Self, hasher: Hasher) -> bool {
         self.database.keys += database.keys;
         self.database.sizes = self.database.sizes + database.sizes;

@@ -1,27 +1,28 @@
-//! What the clients of a server want to know about the log: messages, key events, and the keys that change. Nothing here is part of
-//! the replicated state.
+//! Notifications that applying the log produces for the clients of a server: messages, key events, and the
+//! names of changed keys. Nothing here is part of the replicated state.
 
 use bytes::Bytes;
 
-/// Changed keys that are reported one by one, …
+/// The most changed keys that are reported by name. Beyond that, the report says that any key may have
+/// changed.
 const CHANGED_MAX: usize = 10_000;
-/// … and their bytes. Beyond that, any key may have changed.
+/// The most bytes of those names.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of key events that are reported together. A subscriber can leave half as many unread.
+/// The most bytes of key events that are reported together. A subscriber can leave half as many unread.
 const EVENTS_BYTES_MAX: usize = 64 << 20;
 /// Memory of an event besides its texts.
 const EVENT_BYTES: usize = 100;
 /// The letters of `notify-keyspace-events`, one for each bit of [`Events`], in the order in which Redis returns them.
 const LETTERS: &[u8] = b"g$lshzxetdnKE";
-/// `A` stands for these.
+/// The events that the letter `A` stands for.
 const ALL: Events = Events((1 << 10) - 1);
 
-/// What a server wants to know because of its clients.
+/// Which notifications a server needs for its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// The keys that change, see [`Keyspace::take_changed`](crate::Keyspace::take_changed).
     pub changes: bool,
-    /// What the scripts of its clients run.
+    /// The commands that the scripts of the server's clients run.
     pub scripts: bool,
     /// A message for each of these events.
     pub events: Events,
@@ -38,7 +39,7 @@ impl Events {
     pub(crate) const NEW: Self = Self::of(b'n');
     const BY_KEY: Self = Self::of(b'K');
     const BY_EVENT: Self = Self::of(b'E');
-    /// `AKE`: what subscribers get unless someone changes it.
+    /// `AKE`: the events that subscribers get unless the setting is changed.
     pub const DEFAULT: Self = Self(ALL.0 | Self::BY_KEY.0 | Self::BY_EVENT.0);
 
     const fn of(letter: u8) -> Self {
@@ -49,7 +50,7 @@ impl Events {
         Self(1 << bit)
     }
 
-    /// What `notify-keyspace-events` means. `None` if there is an unknown letter.
+    /// Parses a value of `notify-keyspace-events`. `None` if there is an unknown letter.
     pub fn parse(letters: &[u8]) -> Option<Self> {
         letters.iter().try_fold(Self::default(), |events, letter| {
             let more = match letter {
@@ -90,7 +91,8 @@ impl std::fmt::Display for Events {
     }
 }
 
-/// What subscribers must be told since the last call of [`Keyspace::take_published`](crate::Keyspace::take_published).
+/// The messages for subscribers since the last call of
+/// [`Keyspace::take_published`](crate::Keyspace::take_published).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
     /// Earlier messages may be missing, because the state comes from a snapshot.
@@ -99,14 +101,14 @@ pub struct Published {
     pub lacks_events: bool,
     /// Bytes of the key events among the messages.
     pub events_bytes: usize,
-    /// In the order of the log.
+    /// The messages, in the order of the log.
     pub messages: Vec<Message>,
 }
 
 /// A message to the subscribers of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Who gets it.
+    /// Which subscribers get the message.
     pub route: Route,
     /// The name of the channel.
     pub channel: Bytes,
@@ -117,11 +119,12 @@ pub struct Message {
 /// Which subscribers get a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// Those of the channel, and of patterns that match its name.
+    /// The subscribers of the channel, and of patterns that match its name.
     Channel,
-    /// Those of the sharded channel.
+    /// The subscribers of the shard channel (`SSUBSCRIBE`).
     Shard,
-    /// The same as [`Route::Channel`], but only patterns that begin with `__key`: others are not meant for key events.
+    /// The subscribers of the channel, and of matching patterns that begin with `__key`. Other patterns are
+    /// not meant for key events.
     KeyEvent,
 }
 
@@ -130,19 +133,19 @@ pub enum Route {
 pub struct Changed {
     /// The number of its database, and its name.
     pub key: (u8, Bytes),
-    /// The number of the write command that has changed it, see [`Keyspace::version`](crate::Keyspace::version). 0 if it has expired
-    /// or was evicted.
+    /// The number of the write command that has changed the key, see
+    /// [`Keyspace::version`](crate::Keyspace::version). 0 if the key has expired or was evicted.
     pub version: u64,
 }
 
-/// See the module.
+/// The notifications that were collected since the server last took them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct News {
     pub(crate) wanted: Wanted,
     pub(crate) published: Published,
     /// `None` if any key may have changed.
     changed: Option<Vec<Changed>>,
-    /// Bytes of their names.
+    /// Bytes of the names in `changed`.
     changed_bytes: usize,
 }
 
@@ -173,7 +176,7 @@ impl News {
         self.wanted.events != Events::default()
     }
 
-    /// `event` has happened to a key, if it is not empty. `events` are those to which it belongs.
+    /// Publishes a key event, unless its name is empty or its class `events` is not wanted.
     pub(crate) fn happens(&mut self, events: Events, event: &str, database: u8, key: &[u8]) {
         let wanted = self.wanted.events;
         if !wanted.has(events) || event.is_empty() {
@@ -193,7 +196,7 @@ impl News {
         }
     }
 
-    /// The same for an event that a command with this group causes.
+    /// Publishes a key event in the class of the commands with this `Spec::group`.
     pub(crate) fn happens_in(&mut self, group: &str, event: &str, database: u8, key: &[u8]) {
         self.happens(Events::of_group(group), event, database, key);
     }

@@ -1,5 +1,6 @@
-//! A few keys in one allocation. An allocation for each key would need more memory for its counters, its pointer and its rounding than a
-//! short key and its value need themselves. Clones share the memory.
+//! A page: a few keys with their values in one allocation, and one bucket of a key table. An allocation for
+//! each key would need more memory for its reference count, its pointer and its rounding than a short key and
+//! its value need themselves. Clones share the memory.
 //!
 //! A page begins with an index, so that a search reads no other key than the right one. For each key:
 //!
@@ -30,7 +31,8 @@ use crate::collection::Kind;
 use crate::record::{Held, Record};
 use crate::value::{Body, Meta, More};
 
-/// A longer key or value lies outside. Each change of a length copies the page, and so does the first change during a snapshot.
+/// A longer key or value lies outside of the page. The limit is low because each change of a length copies
+/// the page, and so does the first change during a snapshot.
 const INSIDE_BYTES_MAX: usize = 200;
 const OUTSIDE: u8 = u8::MAX;
 const INDEX_BYTES: usize = 3;
@@ -46,7 +48,7 @@ const _: () = assert!(INSIDE_BYTES_MAX < OUTSIDE as usize && 18 + 2 * INSIDE_BYT
 /// Room for nearly every page.
 type PageBytes = SmallVec<[u8; 2_048]>;
 
-/// See the module documentation.
+/// A few keys with their values in one allocation. Clones share the memory.
 #[derive(Clone)]
 pub(crate) struct Page(ThinArc<Head, u8>);
 
@@ -57,7 +59,7 @@ struct Head {
     outside: Box<[Body]>,
 }
 
-/// The beginning of a record. It is valid until the page changes.
+/// The location of a record in a page. It is valid until the page changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place {
     number: usize,
@@ -82,7 +84,7 @@ pub(crate) struct Records<'a> {
     outside: &'a [Body],
 }
 
-/// The shards and their pages use other bits of the hash.
+/// The part of a hash that the index of a page stores. The choice of key table and page uses other bits.
 pub(crate) fn tag_of(hash: u64) -> u8 {
     (hash >> 56) as u8
 }
@@ -99,7 +101,7 @@ fn lengths([_, low, high]: [u8; INDEX_BYTES]) -> (usize, usize) {
     (both % (1 << LENGTH_BITS), both >> LENGTH_BITS)
 }
 
-/// The number in the first `count` of these bytes, which are 1 to 8.
+/// The little-endian number in the first `count` bytes. `count` is 1 to 8.
 #[inline]
 fn number(bytes: &[u8], count: usize) -> u64 {
     match bytes.first_chunk() {
@@ -177,7 +179,7 @@ impl<'a> Records<'a> {
         self.places().map(move |(_, place)| self.get(place))
     }
 
-    /// The first record with this part of a hash that is the wanted one.
+    /// The first record that has this part of a hash, and for which `is_it` holds.
     #[inline(always)]
     pub(crate) fn find(self, tag: u8, is_it: impl Fn(Record<'a>) -> bool) -> Option<(Place, Record<'a>)> {
         let mut place = Place::default();
@@ -193,7 +195,7 @@ impl<'a> Records<'a> {
         None
     }
 
-    /// Inlined, it computes only what the caller looks at.
+    /// Decodes a record. The function is inlined, so it computes only what the caller uses.
     #[inline(always)]
     pub(crate) fn get(self, place: Place) -> Record<'a> {
         let (bytes, outside) = lengths(self.index[place.number]);
@@ -216,7 +218,7 @@ impl<'a> Records<'a> {
         Record { key, meta, kind: Kind::from_number(flags & KIND_BITS), held }
     }
 
-    /// The key, and the value if that lies outside, too.
+    /// The key of a record whose key lies outside, and the value if that lies outside, too.
     #[cold]
     fn with_long_key(self, place: Place) -> (&'a [u8], Option<&'a Body>) {
         let outside = self.outside_of(place);
@@ -235,7 +237,7 @@ impl<'a> Records<'a> {
         &self.outside[place.outside..place.next(self.index[place.number]).outside]
     }
 
-    /// See [`Page::weight`].
+    /// The weight of these records, see [`Page::weight`].
     pub(crate) fn weight(self) -> usize {
         self.records.len() + self.index.len() * KEY_WEIGHT
     }
@@ -299,18 +301,18 @@ impl Page {
         self.0.header.header.keys
     }
 
-    /// Grows with the time that a search or a copy takes.
+    /// A measure of the page's size that grows with the time of a search or a copy.
     #[inline]
     pub(crate) fn weight(&self) -> usize {
         self.records().weight()
     }
 
-    /// Its place in memory, without looking there.
+    /// The address of the page, without reading its memory.
     pub(crate) fn address(&self) -> usize {
         self.0.ptr().addr()
     }
 
-    /// Changes the page where it is, or a copy of it if a snapshot shares it.
+    /// Changes the page in place, or a copy of it if a snapshot shares it.
     #[inline]
     fn change<R>(&mut self, change: impl FnOnce(&mut HeaderSliceWithLengthProtected<Head, u8>) -> R) -> R {
         if ThinArc::strong_count(&self.0) > 1 {
@@ -375,7 +377,8 @@ impl Page {
         self.0 = ThinArc::from_header_and_slice(Head { keys, outside }, &bytes);
     }
 
-    /// For a page that replaces this one. Cloning would wait for the memory of each value.
+    /// Takes the long keys and values for a page that replaces this one. Cloning them would wait for the
+    /// memory of each value.
     fn take_outside(&mut self) -> Box<[Body]> {
         if self.0.header.header.outside.is_empty() || ThinArc::strong_count(&self.0) > 1 {
             return self.0.header.header.outside.clone();
@@ -389,7 +392,7 @@ impl Page {
         let old = &records.records[place.at..];
         let (head, head_bytes) = head_of(old[0] & KIND_BITS, old[1], meta);
         if head[0] != old[0] {
-            // Their lengths change.
+            // The lengths of version or deadline change, so the record is rewritten.
             let (tag, page) = (records.index[place.number][0], self.clone());
             self.put(Some(place), tag, Record { meta, ..page.records().get(place) });
             return;

@@ -2,30 +2,31 @@
 
 use crate::glob::One;
 
-/// Patterns of Redis, see [`matches()`](crate::matches). All of them together take one step for each byte of a text and every 64 of their
-/// characters.
+/// Many glob patterns, see [`matches()`](crate::matches), compiled into one automaton. Matching takes one
+/// step for each byte of the text and every 64 characters of all patterns.
 #[derive(Debug)]
 pub struct Patterns {
-    /// Bits of one state: for each pattern one for its beginning, and one for each of its characters. A bit is set if the text up to here
-    /// matches the pattern up to there.
+    /// The length of one state in 64-bit words. Each pattern has one bit for its beginning, and one for each
+    /// of its characters. A bit is set if the text read up to here matches the pattern up to that character.
     words: usize,
     characters: usize,
     beginnings: Vec<u64>,
-    /// A star follows, so the bit stays set.
+    /// The bits of the characters that a star follows. Such a bit stays set.
     stars: Vec<u64>,
-    /// The place in `allowed` for each byte.
+    /// The row of `allowed` for each byte.
     rows: [u8; 256],
-    /// The characters for which a byte can stand. Bytes that no pattern distinguishes share a row.
+    /// The characters that a byte matches. Bytes that no pattern distinguishes share a row.
     allowed: Vec<u64>,
-    /// For each question, the ends of the patterns that count for it.
+    /// For each question, the bits at which its patterns end.
     ends: [Vec<u64>; Self::QUESTIONS],
 }
 
 impl Patterns {
-    /// How many questions there are. A pattern counts for some of them.
+    /// The number of *questions*. A question is a subset of the patterns, such as those that allow reading. A
+    /// pattern can belong to several questions.
     pub const QUESTIONS: usize = 8;
 
-    /// Each pattern comes with a bit for each question for which it counts.
+    /// Compiles patterns. Each pattern comes with a bit for each question to which it belongs.
     pub fn of<'a>(patterns: impl Iterator<Item = (&'a [u8], u8)> + Clone) -> Self {
         let characters: usize = patterns.clone().map(|(pattern, _)| pattern.len() + 1).sum();
         let words = characters.div_ceil(64);
@@ -70,7 +71,8 @@ impl Patterns {
         self.characters
     }
 
-    /// A function that returns whether a text matches one of the patterns that count for a question. Texts share its memory.
+    /// A function that returns whether a text matches one of the patterns of a question. The function reuses
+    /// its memory for all texts.
     pub fn matcher(&self) -> impl FnMut(&[u8], usize) -> bool {
         // A zero stands before the first word.
         let mut states = [vec![0; self.words + 1], vec![0; self.words + 1]];
@@ -97,7 +99,7 @@ impl Patterns {
         }
     }
 
-    /// The same with one word.
+    /// The fast path of the matcher, for a state of one word.
     fn match_few(&self, text: &[u8], question: usize) -> bool {
         let (stars, ends) = (self.stars[0], self.ends[question][0]);
         let mut state = self.beginnings[0];
@@ -112,8 +114,10 @@ impl Patterns {
         state & ends != 0
     }
 
-    /// The price of a comparison with a text of this length, in nanoseconds. `characters` are [those of all patterns](Self::characters).
-    /// The log depends on it, so it never changes.
+    /// The cost of matching a text of this length, in nanoseconds. `characters` are [those of all
+    /// patterns](Self::characters).
+    ///
+    /// **Part of the log format:** scripts are charged by this formula, so it must not change.
     pub fn cost_ns(characters: usize, length: usize) -> u64 {
         const WORDS_PER_NS: usize = 2;
         ((length + 1) * (2 + characters.div_ceil(64) / WORDS_PER_NS)) as u64
@@ -132,7 +136,7 @@ mod tests {
         fn many_patterns_match_as_each_of_them(
             patterns in prop::collection::vec(r"[ab*?\[\]^\\-]{0,9}", 0..20), texts in prop::collection::vec("[ab^-]{0,9}", 5)
         ) {
-            // Every second one counts for question 3.
+            // Every second pattern belongs to question 3.
             let all = patterns.iter().enumerate().map(|(at, it)| (it.as_bytes(), 1 | (at as u8 % 2) << 3));
             let compiled = Patterns::of(all);
             let mut is_match = compiled.matcher();

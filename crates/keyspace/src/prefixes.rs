@@ -1,4 +1,4 @@
-//! Finds all prefixes of a text among many, in about as many steps as there are.
+//! Finds those of many stored prefixes with which a text begins, in about as many steps as there are matches.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -16,7 +16,7 @@ impl<T> Default for Prefixes<T> {
 }
 
 impl<T: Default> Prefixes<T> {
-    /// Changes the value of a prefix. It is removed if `change` returns false.
+    /// Changes the value of a prefix. The prefix is removed if `change` returns false.
     pub fn change(&mut self, prefix: &[u8], change: impl FnOnce(&mut T) -> bool) {
         let stays = match self.0.get_mut(prefix) {
             Some(value) => change(value),
@@ -35,12 +35,13 @@ impl<T: Default> Prefixes<T> {
 }
 
 impl<T> Prefixes<T> {
-    /// The values of all prefixes with which this text begins, the longest one first.
+    /// The values of all prefixes with which this text begins, the longest prefix first.
     pub fn of<'a>(&'a self, text: &[u8]) -> impl Iterator<Item = &'a T> {
         let mut rest = Some(text);
         std::iter::from_fn(move || {
             loop {
-                // Whatever lies between a prefix of the text and the text begins with that prefix, too.
+                // Every entry that sorts between a prefix of the text and the text itself begins with that
+                // prefix, too.
                 let (prefix, value) = self.0.range::<[u8], _>((Unbounded, Included(rest?))).next_back()?;
                 let common = prefix.iter().zip(rest?).take_while(|(one, other)| one == other).count();
                 if common < prefix.len() {

@@ -7,7 +7,8 @@ use crate::costs::{pay_for, pay_to_read};
 use crate::value::large::{CHUNK_BYTES, Large, chunk_digest};
 use crate::value::{Body, Meta, More, Value, mix};
 
-/// See the module documentation. It borrows from the keyspace; [`Record::value`] can be kept.
+/// A key with its value, version and deadline. It borrows from the keyspace; the result of [`Record::value`]
+/// can be kept.
 #[derive(Clone, Copy)]
 pub struct Record<'a> {
     pub(crate) key: &'a [u8],
@@ -20,7 +21,7 @@ pub struct Record<'a> {
 /// The content of a value.
 #[derive(Clone, Copy)]
 pub(crate) enum Held<'a> {
-    /// A short string or a packed collection. To keep it means to copy it.
+    /// A short string or a packed collection. Keeping it requires a copy.
     Borrowed(&'a [u8]),
     Shared(&'a Body),
 }
@@ -64,12 +65,12 @@ impl<'a> Record<'a> {
         self.meta
     }
 
-    /// The type, if this is no string.
+    /// The type of the collection; `None` for a string.
     pub fn kind(self) -> Option<Kind> {
         self.kind
     }
 
-    /// The value for a reply, or for another key. Copies only a short one.
+    /// The value, for a reply or for another key. Only a short value is copied.
     #[inline]
     pub fn value(self) -> Value {
         Value { body: self.held.to_body(), kind: self.kind, is_of_key: !self.key.is_empty() }
@@ -95,12 +96,12 @@ impl<'a> Record<'a> {
         if let Content::Packed(packed) = self.content() { Some(packed) } else { None }
     }
 
-    /// What a change pays for opening it.
+    /// The cost of opening the value if it is a packed collection, and otherwise 0.
     pub(crate) fn opening_ns(self) -> u64 {
         self.packed().map_or(0, Packed::opening_ns)
     }
 
-    /// The content for a command that reads it, if this is no string. `seed` is that of the keyspace.
+    /// The collection, for a command that reads it; `None` for a string. `seed` is that of the keyspace.
     pub(crate) fn found(self, seed: u64) -> Option<Found<'a>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -109,7 +110,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The content, if this is no string. `seed` is that of the keyspace.
+    /// The collection; `None` for a string. `seed` is that of the keyspace.
     pub fn collection(self, seed: u64) -> Option<Cow<'a, Collection>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -123,7 +124,7 @@ impl<'a> Record<'a> {
         if let Content::Collection(collection) = self.content() { Some(collection) } else { None }
     }
 
-    /// The number of bytes, without the key. A collection has those that a snapshot contains.
+    /// The bytes of the value, without the key. For a collection, these are its bytes in a snapshot.
     #[inline]
     pub fn len(self) -> usize {
         match self.content() {
@@ -134,7 +135,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The number of items, if this is no string.
+    /// The number of items of a collection; 0 for a string.
     pub fn items(self) -> usize {
         match self.content() {
             Content::Small(_) | Content::Large(_) => 0,
@@ -204,8 +205,8 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// A digest of everything, in which `hash` stands for the key. It does not depend on how the value is
-    /// stored.
+    /// A digest of the whole record, in which `hash` stands for the key. The digest does not depend on how
+    /// the value is stored.
     #[inline(always)]
     pub(crate) fn digest(self, hash: u64) -> u64 {
         let content = match self.content() {

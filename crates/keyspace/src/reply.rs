@@ -14,7 +14,7 @@ pub enum Reply {
     Ok,
     /// There is no value.
     Nil,
-    /// There is no list: a transaction was aborted.
+    /// The null array, for example of a transaction that was aborted.
     NilArray,
     /// A number.
     Integer(i64),
@@ -26,40 +26,44 @@ pub enum Reply {
     Array(Vec<Reply>),
     /// Names and replies, for a command whose reply is a map in RESP3.
     Map(Vec<(&'static str, Reply)>),
-    /// Names and values in turn, which are a map in RESP3.
+    /// Alternating names and values: a map in RESP3, and a flat array in RESP2.
     Pairs(Vec<Reply>),
-    /// The same, but in RESP3 a list of lists of two.
+    /// Alternating names and values: an array of two-element arrays in RESP3, and a flat array in RESP2.
     Couples(Vec<Reply>),
-    /// Names and values in turn: a map in RESP3, otherwise a list of lists of two.
+    /// Alternating names and values: a map in RESP3, and an array of two-element arrays in RESP2.
     Keyed(Vec<Reply>),
     /// Several replies, which are a set in RESP3.
     Set(Vec<Reply>),
     /// The bits of a floating-point number.
     Double(u64),
-    /// The command changed nothing.
+    /// An error. The command changed nothing.
     Error(CommandError),
     /// A status with any text. Only scripts return this.
     OtherStatus(Box<[u8]>),
-    /// An error with any text, which begins with its class. If a script returns it, it may have changed something.
+    /// An error with any text, which begins with its class. A script that returns such an error may have
+    /// changed data.
     OtherError(Box<[u8]>),
-    /// A truth value, which is a number in RESP2. Only scripts return this.
+    /// A boolean, which is a number in RESP2. Only scripts return this.
     Bool(bool),
 }
 
-/// What a reply in a list counts besides its bytes. Part of the replicated state, so it must never change.
+/// The accounted size of an item of an array besides its bytes. Part of the replicated state, so it must
+/// never change.
 const ITEM_BYTES: usize = 32;
-/// The same for a pair of a map.
+/// The accounted size of a pair of a map besides its bytes. It must never change either.
 const PAIR_BYTES: usize = 48;
-/// Memory of a value in a reply besides its bytes.
+/// The memory charged for a value in a reply besides its bytes. Part of the log format.
 const VALUE_BYTES: usize = 64;
 
 // Each command moves its reply several times.
 const _: () = assert!(size_of::<Reply>() <= 32);
 
-/// Nested lists in a stored reply. Scripts return up to 100, and a transaction adds one.
+/// The deepest nesting of arrays in a stored reply. Scripts return up to 100 levels, and a transaction adds
+/// one.
 const DEPTH_MAX: usize = 102;
 
-/// The texts of [`Reply::Status`] and the names in [`Reply::Map`]. Their places are part of the format.
+/// The texts of [`Reply::Status`] and the names in [`Reply::Map`]. Their indexes in this list are part of the
+/// format.
 const WORDS: &[&str] =
     &["string", "none", "QUEUED", "matches", "len", "PONG", "hash", "set", "zset", "list", "stream"];
 
@@ -84,17 +88,17 @@ const KEYED: u8 = 17;
 impl Reply {
     /// A copy of these bytes.
     pub fn bytes(bytes: &[u8]) -> Self {
-        // A command that does too much has another reply.
+        // If the budget is exhausted, an error replaces the reply anyway.
         let has_room = pay_for(ITEM_NS, bytes.len()) && pay_bytes(VALUE_BYTES + bytes.len());
         if has_room { Self::Value(Value::copy_from(bytes)) } else { Self::Nil }
     }
 
-    /// See [`Reply::OtherStatus`].
+    /// A status with this text.
     pub(crate) fn other_status(text: impl Into<Vec<u8>>) -> Self {
         Self::OtherStatus(text.into().into())
     }
 
-    /// See [`Reply::OtherError`].
+    /// An error with this text, which must begin with the class of the error.
     pub fn other_error(text: impl Into<Vec<u8>>) -> Self {
         Self::OtherError(text.into().into())
     }
@@ -109,7 +113,7 @@ impl Reply {
         Self::Double(number.to_bits())
     }
 
-    /// Bytes of all values in it.
+    /// The size of all values in the reply, with a fixed overhead for each item.
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Ok
@@ -131,20 +135,20 @@ impl Reply {
         }
     }
 
-    /// Bytes of the values in it that were not copied from their keys.
+    /// Bytes of the values in the reply that are shared with their keys instead of copied.
     #[inline]
     pub(crate) fn shared_bytes(&self) -> usize {
         if let Self::Value(value) = self {
             return if value.is_of_key { value.len() } else { 0 };
         }
-        // Only these contain values that belong to a key.
+        // Besides a single value, only arrays contain values that belong to a key.
         if let Self::Array(items) = self { items.iter().map(Self::shared_bytes).sum() } else { 0 }
     }
 
-    /// The same reply for storing, as it is after a snapshot: its values belong to no key.
+    /// A copy of the reply for storing. Its values belong to no key, as they would after loading a snapshot.
     #[must_use]
     pub fn stored(&self) -> Self {
-        // Only these contain values that belong to a key.
+        // Only arrays and single values can belong to a key.
         if let Self::Array(items) = self {
             Self::Array(items.iter().map(Self::stored).collect())
         } else if let Self::Value(value) = self {

@@ -1,5 +1,5 @@
-//! Chooses keys that could be removed when memory is full. Only the leader does this, so the choice need not be
-//! the same on all servers.
+//! Chooses candidates for eviction when memory is full. Only the leader does this, so the choice need not be
+//! deterministic.
 
 use crate::KEY_TABLES;
 use crate::database::Database;
@@ -7,7 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::value::mix;
 
-/// Random keys that are examined to find one that expires.
+/// How many random keys are examined to find a key with a TTL.
 const TRIES: u64 = 16;
 
 impl Keyspace {
@@ -17,7 +17,7 @@ impl Keyspace {
         Some((number, random_value(database, random)?))
     }
 
-    /// A random key that expires, with its database.
+    /// A random key with a TTL, and its database.
     pub fn random_expiring_key(&self, random: u64) -> Option<(u8, Record<'_>)> {
         let (number, database) = self.random_database(random, |database| database.deadlines.len() as u64)?;
         let is_frequent = database.deadlines.len() as u64 * TRIES >= database.keys;
@@ -26,7 +26,7 @@ impl Keyspace {
         if let Some(value) = values.find(|value| value.meta().deadline_ms != 0) {
             return Some((number, value));
         }
-        // Few keys expire, so the next one after a random time has to do.
+        // Few keys have a TTL, so take the first key that expires after a random time.
         let (first, last) = (database.deadlines.first()?.0, database.deadlines.last()?.0);
         let time = first + mix(random) % (last - first + 1);
         let deadline = database.deadlines.from((time, mix(!random))).next().or(database.deadlines.last());

@@ -1,5 +1,9 @@
-//! The texts of scripts that the servers know. They are part of the replicated state, so a script that was loaded through one server runs
-//! through all of them.
+//! The scripts and libraries that the servers know. Their texts are part of the replicated state, so a script
+//! that was loaded through one server can run through any server.
+//!
+//! **The limits, sizes and costs in this file and in `scripts/` are part of the log format** (except in
+//! `trace.rs`). They decide which scripts stay known, and whether a script exceeds its budget or the memory
+//! limit. Change them only for a new format level.
 
 pub(crate) mod dump;
 pub(crate) mod inside;
@@ -26,11 +30,11 @@ use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK};
 pub use inside::is_for_server;
 use libraries::Library;
 
-/// Bytes of one script.
+/// The most bytes of one script.
 pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
-/// Bytes of all scripts that were loaded.
+/// The most accounted memory of all scripts and libraries.
 pub const SCRIPTS_BYTES_MAX: u64 = 16 << 20;
-/// Scripts that `EVAL` has run and that are still known. Those that were not used for the longest time are forgotten first.
+/// How many scripts of `EVAL` stay known. The least recently used script is forgotten first.
 pub const REMEMBERED_MAX: usize = 500;
 /// The answer to `SCRIPT DEBUG YES`, from a server or a proxy.
 pub const DEBUGGER_REFUSED: &str =
@@ -40,11 +44,12 @@ pub const SCRIPT_FOR_DEBUGGER: &str = "ERR the script was not executed: this con
                                roll its writes back. To run it for real, send it again without --ldb";
 /// Memory of a script besides its text: its compiled form is about as long as the text.
 const OVERHEAD_BYTES: u64 = 500;
-/// Writes after which another use of a script is noted. Noting each one would cost as much as a short script.
+/// A use of a script is noted at most once in this many writes. Noting each use would cost as much as a short
+/// script.
 const USE_WRITES: u64 = 1_000;
-/// Stands for a library in a snapshot, of which only the text is known.
+/// In a snapshot, marks a library of which only the text is stored.
 const TEXT_MARK: u64 = u64::MAX;
-/// The same for one with its functions, from [`LEVEL_OF_FUSES`] on.
+/// In a snapshot, marks a library that is stored with its functions, from [`LEVEL_OF_FUSES`] on.
 const LIBRARY_MARK: u64 = u64::MAX - 1;
 /// Bytes before a text in a snapshot.
 const HEAD_BYTES: u64 = 12;
@@ -58,15 +63,15 @@ pub(crate) type Name = [u8; 20];
 pub(crate) struct Script {
     pub(crate) name: Name,
     text: Bytes,
-    /// For each edition, compiled when it is first used.
+    /// The program for each edition, compiled on first use.
     compiled: [OnceLock<Result<Compiled, String>>; 3],
 }
 
-/// What the first line of a script says, and the rest as a program.
+/// A compiled script, with the flags from its first line.
 #[derive(Clone)]
 pub(crate) struct Compiled {
     pub(crate) program: Arc<Program>,
-    /// `None` if the first line says nothing.
+    /// `None` if the script does not begin with `#!`.
     pub(crate) flags: Option<Flags>,
 }
 
@@ -75,21 +80,21 @@ pub(crate) struct Compiled {
 pub(crate) struct Flags {
     /// The script changes nothing.
     pub(crate) no_writes: bool,
-    /// It may add data although memory is full.
+    /// The script may add data although memory is full.
     pub(crate) allow_oom: bool,
 }
 
-/// See the module documentation. Clones share the texts.
+/// All scripts and libraries that the servers know. Clones share the texts.
 #[derive(Clone, Default)]
 pub struct Scripts {
     by_name: BTreeMap<Name, Known>,
-    /// In the order of their names.
+    /// The libraries, by name.
     libraries: BTreeMap<Arc<str>, Arc<Library>>,
     /// The library of each function, whose name is in lower case. A copy of the tree costs nothing.
     functions: Tree,
-    /// Names that differ only in upper and lower case count, too.
+    /// The number of functions, including those whose names differ only in case.
     function_count: usize,
-    /// Those with [`Known::used`], and their bytes.
+    /// The scripts that may be forgotten, ordered by [`Known::used`], and their bytes.
     remembered: BTreeSet<(u64, Name)>,
     remembered_bytes: u64,
     bytes: u64,
@@ -99,7 +104,8 @@ pub struct Scripts {
 #[derive(Clone)]
 struct Known {
     script: Arc<Script>,
-    /// The number of the write command that has used it; `None` if it stays until `SCRIPT FLUSH`.
+    /// The number of the write command that last used the script; `None` if the script stays until
+    /// `SCRIPT FLUSH`.
     used: Option<u64>,
 }
 
@@ -124,7 +130,7 @@ pub(crate) fn name_of(text: &[u8]) -> Name {
     Sha1::digest(text).into()
 }
 
-/// The results of scripts in a log of this level.
+/// The edition of Lua for the format level of this command.
 pub(crate) fn edition_of(context: &Context) -> Edition {
     match context.level() {
         LEVEL_OF_REAL_WORK.. => Edition::Exact,
@@ -140,7 +146,7 @@ fn compile(text: &[u8], edition: Edition) -> Result<Compiled, String> {
     Ok(Compiled { program: Arc::new(program), flags })
 }
 
-/// The words of the first line of a script or library. In old logs, quotes belong to them.
+/// The words of the first line of a script or library. In the first edition, quotes are part of the words.
 fn words_of(line: &[u8], edition: Edition) -> Option<Vec<String>> {
     let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
     match edition {
@@ -169,7 +175,7 @@ pub(crate) fn split_head(text: &[u8], edition: Edition) -> Result<(Option<Flags>
             match name {
                 "no-writes" => flags.no_writes = true,
                 "allow-oom" => flags.allow_oom = true,
-                // These are about outdated replicas and hash slots, which do not exist here.
+                // These flags are about stale replicas and hash slots. They are accepted, and have no effect.
                 "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                 _ => return Err(format!("Unexpected flag in script shebang: {name}")),
             }
@@ -207,17 +213,17 @@ impl Scripts {
         compiled.and_then(|compiled| compiled.flags).is_some_and(|flags| flags.no_writes)
     }
 
-    /// The memory that they need, by a formula that is the same on all servers.
+    /// The accounted memory of all scripts and libraries.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Equal on all servers that have applied the same entries; 0 without scripts.
+    /// A digest that is equal on all servers that have applied the same entries; 0 without scripts.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Whether a use of this script would change anything.
+    /// Whether noting a use of this script would change anything.
     pub(crate) fn is_use_new(&self, name: &Name, version: u64) -> bool {
         let used = self.by_name.get(name).and_then(|known| known.used);
         used.is_some_and(|used| used + USE_WRITES <= version)
@@ -275,7 +281,7 @@ impl Scripts {
         if old.is_some() && !replaces {
             return Err(format!("Library '{}' already exists", library.name));
         }
-        // Once, each library was asked for each function.
+        // Lower format levels charge for looking up each function in each library.
         let asked = if context.has_level(LEVEL_OF_REAL_WORK) { 1 } else { self.libraries.len() };
         pay_ns(COPIED_NS * (library.functions.len() * asked) as u64);
         for function in &library.functions {
@@ -378,19 +384,22 @@ impl Scripts {
         Some(known)
     }
 
-    /// Pays for copying all of them.
+    /// Charges for copying all scripts and libraries.
     pub(crate) fn pay_for_copy(&self) -> bool {
         pay_ns(COPIED_NS * (self.by_name.len() + self.libraries.len()) as u64)
     }
 
-    /// Whether there are none.
+    /// Whether there are no scripts and no libraries.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty() && self.libraries.is_empty()
     }
 
-    /// For a snapshot: for each script the number of the write command that has used it plus 1, or 0 (8 bytes, little-endian), the length of
-    /// its text (4) and the text. Libraries have the highest possible numbers. If the log has this level, their functions follow, so that
-    /// loading the snapshot does not run the library.
+    /// Encodes all scripts and libraries for a snapshot.
+    ///
+    /// A script consists of the number of the write command that last used it plus 1, or 0 (8 bytes,
+    /// little-endian), the length of its text (4) and the text. A library has one of the two highest possible
+    /// numbers instead. From format level 10 on, its functions follow the text, so that loading the snapshot
+    /// does not run the library.
     pub fn to_bytes(&self, level: u16) -> Bytes {
         let mut out = BytesMut::new();
         for Known { script, used } in self.by_name.values() {

@@ -1,5 +1,10 @@
-//! The memory of keys, by formulas over the replicated state. A write is refused if they exceed the limit, so a formula must never change for
-//! its levels of the log, however the keys are stored: a replay would refuse writes that were accepted.
+//! The accounted memory of keys: formulas over the replicated state, with equal results on all servers.
+//!
+//! **Every number and formula in this file is part of the log format.** A write is refused if the accounted
+//! memory exceeds the limit. After a change, a server that replays the log could refuse writes that were
+//! accepted. So a formula must never change for an existing format level, even if keys are stored
+//! differently. This is why the file has its own copies of constants such as `INSIDE_BYTES_MAX` and
+//! `CHUNK_BYTES`.
 
 use std::ops::{Add, Sub};
 
@@ -7,10 +12,11 @@ use crate::collection::{Collection, Kind};
 use crate::record::{Content, Record};
 use crate::view::LEVEL_OF_FUSES;
 
-/// From this level on, the count follows the memory that the data really needs. `scripts/memory` compares them.
+/// From this format level on, the accounted memory follows the memory that the data really needs.
+/// `scripts/memory` compares the two.
 pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
 
-/// What a key and a deadline count below that level, besides the bytes of key and value.
+/// The accounted size of a key and of a deadline below that level, besides the bytes of key and value.
 const OLD_KEY_BYTES: u64 = 72;
 const OLD_DEADLINE_BYTES: u64 = 24;
 
@@ -20,13 +26,13 @@ const KEY_BYTES: usize = 14;
 const DEADLINE_BYTES: u64 = 26;
 /// A key or value up to this length counts as part of a page.
 const INSIDE_BYTES_MAX: usize = 200;
-/// What a page needs for one that lies outside, and the counter of that allocation.
+/// The pointer from a page to a key or value outside of it, and the reference count of that allocation.
 const POINTER_BYTES: usize = 18;
 const COUNTER_BYTES: usize = 8;
-/// A string with more bytes counts as chunks of the second length.
+/// A string with more than `SMALL_BYTES_MAX` bytes is accounted as chunks of `CHUNK_BYTES`.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 const CHUNK_BYTES: usize = 32 << 10;
-/// A chunk besides its bytes.
+/// The overhead of a chunk besides its bytes.
 const CHUNK_HEAD_BYTES: usize = 64;
 /// The head of a string in chunks or of a collection that is not packed, and that of each tree.
 const MORE_BYTES: usize = 96;
@@ -37,9 +43,9 @@ const TREE_BYTES: usize = 64;
 pub(crate) struct Sizes {
     /// Bytes of the key, and of the value as a snapshot contains it.
     pub(crate) data: u64,
-    /// What a collection counts besides, below [`LEVEL_OF_FUSES`].
+    /// The overhead of a collection besides `data`, below [`LEVEL_OF_FUSES`].
     overhead: u64,
-    /// The same from that level on, if small collections are packed.
+    /// The data and the overhead from that level on, at which small collections count as packed.
     packed_data: u64,
     packed_overhead: u64,
     /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on.
@@ -52,7 +58,8 @@ pub(crate) fn allocated(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
-/// A key, a short string or a packed collection. Pages are rounded up, and have a head.
+/// The memory of a key, a short string or a packed collection. Includes a share for the rounding and the head
+/// of its page.
 #[inline]
 fn of_block(bytes: usize) -> usize {
     match bytes {
@@ -73,7 +80,8 @@ fn of_string(bytes: usize) -> usize {
         + bytes.div_ceil(CHUNK_BYTES) * CHUNK_HEAD_BYTES
 }
 
-/// Leaves that grow at one end are full. Others are rounded up, and are smaller, so there are more of them.
+/// The memory of a collection that is not packed. Leaves that grow at one end, as in lists and streams, are
+/// full. Other leaves waste more: they are rounded up, and they are smaller, so there are more of them.
 fn of_collection(collection: &Collection, second_tree: usize) -> usize {
     let bytes = collection.bytes() + second_tree;
     let (trees, waste) = match collection.kind() {
@@ -108,7 +116,7 @@ impl Sizes {
         }
     }
 
-    /// The memory of keys and values, and the memory besides, in a log of this level.
+    /// The accounted memory at this format level: that of keys and values, and the overhead.
     #[inline]
     pub(crate) fn used_bytes(self, level: u16, keys: u64, deadlines: u64) -> [u64; 2] {
         let old = keys * OLD_KEY_BYTES + deadlines * OLD_DEADLINE_BYTES;
@@ -125,7 +133,7 @@ impl Sizes {
 }
 
 impl Record<'_> {
-    /// What this key counts for the memory limit in a log of this level.
+    /// The accounted memory of this key at this format level.
     pub fn used_bytes(self, level: u16) -> u64 {
         Sizes::of(self).used_bytes(level, 1, u64::from(self.meta.deadline_ms != 0)).into_iter().sum()
     }

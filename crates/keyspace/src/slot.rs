@@ -1,4 +1,4 @@
-//! One key while it is changed.
+//! One key while it is changed. This kind of slot is unrelated to the hash slots in `slots.rs`.
 
 use crate::collection::{Collection, Kind};
 use crate::costs::pay_for;
@@ -7,7 +7,7 @@ use crate::record::{Held, Record};
 use crate::value::large::Large;
 use crate::value::{Body, Meta, More, SMALL_BYTES_MAX, Value};
 
-/// The place of a key, whether it exists or not.
+/// The location of a key in its page, whether the key exists or not.
 pub(crate) struct Slot<'a> {
     page: &'a mut Page,
     tag: u8,
@@ -17,8 +17,10 @@ pub(crate) struct Slot<'a> {
     is_hidden: bool,
 }
 
-/// Whether a command pays for a copy of a string when it changes a part of it, or gives it another name. Prices are part of the replicated
-/// state, so this must not follow the form in which a value is stored.
+/// Whether a command is charged for a copy of a string when it changes a part of the string, or stores it
+/// under another key.
+///
+/// **Part of the log format:** this threshold must not follow changes in how values are stored.
 pub(crate) fn is_copied(key: &[u8], bytes: usize) -> bool {
     key.len() + bytes <= 4 << 10
 }

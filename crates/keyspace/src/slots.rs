@@ -1,8 +1,9 @@
-//! Which group of servers has a key. Database 0 is spread over all groups by the slots of Redis Cluster, and each other database is whole
-//! in one group.
+//! Sharding: which group of servers has a key. Database 0 is spread over all groups by the slots of Redis
+//! Cluster. Each other database lies entirely in one group.
 //!
-//! With several groups, a command, transaction or script may touch one slot of database 0, or one other database. That holds even if two
-//! slots are in the same group: otherwise a program would work or fail depending on the number of groups.
+//! In a sharded cluster, a command, transaction or script may touch one slot of database 0, or one other
+//! database. That holds even if two slots are in the same group: otherwise an application would work or fail
+//! depending on the number of groups.
 
 use std::cell::Cell;
 use std::fmt;
@@ -15,15 +16,16 @@ use crate::feed::Feed;
 use crate::flags::Flags;
 use crate::spec::{Args, Spec};
 
-/// The slots of Redis Cluster.
+/// The number of slots in Redis Cluster.
 pub const SLOTS: u16 = 16_384;
-/// Groups of one cluster.
+/// The most groups of one cluster.
 pub const GROUPS_MAX: u8 = 16;
 /// The key with the position of an import. Each group has its own.
 pub const IMPORT_RECORD: &str = "quorate:import";
-/// An import builds a large value under this name, or under this followed by its own. In the second case, both names have the same slot.
+/// An import builds a large value under a temporary key: this name, or this name followed by the final key.
+/// In the second case, both keys have the same slot.
 pub const IMPORT_PART: &str = "quorate:import:";
-/// Finding the slot of a key, for each of its bytes.
+/// The cost of finding the slot of a key, for each of its bytes. Part of the log format.
 const SLOT_NS_PER_BYTE: u64 = 3;
 
 /// CRC-16/XMODEM of each byte.
@@ -42,7 +44,7 @@ static CRC: [u16; 256] = {
     table
 };
 
-/// The slot of a key in database 0, or of a channel. If it has a `{tag}`, only that counts.
+/// The slot of a key in database 0, or of a channel. If the key has a `{tag}`, only the tag is hashed.
 pub fn slot_of(key: &[u8]) -> u16 {
     let hashed = tag_of(key).unwrap_or(key);
     hashed.iter().fold(0, |crc, byte| crc << 8 ^ CRC[usize::from((crc >> 8) as u8 ^ byte)]) % SLOTS
@@ -60,7 +62,7 @@ pub fn is_in_each_group(key: &[u8]) -> bool {
     key == IMPORT_RECORD.as_bytes() || key == IMPORT_PART.as_bytes()
 }
 
-/// Keys that are always in the same group.
+/// A set of keys that are always in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Home {
     /// A slot of database 0.
@@ -70,7 +72,7 @@ pub enum Home {
 }
 
 impl Home {
-    /// That of a key.
+    /// The home of a key.
     pub fn of(database: u8, key: &[u8]) -> Self {
         match database {
             0 => Self::Slot(slot_of(key.strip_prefix(IMPORT_PART.as_bytes()).unwrap_or(key))),
@@ -78,7 +80,8 @@ impl Home {
         }
     }
 
-    /// That of a key in the arguments of this command. `None` for the changes of database 0, of which each group has its own.
+    /// The home of a key in the arguments of this command. `None` for a feed of database 0, because each
+    /// group has its own.
     pub fn of_argument(spec: &Spec, database: u8, key: &[u8]) -> Option<Self> {
         match Feed::of(key).filter(|_| spec.has(Flags::READS_FEEDS)).map(Feed::parts) {
             Some((0, ..)) => None,
@@ -87,18 +90,18 @@ impl Home {
         }
     }
 
-    /// The number of its group, from 1 to `groups`. Each group has an equal range of slots.
+    /// The number of the group with these keys, from 1 to `groups`. Each group has an equal range of slots.
     pub fn group(self, groups: u8) -> u8 {
         let slot = match self {
             Self::Slot(slot) => slot,
-            // So the first databases are far apart, for any number of groups.
+            // Reversing the bits puts the first databases far apart, for any number of groups.
             Self::Database(number) => u16::from(number).reverse_bits() >> 2,
         };
         (u32::from(slot) * u32::from(groups) / u32::from(SLOTS)) as u8 + 1
     }
 }
 
-/// Which of how many groups this is. The founding entry of the group decides it.
+/// The number of this group, and how many groups there are. The founding entry of the group decides both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     group: u8,
@@ -124,7 +127,7 @@ impl Placement {
         self.groups
     }
 
-    /// Its slots of database 0.
+    /// The slots of database 0 that this group has.
     pub fn slots(self) -> RangeInclusive<u16> {
         let first = |before: u8| (u32::from(before) * u32::from(SLOTS)).div_ceil(self.groups.into()) as u16;
         first(self.group - 1)..=first(self.group) - 1
@@ -153,14 +156,15 @@ impl fmt::Display for Placement {
     }
 }
 
-/// What one command, transaction or script has touched so far.
+/// The slot or database that one command, transaction or script has touched.
 #[derive(Debug, Default)]
 pub(crate) struct Touched {
     home: Cell<Option<Home>>,
     refusal: Cell<Option<CommandError>>,
     /// An import may use all keys of this group together, and empty every database.
     pub(crate) is_import: bool,
-    /// A script runs that may use all keys of this group together, see [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP).
+    /// Set while a script runs that may use all keys of this group together, see
+    /// [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP).
     pub(crate) spans_group: Cell<bool>,
 }
 
@@ -177,7 +181,8 @@ impl Touched {
         if is_in_each_group(key) { Ok(()) } else { self.add(placement, Home::of(database, key)) }
     }
 
-    /// The same for all keys of a database. Of database 0, a command sees the part of this group.
+    /// Fails if the keys of this database must not be read or changed. In database 0, a command sees the part
+    /// of this group.
     pub(crate) fn database(&self, placement: Placement, database: u8) -> Result<(), CommandError> {
         if placement.is_alone() || database == 0 || self.is_import {
             Ok(())
@@ -186,7 +191,7 @@ impl Touched {
         }
     }
 
-    /// The same for the keys that a command names, before it runs: most commands cannot be undone.
+    /// Checks the keys that a command names before it runs, because most commands cannot be undone.
     pub(crate) fn arguments(
         &self,
         placement: Placement,
@@ -220,7 +225,7 @@ impl Touched {
         self.refuse(refusal)
     }
 
-    /// Fails, and so does the whole script or transaction.
+    /// Fails with this error, and makes the whole script or transaction fail.
     pub(crate) fn refuse(&self, refusal: CommandError) -> Result<(), CommandError> {
         self.refusal.set(self.refusal.get().or(Some(refusal)));
         Err(refusal)
@@ -231,7 +236,7 @@ impl Touched {
 mod tests {
     use super::*;
 
-    /// The first is the example of the specification of Redis Cluster.
+    /// The first key is the example in the specification of Redis Cluster.
     #[test]
     fn slots_are_those_of_redis() {
         assert_eq!([&b"123456789"[..], b"foo", b"{foo}.bar", b""].map(slot_of), [0x31c3, 12_182, 12_182, 0]);
@@ -247,7 +252,7 @@ mod tests {
         }
     }
 
-    /// Data folders depend on these numbers.
+    /// Existing data directories depend on these numbers.
     #[test]
     fn databases_are_spread_over_the_groups() {
         let groups_of = |groups| [1, 2, 3, 4, 15].map(|number| Home::Database(number).group(groups));

@@ -18,7 +18,7 @@ use crate::view::{LEVEL_OF_RELEASE, View};
 /// The arguments of a command without its name (and without the name of its subcommand).
 pub type Args<'a> = [&'a [u8]];
 
-/// What the function of a command returns.
+/// The result of the function of a command.
 pub type CommandResult = Result<Reply, CommandError>;
 
 /// The function of a command.
@@ -28,7 +28,7 @@ pub enum Function {
     Read(fn(&View<'_>, &Args<'_>) -> CommandResult),
     /// Goes through the log. Every server runs it.
     Write(fn(&mut Edit<'_>, &Args<'_>) -> CommandResult),
-    /// The server answers it without this crate. It is never in the log or in a script.
+    /// The server answers the command without this crate. Such a command is never in the log or in a script.
     Server,
 }
 
@@ -42,10 +42,11 @@ pub struct Keys {
     pub last: isize,
     /// The distance between keys.
     pub step: usize,
-    /// This argument is the number of further keys, which follow it in the same distance; 0 = there is no such argument.
+    /// The argument that gives the number of further keys, which follow it at the distance `step`; 0 = there
+    /// is no such argument.
     pub counted_by: usize,
-    /// Further keys follow the word `STREAMS`, which is this argument or a later one; 0 = there is no such word. As many other arguments
-    /// follow the keys.
+    /// Further keys follow the word `STREAMS`, which is this argument or a later one; 0 = there is no such
+    /// word. The keys are followed by one id each.
     pub after_streams: usize,
 }
 
@@ -80,28 +81,28 @@ pub struct Access {
     pub reads: bool,
     /// The value can change.
     pub writes: bool,
-    /// This is not about one key, but about all that begin like this.
+    /// The key is a prefix, and stands for all keys that begin with it.
     pub begins: bool,
 }
 
 impl Access {
-    /// See the fields.
+    /// The command neither reads nor changes the value.
     pub const NONE: Self = Self { reads: false, writes: false, begins: false };
-    /// See the fields.
+    /// The command reads the value.
     pub const READ: Self = Self { reads: true, ..Self::NONE };
-    /// See the fields.
+    /// The command changes the value.
     pub const WRITE: Self = Self { writes: true, ..Self::NONE };
-    /// See the fields.
+    /// The command reads and changes the value.
     pub const BOTH: Self = Self { reads: true, ..Self::WRITE };
 }
 
-/// What a command with these arguments does with its first key, and with all others.
+/// The access that a command with these arguments needs to its first key, and to all other keys.
 type AccessOf = fn(&Args<'_>) -> [Access; 2];
 
-/// Keys that stand behind options, and what a command with these arguments does with them.
+/// The keys that follow options, such as `STORE`, and the access that the command needs to them.
 type OtherKeys = for<'a> fn(&'a Args<'a>) -> Vec<(&'a [u8], Access)>;
 
-/// The number of a command that does the same without the log, and whether these arguments change nothing.
+/// The number of the read-only form of a command, and a test whether these arguments change nothing.
 type ReadForm = (u16, fn(&Keyspace, &Args<'_>) -> bool);
 
 /// The command changes its keys, and its reply does not depend on their values.
@@ -112,9 +113,10 @@ pub(crate) const TOUCHES: AccessOf = |_| [Access::NONE; 2];
 /// A row of the command table.
 #[derive(Clone, Copy)]
 pub struct Spec {
-    /// Identifies the command in the log. Never changes, and is never used again. 0 = it is never in the log.
+    /// Identifies the command in the log. The number never changes, and is never reused. 0 = the command is
+    /// never in the log.
     pub number: u16,
-    /// In lower case; for a subcommand `container|name`.
+    /// The name in lower case; for a subcommand `container|name`.
     pub name: &'static str,
     /// The number of arguments including all names. A negative number is a minimum.
     pub arity: i32,
@@ -124,31 +126,32 @@ pub struct Spec {
     pub group: &'static str,
     /// The first version of Redis, or of Quorate, with this command.
     pub since: &'static str,
-    /// One sentence.
+    /// One sentence that says what the command does.
     pub summary: &'static str,
     /// The arguments in the notation of the Redis documentation.
     pub syntax: &'static str,
-    /// How it behaves, whatever its function does.
+    /// How the servers treat the command.
     flags: Flags,
-    /// The first level of the log that can contain it.
+    /// The lowest format level whose log can contain the command.
     pub level: u16,
-    /// Its first argument is a channel, to which it sends a message on this way.
+    /// If the command publishes a message: which subscribers get it. The first argument is then the channel.
     pub sends: Option<Route>,
-    /// What subscribers are told about the keys that it changes.
+    /// The name of the key event for the keys that the command changes.
     pub(crate) event: &'static str,
-    /// Its client can wait for an element of such a collection. The last argument says how long, or the option `BLOCK` for streams.
+    /// For a blocking command: the type of collection for whose elements the client waits. The timeout is the
+    /// last argument, or for streams the option `BLOCK`.
     pub waits_for: Option<Kind>,
-    /// What it does with its keys.
+    /// The access that the command needs to its keys.
     access: AccessOf,
-    /// Further keys that it accesses.
+    /// Further keys that the command accesses.
     pub other_keys: OtherKeys,
-    /// See [`Keyspace::as_read`].
+    /// The read-only form of the command, see [`Keyspace::as_read`].
     pub(crate) read_form: Option<ReadForm>,
-    /// More arguments need [`LEVEL_OF_RELEASE`].
+    /// With more arguments than this, the command needs [`LEVEL_OF_RELEASE`].
     first_arguments_max: usize,
-    /// Its categories besides those that follow from the other fields.
+    /// The categories besides those that follow from the other fields.
     also: Categories,
-    /// Its function.
+    /// The function that runs the command.
     pub run: Function,
 }
 
@@ -202,7 +205,7 @@ impl Spec {
         }
     }
 
-    /// See [`Spec::group`].
+    /// Sets the group in the documentation.
     pub const fn group(self, group: &'static str) -> Self {
         Self { group, ..self }
     }
@@ -211,62 +214,58 @@ impl Spec {
         Self { keys, ..self }
     }
 
-    /// See [`Spec::since`].
+    /// Sets the first version with this command.
     pub const fn since(self, since: &'static str) -> Self {
         Self { since, ..self }
     }
 
-    /// The arguments and one sentence for the documentation.
+    /// Sets the syntax of the arguments, and one sentence for the documentation.
     pub const fn about(self, syntax: &'static str, summary: &'static str) -> Self {
         Self { syntax, summary, ..self }
     }
 
-    /// More flags.
+    /// Adds flags.
     pub const fn with(self, flags: Flags) -> Self {
         Self { flags: self.flags.and(flags), ..self }
     }
 
-    /// See [`Flags::GROWS`].
+    /// Adds [`Flags::GROWS`].
     pub(crate) const fn grows(self) -> Self {
         self.with(Flags::GROWS)
     }
 
-    /// See [`Spec::level`].
     pub(crate) const fn level(self, level: u16) -> Self {
         Self { level, ..self }
     }
 
-    /// See [`Flags::FAST`].
+    /// Adds [`Flags::FAST`].
     pub(crate) const fn fast(self) -> Self {
         self.with(Flags::FAST)
     }
 
-    /// See [`Spec::sends`].
     pub(crate) const fn sends(self, route: Route) -> Self {
         Self { sends: Some(route), ..self }
     }
 
-    /// See [`Spec::event`].
     pub(crate) const fn event(self, event: &'static str) -> Self {
         Self { event, ..self }
     }
 
-    /// See [`Spec::waits_for`].
+    /// Makes this a blocking command that waits for an element of this type of collection.
     pub(crate) const fn waits(self, kind: Kind) -> Self {
         Self { waits_for: Some(kind), ..self }
     }
 
-    /// What it does with its keys, if a read does not just read, or a write does not both read and write.
+    /// Sets the access to the keys. By default, a read only reads, and a write both reads and writes.
     pub(crate) const fn access(self, access: AccessOf) -> Self {
         Self { access, ..self }
     }
 
-    /// See [`Spec::other_keys`].
     pub(crate) const fn other_keys(self, other_keys: OtherKeys) -> Self {
         Self { other_keys, ..self }
     }
 
-    /// With some arguments, this command does the same without the log.
+    /// Names the read-only form of the command, which runs without the log if `changes_nothing` holds.
     pub(crate) const fn reads_as(
         self,
         number: u16,
@@ -275,22 +274,22 @@ impl Spec {
         Self { read_form: Some((number, changes_nothing)), ..self }
     }
 
-    /// See [`Spec::level_of`].
+    /// Sets how many arguments the command can have below [`LEVEL_OF_RELEASE`].
     pub(crate) const fn first_arguments(self, first_arguments_max: usize) -> Self {
         Self { first_arguments_max, ..self }
     }
 
-    /// More categories.
+    /// Adds categories.
     pub const fn also(self, also: Categories) -> Self {
         Self { also, ..self }
     }
 
-    /// Whether it has one of these flags.
+    /// Whether the command has one of these flags.
     pub fn has(&self, flags: Flags) -> bool {
         self.flags.overlaps(flags)
     }
 
-    /// The categories by which users get the permission to run it.
+    /// The categories by which users get the permission to run the command.
     pub fn categories(&self) -> Categories {
         if self.has(Flags::CONTAINER) {
             return Categories::SLOW;
@@ -322,7 +321,7 @@ impl Spec {
         group.and(speed).and(admins).and(waits).and(self.also)
     }
 
-    /// Its flags in the answer to `COMMAND`.
+    /// The flags in the reply to `COMMAND`.
     pub fn flag_names(&self) -> Vec<&'static str> {
         let writes = self.categories().overlaps(Categories::WRITE);
         let reads = matches!(self.run, Function::Read(_));
@@ -353,7 +352,8 @@ impl Spec {
         self.keys_in(arguments).copied().zip(accesses)
     }
 
-    /// The same with what it reads besides these keys. This decides which permissions it needs.
+    /// All keys that the command accesses, including those of feeds and options. This decides which
+    /// permissions it needs.
     pub fn needs<'a>(&self, arguments: &'a Args<'a>) -> Vec<(&'a [u8], Access)> {
         let mut needs: Vec<(&[u8], Access)> = self.accesses(arguments).collect();
         if self.has(Flags::READS_FEEDS) {
@@ -363,17 +363,18 @@ impl Spec {
         needs
     }
 
-    /// The most that it does with its first key, and with all others, whatever its options are.
+    /// The most access that the command needs to its first key and to all other keys, with any options.
     pub fn access_max(&self) -> [Access; 2] {
         // With these arguments, `SET` reads and `BITFIELD` writes.
         (self.access)(&[b"", b"", b"get"])
     }
 
-    /// How long a client waits with these arguments if there is no element; 0 = forever. `None` if it does not wait.
+    /// How long a client waits with these arguments if there is no element; 0 = forever. `None` if the client
+    /// does not wait.
     pub fn wait_ms(&self, arguments: &Args<'_>) -> Option<u64> {
         if self.waits_for? == Kind::Stream {
             let (options, wait_ms) = read_options(arguments, self.is_write()).ok()?;
-            // What a consumer has got before is there.
+            // A consumer that asks for its pending entries never waits.
             let is_new = |id: &&[u8]| **id == *b">";
             return wait_ms.filter(|_| options.group.is_none() || options.ids.iter().all(is_new));
         }
@@ -382,38 +383,39 @@ impl Spec {
         timeout_ms(timeout?).ok()
     }
 
-    /// Whether it can make its client wait.
+    /// Whether the command can make its client wait.
     pub fn is_blocking(&self) -> bool {
         self.waits_for.is_some()
     }
 
-    /// Whether it goes through the log.
+    /// Whether the command goes through the log.
     pub fn is_write(&self) -> bool {
         matches!(self.run, Function::Write(_))
     }
 
-    /// Whether it runs other commands.
+    /// Whether the command runs a script, and so other commands.
     pub fn runs_script(&self) -> bool {
         self.has(Flags::RUNS_SCRIPT)
     }
 
-    /// Whether it can take much longer than others with arguments of the same size.
+    /// Whether the command can take much longer than other commands with arguments of the same size.
     pub fn can_be_long(&self) -> bool {
         !self.has(Flags::FAST.and(Flags::SHORT))
     }
 
-    /// Whether it can fail after it has changed something, which is undone then.
+    /// Whether the command can fail after it has changed something, and so always needs undo records.
     pub(crate) fn is_undone(&self) -> bool {
         // `XREADGROUP` reads one stream after the other.
         self.runs_script() || self.keys.after_streams > 0
     }
 
-    /// Whether it goes through the log only with some arguments, see [`Keyspace::as_read`](crate::Keyspace::as_read).
+    /// Whether the command goes through the log only with some arguments, see
+    /// [`Keyspace::as_read`](crate::Keyspace::as_read).
     pub fn may_read(&self) -> bool {
         self.read_form.is_some()
     }
 
-    /// The first level of the log that can contain it with this number of arguments.
+    /// The lowest format level whose log can contain the command with this number of arguments.
     pub(crate) fn level_of(&self, arguments: usize) -> u16 {
         if arguments > self.first_arguments_max { LEVEL_OF_RELEASE } else { self.level }
     }

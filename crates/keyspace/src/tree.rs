@@ -1,19 +1,19 @@
-//! A sequence of pairs of byte strings, for all types but strings. Clones share their memory: a snapshot copies
-//! nothing, and the next change copies only the way from the root to one leaf.
+//! A sequence of pairs of byte strings, for all types but strings. Clones share their memory: a snapshot
+//! copies nothing, and the next change copies only the path from the root to one leaf.
 //!
-//! This is a B+ tree in which each node knows how many pairs are below it, so pairs can also be found by their place. The caller
-//! decides whether the keys are sorted.
+//! This is a B+ tree in which each node knows how many pairs are below it, so a pair can also be found by its
+//! *place* (its index). The caller decides whether the keys are sorted.
 
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The counters of an [`Arc`].
+/// The reference counts of an [`Arc`].
 const ARC_BYTES: usize = 2 * size_of::<usize>();
-/// A larger leaf is split, unless it has only one pair. With the counters of the [`Arc`], this and the next number are sizes of
-/// allocations that jemalloc packs well.
+/// A larger leaf is split, unless it has only one pair. With the reference counts added, this size and the
+/// next are sizes that jemalloc packs well.
 const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
-/// The last leaf can become so large if pairs are appended. This needs less memory.
+/// The last leaf can grow to this size if pairs are appended, which saves memory.
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
 static UNUSED: [u8; APPENDED_BYTES_MAX] = [0; APPENDED_BYTES_MAX];
 /// Two leaves next to each other are joined if the result is not larger than this.
@@ -25,7 +25,7 @@ const JOINED_CHILDREN_MAX: usize = CHILDREN_MAX * 3 / 4;
 /// A key and a value.
 pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
 
-/// See the module documentation.
+/// A B+ tree of pairs of byte strings.
 #[derive(Clone, Default)]
 pub(crate) struct Tree(Node);
 
@@ -42,12 +42,12 @@ struct Node {
 
 #[derive(Clone)]
 enum Content {
-    /// Pairs, one after the other ([`put`]). Unused bytes of the allocation follow, so that most changes need no new one.
+    /// Pairs as [`put`] encodes them, followed by spare bytes so that most changes need no allocation.
     Leaf(Arc<[u8]>),
     Branch(Arc<Vec<Node>>),
 }
 
-/// The same to read it.
+/// A borrowed view of [`Content`].
 enum Below<'a> {
     Leaf(&'a [u8]),
     Branch(&'a [Node]),
@@ -72,7 +72,7 @@ struct Change<'a> {
     put: Option<Pair<'a>>,
 }
 
-/// Whether a node is the first or the last one of its level. There, sorted input fills the nodes completely.
+/// Whether a node is the first or last of its level. Sorted input fills such nodes completely.
 #[derive(Clone, Copy)]
 struct Edges {
     is_first: bool,
@@ -151,7 +151,7 @@ impl<'a> Iterator for Pairs<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    /// The bytes of the pair at this place.
+    /// The range of bytes of the pair at this place.
     fn bytes_of(mut self, place: usize) -> Range<usize> {
         let all = self.0.len();
         self.by_ref().take(place).for_each(drop);
@@ -227,7 +227,8 @@ impl Node {
         }
     }
 
-    /// Changes a leaf without a new allocation, if the old one has the right size and no clone needs it. Returns whether it has.
+    /// Changes a leaf in place, if its allocation has the right size and is not shared. Returns whether it
+    /// did.
     fn change_in_place(&mut self, change: &Change<'_>, old: Range<usize>) -> bool {
         let Content::Leaf(leaf) = &mut self.content else { return false };
         let new = change.put.map_or(0, |(key, value)| pair_bytes(key.len(), value.len()));
@@ -335,7 +336,7 @@ impl Node {
 }
 
 impl Change<'_> {
-    /// The bytes that it removes from a leaf. Without them, the new pair begins there.
+    /// The bytes that the change removes from a leaf. For an insertion, the empty range at the new pair.
     fn old_bytes(&self, leaf: &[u8], pairs: usize) -> Range<usize> {
         if self.at == pairs {
             return leaf.len()..leaf.len();
@@ -365,7 +366,7 @@ fn cut(bytes: &[u8], pairs: usize, leaves: &mut Vec<Node>) {
     cut(&bytes[end..], pairs - count, leaves);
 }
 
-/// After the child at this place has become smaller: removes it if it is empty, or joins it with the one before or after it.
+/// Removes the child at this place if it has become empty, or joins it with a neighbour if both fit.
 fn join(children: &mut Vec<Node>, place: usize) {
     if children[place].pairs == 0 {
         children.remove(place);
@@ -394,7 +395,7 @@ impl Tree {
         Self::of_written(pairs, put)
     }
 
-    /// The same if a key is not in one piece. `put` appends one item as [`put`] does.
+    /// Builds a tree from items whose keys are not in one piece. `put` appends one item as [`put`] does.
     pub(crate) fn of_written<T>(pairs: impl Iterator<Item = T>, put: impl Fn(&mut Vec<u8>, T)) -> Self {
         let (mut nodes, mut bytes, mut count) = (Vec::new(), Vec::new(), 0);
         for pair in pairs {
@@ -467,7 +468,7 @@ impl Tree {
         self.search(key).map(|(place, _)| place)
     }
 
-    /// The same, with the value.
+    /// Like `find`, but also returns the value.
     pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         let (mut node, mut before, head) = (&self.0, 0, head_of(key));
         loop {

@@ -1,16 +1,17 @@
-//! Sine, cosine and arcsine with the last digit of the C library, which Redis uses. All servers must compute the same, whatever system they
-//! run on, so these use only additions and multiplications, which every processor rounds in the same way.
+//! Sine, cosine and arcsine that agree in the last digit with the C library, which Redis uses. All servers
+//! must compute equal results on any system, so these functions use only additions and multiplications, which
+//! every processor rounds alike.
 //!
-//! The C library returns the number that is closest to the true value, with few exceptions. For that, a `Pair` of numbers carries about
-//! 100 bits.
+//! With few exceptions, the C library returns the number that is closest to the true value. To match that, a
+//! `Pair` of numbers carries about 100 bits.
 
 use std::f64::consts::FRAC_PI_2;
 
-/// The sum of two numbers, of which the second one is much smaller.
+/// A number as the sum of two floats, of which the second is much smaller.
 #[derive(Clone, Copy, Debug)]
 struct Pair(f64, f64);
 
-/// What [`FRAC_PI_2`] lacks.
+/// The difference between π/2 and [`FRAC_PI_2`].
 const FRAC_PI_2_REST: f64 = 6.123_233_995_736_766e-17;
 /// The coefficients of the series: the first ones as pairs, because their last digits matter.
 const SINE: [Pair; 3] = [
@@ -63,7 +64,7 @@ impl Pair {
         sum(high, low + (self.0 * other.1 + self.1 * other.0))
     }
 
-    /// The other one must not be larger.
+    /// The sum. `other` must not be larger than `self`.
     fn plus(self, other: Self) -> Self {
         let Self(high, low) = sum(self.0, other.0);
         sum(high, low + (self.1 + other.1))
@@ -76,7 +77,7 @@ fn series(square: Pair, first: &[Pair; 3], rest: &[f64; 7]) -> Pair {
     first.iter().rev().fold(Pair(rest, 0.0), |sum, coefficient| coefficient.plus(square.times(sum)))
 }
 
-/// The sine of an angle between -π and π, `quarters` of a turn later.
+/// The sine of `angle + quarters * π/2`, for an angle between -π and π.
 fn turned(angle: f64, quarters: i32) -> Pair {
     // Multiplied by at most 2, these numbers stay exact.
     let nearest = (angle / FRAC_PI_2).round();
@@ -90,17 +91,17 @@ fn turned(angle: f64, quarters: i32) -> Pair {
     if quarters < 2 { sine } else { Pair(-sine.0, -sine.1) }
 }
 
-/// Of an angle between -π and π.
+/// The sine of an angle between -π and π.
 pub(crate) fn sine(angle: f64) -> f64 {
     turned(angle, 0).0
 }
 
-/// Of an angle between -π and π.
+/// The cosine of an angle between -π and π.
 pub(crate) fn cosine(angle: f64) -> f64 {
     turned(angle, 1).0
 }
 
-/// Of a number between 0 and 1.
+/// The arcsine of a number between 0 and 1.
 pub(crate) fn arcsine(sine: f64) -> f64 {
     let angle = libm::asin(sine);
     let slope = ((1.0 - sine) * (1.0 + sine)).sqrt();

@@ -15,13 +15,13 @@ use large::Large;
 /// A string that has no more bytes than this is one allocation.
 pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;
 
-/// See the module documentation.
+/// A string or a collection, without its key. Cloning shares the bytes.
 #[derive(Clone)]
 pub struct Value {
     pub(crate) body: Body,
     /// `None` for a string.
     pub(crate) kind: Option<Kind>,
-    /// A command has taken it from a key, and has not paid for a copy.
+    /// A command has taken the value from a key, and was not charged for a copy.
     pub(crate) is_of_key: bool,
 }
 
@@ -41,7 +41,7 @@ pub(crate) enum More {
     Collection(Collection),
 }
 
-/// What a key has besides its value.
+/// The version and the deadline of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
     /// The number of the write command that changed the key last.
@@ -75,7 +75,7 @@ impl Value {
         Self { body, kind: None, is_of_key: false }
     }
 
-    /// A value that is no string.
+    /// A value that holds this collection.
     pub(crate) fn of_collection(collection: Collection) -> Self {
         let kind = Some(collection.kind());
         let body = match collection.pack() {
@@ -92,7 +92,7 @@ impl Value {
         (!collection.is_empty()).then(|| Self::of_collection(collection))
     }
 
-    /// The same as a record without a key, which has all methods that read it.
+    /// The value as a record without a key. [`Record`] has all methods for reading.
     #[inline]
     pub fn record(&self) -> Record<'_> {
         Record { key: &[], meta: Meta::default(), kind: self.kind, held: Held::Shared(&self.body) }
@@ -106,7 +106,7 @@ impl Value {
         }
     }
 
-    /// See [`Record::len`].
+    /// The bytes of the value. For a collection, these are its bytes in a snapshot.
     #[inline]
     pub fn len(&self) -> usize {
         self.record().len()
@@ -122,18 +122,18 @@ impl Value {
         size_of::<Self>() + self.len()
     }
 
-    /// See [`Record::to_bytes`].
+    /// All bytes of a string in one piece. Copies them if they are in several chunks.
     pub fn to_bytes(&self) -> Cow<'_, [u8]> {
         self.record().to_bytes()
     }
 
-    /// See [`Record::piece_at`].
+    /// The bytes of a string from `offset` on that are in one piece; empty at the end.
     #[inline]
     pub fn piece_at(&self, offset: usize) -> &[u8] {
         self.record().piece_at(offset)
     }
 
-    /// See [`Record::pieces`].
+    /// The bytes of a range, piece by piece. Ends early at the end of the value.
     pub fn pieces(&self, start: usize, end: usize) -> impl Iterator<Item = &[u8]> {
         self.record().pieces(start, end)
     }

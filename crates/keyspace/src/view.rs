@@ -1,4 +1,18 @@
-//! What a command can read.
+//! [`View`], the interface through which a command reads the keyspace, and its [`Context`]: the limits, the
+//! time, the budget and the format level.
+//!
+//! Work is measured in two ways. A command *estimates* its own work (`Context::charge`), and the data
+//! structures *charge* the data budget for what the command really does (`data_budget.rs`). The format level
+//! decides which of the two can end a write:
+//!
+//! | format level | a write fails when |
+//! |---|---|
+//! | below 10 | its estimate exceeds [`WORK_MAX`] |
+//! | 10 | its estimate exceeds [`WORK_MAX`], or its data budget is exhausted |
+//! | 11 and above | its data budget is exhausted, or it estimates too many bytes |
+//!
+//! **The limits and units in this file are part of the log format**, because they decide whether a log entry
+//! takes effect. Change them only for a new format level.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -20,28 +34,28 @@ use crate::value::mix;
 /// so they are the same on all servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a key.
+    /// The most bytes of a key.
     pub key_bytes_max: u64,
-    /// Bytes of a value.
+    /// The most bytes of a value.
     pub value_bytes_max: u64,
-    /// Memory of the whole state in bytes; 0 = no limit, [`FULL_DISK`] = a disk is full.
+    /// The most memory of the whole state in bytes; 0 = no limit, [`FULL_DISK`] = a disk is full.
     pub memory_bytes_max: u64,
-    /// The part of that memory that is used for other things than keys.
+    /// The part of that memory that is used for things other than keys.
     pub other_bytes: u64,
 }
 
-/// A string that commands change in place, such as `SETBIT` and `APPEND`, can have this many times [`Limits::value_bytes_max`]. One command
-/// could not bring so much.
+/// A string that commands such as `SETBIT` and `APPEND` change in place can grow to this many times
+/// [`Limits::value_bytes_max`]. A single command could not carry so large a value.
 pub const STRING_VALUES: u64 = 2;
 
-/// As a limit for the memory: a disk that is needed is full, so nothing may add data, not even inside scripts. Only for logs that can contain
-/// scripts.
+/// A special value of the memory limit: a disk that is needed is full, so nothing may add data, not even
+/// inside scripts. Only for format levels whose log can contain scripts.
 pub const FULL_DISK: u64 = u64::MAX;
 
-/// The estimated work of one command or transaction in logs below [`LEVEL_OF_REAL_WORK`]. One unit takes about 0.1 microseconds: a key that is
-/// examined, or 100 bytes that are copied or compared.
+/// The most work that one command or transaction may estimate at format levels below [`LEVEL_OF_REAL_WORK`].
+/// One unit takes about 0.1 microseconds: a key that is examined, or 100 bytes that are copied or compared.
 pub const WORK_MAX: u64 = 2_000_000;
-/// Nanoseconds of one unit.
+/// Nanoseconds of one unit of work.
 pub const WORK_NS: u64 = 100;
 /// More than any command can estimate.
 const ANY_WORK: u64 = u64::MAX / 2;
@@ -57,24 +71,26 @@ pub trait Permissions: std::fmt::Debug + Send + Sync {
     /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the command is allowed.
     fn missing(&self, spec: &Spec, arguments: &Args<'_>) -> Option<&'static str>;
 
-    /// The price of asking for it, in nanoseconds: a formula over the replicated state and these arguments.
+    /// The cost of calling [`Permissions::missing`], in nanoseconds. It must be a formula over the replicated
+    /// state and these arguments.
     fn cost_ns(&self, spec: &Spec, arguments: &Args<'_>) -> u64;
 }
 
 /// Everything besides the data that the replies of a command may depend on.
 #[derive(Debug)]
 pub struct Context {
-    /// The limits.
+    /// The limits for keys, values and memory.
     pub limits: Limits,
     /// For a write, the time of its log entry, from which new deadlines are computed. For a read, the current
     /// time, used only in replies such as that of `TTL`. Whether a key has expired depends on the log alone.
     pub clock_ms: u64,
-    /// The level of the log. Until all servers know a correction, the commands in the log keep their old results.
+    /// The format level of the log; `u16::MAX` outside of the log. Commands in the log keep their old results
+    /// until all servers know a correction.
     level: u16,
     random: Cell<u64>,
     work: Cell<u64>,
     work_max: u64,
-    /// Compared with [`ESTIMATED_BYTES_MAX`].
+    /// The sum of the estimated bytes, which [`ESTIMATED_BYTES_MAX`] limits.
     estimated_bytes: Cell<usize>,
     data_budget: DataBudget,
     pub(crate) touched: Touched,
@@ -82,19 +98,25 @@ pub struct Context {
     permissions: Option<Arc<dyn Permissions>>,
 }
 
-/// From this level on, which is that of version 0.1.0, the log can contain scripts, streams, places, `HyperLogLog`s, `SORT` and `RESTORE`,
-/// snapshots contain the last changes, and sorted sets have the results of Redis. Before, only level 1 was in use.
+/// The format level of version 0.1.0. Before it, only level 1 was in use.
+///
+/// From this level on, the log can contain scripts, streams, geospatial commands, `HyperLogLog`s, `SORT` and
+/// `RESTORE`. Snapshots contain the history of changes, and sorted sets have the results of Redis.
 pub const LEVEL_OF_RELEASE: u16 = 9;
 
-/// From this level on, a second count of work and memory (`data_budget.rs`) ends commands, scripts have the results of Redis in more cases, and a key
-/// exists until the end of its last millisecond. Other commands have the results of Redis 7.4.2 in more cases, too.
+/// From this format level on, the data budget (`data_budget.rs`) ends commands that use too much work or
+/// memory.
+///
+/// This level also corrects results: a key exists until the end of its last millisecond, scripts have the
+/// results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
 pub const LEVEL_OF_FUSES: u16 = 10;
 
-/// From this level on, what a command really does decides whether it is too much, and no longer an estimate.
+/// From this format level on, the work that a command really does decides whether it exceeds its budget. Its
+/// estimate of work no longer does.
 pub const LEVEL_OF_REAL_WORK: u16 = 11;
 
 impl Context {
-    /// `seed` determines all random choices of the command.
+    /// A context for a command outside of the log. `seed` determines all random choices of the command.
     pub fn new(limits: Limits, clock_ms: u64, seed: u64) -> Self {
         Self {
             limits,
@@ -110,7 +132,7 @@ impl Context {
         }
     }
 
-    /// For a command in a log of this level.
+    /// This context for a command in a log of this format level.
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
         let (work_max, data_budget) = match level {
@@ -121,7 +143,7 @@ impl Context {
         Self { level, work_max, data_budget, ..self }
     }
 
-    /// Whether an import sends the command, see [`Imported`](crate::keyspace::Imported).
+    /// Sets whether an import sends the command, see [`Imported`](crate::keyspace::Imported).
     #[must_use]
     pub fn importing(mut self, is_import: bool) -> Self {
         self.touched.is_import = is_import;
@@ -132,33 +154,33 @@ impl Context {
         self.touched.is_import
     }
 
-    /// What the command costs below its own count.
+    /// The budget that the data structures charge.
     pub(crate) fn data_budget(&self) -> &DataBudget {
         &self.data_budget
     }
 
-    /// Whether a log of this level can contain a command. If not, scripts do not know it either: an older program would run them
-    /// differently.
+    /// Whether a log of this format level can contain a command. If not, scripts must not know the command
+    /// either, because a server of an older version would run such a script differently.
     pub(crate) fn knows(&self, spec: &Spec) -> bool {
         spec.level <= self.level
     }
 
-    /// Whether this is part of a log, so that all servers must have the same answer.
+    /// Whether the command comes from the log, so that all servers must have the same reply.
     pub(crate) fn is_logged(&self) -> bool {
         self.level != u16::MAX
     }
 
-    /// Whether this is not part of a log of a lower level.
+    /// Whether the rules of this format level apply. Outside of the log, those of every level apply.
     pub(crate) fn has_level(&self, level: u16) -> bool {
         self.level >= level
     }
 
-    /// Whether a command in a log of this level can have this number of arguments.
+    /// Whether a command in a log of this format level can have this number of arguments.
     pub(crate) fn takes(&self, spec: &Spec, arguments: usize) -> bool {
         spec.takes(arguments) && self.has_level(spec.level_of(arguments))
     }
 
-    /// The level of the log.
+    /// The format level of the log.
     pub(crate) fn level(&self) -> u16 {
         self.level
     }
@@ -168,24 +190,24 @@ impl Context {
         self.has_level(LEVEL_OF_FUSES)
     }
 
-    /// See [`LEVEL_OF_RELEASE`].
+    /// Whether the rules of [`LEVEL_OF_RELEASE`] apply.
     pub(crate) fn is_released(&self) -> bool {
         self.has_level(LEVEL_OF_RELEASE)
     }
 
-    /// The same with a lower limit for the work.
+    /// This context with a lower limit for the work, in the units of [`WORK_MAX`].
     #[must_use]
     pub fn within(self, work_max: u64) -> Self {
         Self { work_max, data_budget: self.data_budget.within(work_max), ..self }
     }
 
-    /// For a command that runs a script of a user without all permissions.
+    /// This context with the permissions of the user who runs a script; `None` if the user may do everything.
     #[must_use]
     pub fn permitted(self, permissions: Option<Arc<dyn Permissions>>) -> Self {
         Self { permissions, ..self }
     }
 
-    /// Whether the user of a script may not do everything.
+    /// Whether the user of a script lacks some permissions.
     pub(crate) fn is_restricted(&self) -> bool {
         self.permissions.is_some()
     }
@@ -202,31 +224,32 @@ impl Context {
         Ok(permissions.missing(spec, arguments))
     }
 
-    /// The work that is still allowed.
+    /// The work that the command may still estimate.
     pub(crate) fn work_left(&self) -> u64 {
         self.work_max.saturating_sub(self.work.get())
     }
 
-    /// No more work is allowed.
+    /// Marks the budget as exhausted.
     pub(crate) fn exhaust(&self) {
         self.work.set(self.work_max + 1);
     }
 
-    /// The work so far, in the units of [`WORK_MAX`].
+    /// The work that the command has estimated, in the units of [`WORK_MAX`].
     pub fn work(&self) -> u64 {
         self.work.get()
     }
 
-    /// What the last command or transaction has cost by the count of everything below it: work in the same units, and bytes of memory.
+    /// The charges of the last command or transaction to its data budget: work in the units of [`WORK_MAX`],
+    /// and bytes of memory.
     pub fn paid(&self) -> (u64, u64) {
         self.data_budget.paid()
     }
 
-    /// How much the last command or transaction has worked, in the same units.
+    /// How much work the last command or transaction has done, in the units of [`WORK_MAX`].
     pub fn done(&self) -> u64 {
         let paid = self.paid().0;
         let estimated = if self.has_level(LEVEL_OF_REAL_WORK) { 0 } else { self.work() };
-        // A refused command has asked for more, and not done it.
+        // A refused command has asked for more than the limit, but has not done that work.
         paid.max(estimated).min(self.data_budget.work_max())
     }
 
@@ -235,8 +258,8 @@ impl Context {
         self.work.get() > self.work_max || self.data_budget.is_blown()
     }
 
-    /// The reply of a command, unless it has ended early because its work was too much. Every result of a command passes through
-    /// this.
+    /// Returns the result of a command, or an error if the command has ended early because its budget was
+    /// exhausted. Every result of a command passes through this function.
     #[inline]
     pub(crate) fn checked(&self, result: CommandResult) -> CommandResult {
         let has_paid = match &result {
@@ -249,10 +272,10 @@ impl Context {
         Err(ErrorText::TooMuchWork.into())
     }
 
-    /// The reply of a transaction.
+    /// The reply of a transaction, after charging for the values that it shares with keys.
     pub(crate) fn checked_all(&self, replies: Vec<Reply>) -> CommandResult {
         self.touched.check()?;
-        // Lists have paid already.
+        // `checked` has already charged for the values in arrays.
         let values = replies.iter().filter(|reply| matches!(reply, Reply::Value(_)));
         paid(pay_bytes(values.map(Reply::shared_bytes).sum()))?;
         Ok(Reply::Array(replies))
@@ -265,37 +288,41 @@ impl Context {
         mix(next)
     }
 
-    /// Pays for work of the command itself, such as sorting, that nothing below it can notice. Logs of lower levels count an estimate instead.
+    /// Charges for a command's own computation, such as sorting, which the data structures cannot notice.
+    /// Lower format levels use `estimate` instead of `work_ns`.
     pub(crate) fn compute(&self, work_ns: u64, estimate: u64) -> Result<(), CommandError> {
         self.pay_ns(work_ns)?;
         self.charge(estimate)
     }
 
-    /// Bytes of a string that is changed in place.
+    /// The most bytes of a string that is changed in place.
     pub(crate) fn string_bytes_max(&self) -> u64 {
         let values = if self.has_level(LEVEL_OF_REAL_WORK) { STRING_VALUES } else { 1 };
         self.limits.value_bytes_max.saturating_mul(values)
     }
 
-    /// Estimates work, before it is done. A command that has estimated much can be undone. The estimate itself ends only commands of lower levels,
-    /// and reads that another thread repeats.
+    /// Adds to the estimate of work, before the work is done.
+    ///
+    /// A command with a high estimate gets undo records. The estimate itself ends only commands at lower
+    /// format levels, and reads that another thread then repeats.
     pub(crate) fn charge(&self, work: u64) -> Result<(), CommandError> {
         let sum = self.work.get().saturating_add(work);
         self.work.set(sum);
         if sum > self.work_max { Err(ErrorText::TooMuchWork.into()) } else { Ok(()) }
     }
 
-    /// Pays for work that is free in a log below [`LEVEL_OF_REAL_WORK`].
+    /// Charges for work that is free at format levels below [`LEVEL_OF_REAL_WORK`].
     pub(crate) fn pay_ns(&self, work_ns: u64) -> Result<(), CommandError> {
         paid(!self.has_level(LEVEL_OF_REAL_WORK) || pay_ns(work_ns))
     }
 
-    /// Whether half of the allowed work is done.
+    /// Whether the estimate exceeds half of [`WORK_MAX`].
     pub(crate) fn is_half_used(&self) -> bool {
         self.work.get() > WORK_MAX / 2
     }
 
-    /// Estimates the work for this many bytes. Many commands copy them next, so their sum is limited at each level.
+    /// Estimates the work for this many bytes. Many commands go on to copy the bytes, so their sum is limited
+    /// at every format level.
     pub(crate) fn charge_bytes(&self, bytes: usize) -> Result<(), CommandError> {
         let sum = self.estimated_bytes.get().saturating_add(bytes);
         self.estimated_bytes.set(sum);
@@ -304,7 +331,8 @@ impl Context {
     }
 }
 
-/// Values are shared with their keys, but each client gets a copy. A single value is never too large.
+/// Charges for the values in an array. They are shared with their keys, but each client gets a copy. A single
+/// value needs no charge, because it is never too large.
 fn pay_for_copies(items: &[Reply]) -> bool {
     pay_bytes(items.iter().map(Reply::shared_bytes).sum())
 }
@@ -312,7 +340,7 @@ fn pay_for_copies(items: &[Reply]) -> bool {
 /// Reads one database. Expired keys do not exist.
 pub struct View<'a> {
     state: Option<&'a Keyspace>,
-    /// See [`Context`].
+    /// The limits, the time and the budget of the command.
     pub context: &'a Context,
     /// The number of the database.
     pub database: u8,
@@ -340,7 +368,7 @@ impl<'a> View<'a> {
         self.context.touched.key(self.state()?.placement(), self.database, key)
     }
 
-    /// The same for another database.
+    /// A view of another database.
     pub(crate) fn of_database(&self, database: u8) -> Self {
         Self { database, ..*self }
     }
@@ -373,7 +401,7 @@ impl<'a> View<'a> {
         Ok(self.hashed_of_kind(key, kind)?.1)
     }
 
-    /// The same, with the hash that a change of the key needs.
+    /// A key that must have this type, with the hash that a change of the key needs.
     #[inline]
     pub(crate) fn hashed_of_kind<'k>(
         &self,
@@ -392,7 +420,7 @@ impl<'a> View<'a> {
         Ok(Reply::count(self.of_kind(key, kind)?.map_or(0, Record::items)))
     }
 
-    /// The same with its content.
+    /// The collection of a key that must have this type. `None` if the key does not exist.
     pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Option<Found<'a>>, CommandError> {
         let Some(value) = self.of_kind(key, kind)? else { return Ok(None) };
         Ok(value.found(self.state()?.seed()))
@@ -413,7 +441,8 @@ impl<'a> View<'a> {
         Ok((!rest.is_empty()).then_some(Found::Open(Cow::Owned(rest))))
     }
 
-    /// The keys of a shard in a fixed order, because that of the hash table differs from server to server.
+    /// The keys of a key table in a fixed order, because the order of the hash table differs from server to
+    /// server.
     pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
         let state = self.state()?;
         let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };

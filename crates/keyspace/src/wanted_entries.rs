@@ -1,4 +1,4 @@
-//! What clients wait for with `XREAD BLOCK` and `XREADGROUP BLOCK`.
+//! The entries for which clients wait with `XREAD BLOCK` and `XREADGROUP BLOCK`.
 
 use crate::collection::{Collection, Id, Kind};
 use crate::command::Call;
@@ -12,21 +12,22 @@ use crate::record::Record;
 pub struct WantedEntries {
     group: Option<Box<[u8]>>,
     streams: Vec<Wanted>,
-    /// The places of `streams` in the order of their keys.
+    /// The indexes into `streams`, in the order of their keys.
     sorted: Box<[u32]>,
-    /// For feeds: when the replica was asked, this was the last change. If it answers that there is nothing, nothing was there then.
+    /// For feeds: the last change at the time when the replica was asked. An empty reply means that nothing
+    /// up to this change concerned the client.
     asked: Id,
 }
 
 #[derive(Clone, Debug)]
 struct Wanted {
     key: Box<[u8]>,
-    /// The id after which an entry counts. `None` for the last one, until it is known.
+    /// The client waits for an entry after this id. `None` for "the last entry", until that id is known.
     after: Option<Id>,
 }
 
 impl WantedEntries {
-    /// Of a valid command. `None` if it is another one, or does not wait.
+    /// The entries for which a valid command waits. `None` unless the command is a blocking read of streams.
     pub fn of(call: &Call) -> Option<Self> {
         let arguments = call.arguments();
         if call.spec.waits_for != Some(Kind::Stream) || call.spec.wait_ms(&arguments).is_none() {
@@ -52,7 +53,7 @@ impl WantedEntries {
         self.group.as_deref()
     }
 
-    /// Whether this key stands for the changes of others.
+    /// Whether this key is the name of a feed.
     pub fn is_feed(&self, key: &[u8]) -> bool {
         self.group.is_none() && Feed::of(key).is_some()
     }
@@ -63,12 +64,12 @@ impl WantedEntries {
         streams.filter_map(|wanted| Some((Feed::of(&wanted.key)?, wanted.after.unwrap_or_default())))
     }
 
-    /// The replica is asked for the entries.
+    /// Notes the last change, because the replica is about to be asked for the entries.
     pub fn asks(&mut self, keyspace: &Keyspace) {
         self.asked = keyspace.history().last();
     }
 
-    /// The client has seen all changes up to this one.
+    /// Notes that the client has seen all changes up to this id.
     pub fn has_seen(&mut self, id: Id) {
         self.asked = id;
     }
@@ -77,7 +78,8 @@ impl WantedEntries {
         self.asked
     }
 
-    /// Finds out what the last entries are now. Returns the command that reads what comes after them.
+    /// Replaces each `$` by the current last id, and returns the command that reads the entries after those
+    /// ids. `None` if the command need not change. For a consumer group, only notes the last delivered ids.
     pub fn note_last(&mut self, call: &Call, keyspace: &Keyspace) -> Option<Call> {
         let stream = |key: &[u8]| stream_of(keyspace, call.database, key);
         if let Some(group) = &self.group {
@@ -98,7 +100,7 @@ impl WantedEntries {
         Some(self.call(call, Id::default()))
     }
 
-    /// The command that reads what comes after these entries. Of feeds, the client knows everything up to `seen`.
+    /// The command that reads the wanted entries. For feeds, the client has seen all changes up to `seen`.
     pub fn call(&self, call: &Call, seen: Id) -> Call {
         let arguments = call.arguments();
         let (kept, _) = arguments.split_at(arguments.len() - self.streams.len());
@@ -115,7 +117,7 @@ impl WantedEntries {
         })
     }
 
-    /// The id after which an entry of this stream counts. Not for groups.
+    /// The id after which the client waits for an entry of this stream. Not for consumer groups.
     pub fn after(&self, key: &[u8]) -> Id {
         let key_at = |place: &u32| &*self.streams[*place as usize].key;
         let first = self.sorted.partition_point(|place| key_at(place) < key);
@@ -123,20 +125,22 @@ impl WantedEntries {
         wanted.and_then(|place| self.streams[*place as usize].after).unwrap_or_default()
     }
 
-    /// Whether a consumer of this group has something to read in this stream: an entry, or that there is no such group.
+    /// Whether a consumer of this group would get a reply from this stream: an entry, or the error that the
+    /// group is missing.
     pub fn are_for_group(keyspace: &Keyspace, (database, key): (u8, &[u8]), group: &[u8]) -> bool {
         let stream = stream_of(keyspace, database, key);
         let group = stream.and_then(|stream| stream.group(group));
         group.is_none_or(|group| Self::last(keyspace, (database, key)).is_some_and(|last| last > group.last))
     }
 
-    /// The last entry of a stream, if it has any.
+    /// The id of the last entry of a stream, if it has any.
     pub fn last(keyspace: &Keyspace, (database, key): (u8, &[u8])) -> Option<Id> {
         let stream = stream_of(keyspace, database, key)?;
         stream.id_at(stream.len().checked_sub(1)?)
     }
 
-    /// The arguments of an `XREAD` that shows whether there are such entries. Of feeds, the client knows everything up to `seen`.
+    /// The words of an `XREAD` that shows whether the wanted entries exist. For feeds, the client has seen
+    /// all changes up to `seen`.
     pub fn look(&self, seen: Id) -> Vec<Vec<u8>> {
         let options = ["xread", "count", "1", "streams"].map(|word| word.as_bytes().to_vec());
         let keys = self.streams.iter().map(|wanted| wanted.key.to_vec());

@@ -1,4 +1,4 @@
-//! Results that changed with a level of the log, and stay as they were in an older log.
+//! Results that changed with a format level, and must stay as they were at the lower levels.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -102,7 +102,7 @@ fn a_scan_of_a_small_sorted_set_has_the_order_of_the_scores() {
     assert!(older.text("zscan z 0").contains("1.0724388969768349e17"));
 }
 
-/// Their work depends on the smallest set, or on the limit.
+/// The work of an intersection depends on the smallest set, or on the limit.
 #[test]
 fn intersections_with_a_small_set_are_allowed() {
     let mut data = Database::new(9);
@@ -123,7 +123,7 @@ fn intersections_with_a_small_set_are_allowed() {
     assert!(data.text("zinterstore d 2 big small").contains("TooMuchWork"), "an older server refuses it");
 }
 
-/// An older program in the same cluster does not know them.
+/// A server of an older version in the same cluster does not know the newer commands.
 #[test]
 fn scripts_know_only_the_commands_of_the_level() {
     let script = "return redis.pcall('xadd',KEYS[1],'1-1','f','v')";
@@ -137,7 +137,7 @@ fn scripts_know_only_the_commands_of_the_level() {
     }
 }
 
-/// `lines` are a preparation, a command, and what it answers in an old log and today.
+/// Each line has a preparation, a command, and its replies at format levels 9 and 10.
 fn check_corrections(lines: &[(&str, &str, &str, &str)]) {
     for (before, line, old, new) in lines {
         for (level, expected) in [(9, old), (10, new)] {
@@ -157,7 +157,7 @@ fn a_group_knows_how_many_entries_it_has_not_got() {
         )
     };
     for (more, old, new) in [
-        // Deleted entries are not to come any more.
+        // Deleted entries no longer count towards the lag.
         ("xdel s 1-0\nxdel s 2-0", groups("1", "2", "1-0", "1"), groups("1", "1", "1-0", "1")),
         ("xtrim s maxlen 1", groups("1", "2", "1-0", "1"), groups("1", "1", "1-0", "1")),
         ("xtrim s maxlen 0", groups("1", "2", "1-0", "1"), groups("1", "0", "1-0", "1")),
@@ -224,7 +224,7 @@ fn a_command_that_changes_nothing_leaves_the_version_of_its_key() {
             let watched = data.keyspace.watch(0, b"k");
             data.run(line);
             let is_same = data.keyspace.watch(0, b"k").version == watched.version;
-            // An old log has one exception: this command refuses every change.
+            // The lower level has one exception: this command refuses every change.
             assert!(is_same == (level == 10) || line.contains("fail"), "{line} at level {level}");
         }
     }
@@ -258,7 +258,7 @@ fn subscribers_are_told_the_events_of_redis() {
     }
 }
 
-/// These are not on the same cell as the places where the next turn of the earth begins.
+/// These locations are not in the cell at which the coordinates wrap around.
 #[test]
 fn the_highest_latitude_and_longitude_are_places_of_their_own() {
     let places = "geoadd g 180 85.05112878 a -180 -85.05112878 b";
@@ -299,7 +299,7 @@ fn scripts_can_answer_all_kinds_of_texts() {
     ]);
 }
 
-/// With a checksum of 0, which Redis writes if it is told so.
+/// A payload with a checksum of 0, which Redis writes if checksums are turned off.
 fn payload(content: &[u8], version: u16) -> Vec<u8> {
     [content, &version.to_le_bytes(), &[0; 8]].concat()
 }

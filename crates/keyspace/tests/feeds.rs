@@ -1,4 +1,5 @@
-//! The changes that clients follow, on a keyspace without a log. The simulator follows them over crashes and changes of servers.
+//! The feeds of changes that clients follow, on a keyspace without a log. The simulator follows them across
+//! crashes and changes of servers.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -11,7 +12,8 @@ use common::text;
 use quorate_keyspace::history::{HISTORY_BYTES_MAX, History};
 use quorate_keyspace::{Context, Keyspace, Reply};
 
-/// What a reader gets after an id, without the name of the feed: for each change its id and fields.
+/// The changes that a reader gets after an id, without the name of the feed: for each change its id and
+/// fields.
 fn changes(keyspace: &mut Keyspace, feed: &str, after: &str) -> Vec<(String, Vec<String>)> {
     let reply = run(keyspace, &format!("xread streams {feed} {after}"));
     let Reply::Keyed(parts) = &reply else { return Vec::new() };
@@ -61,7 +63,7 @@ fn a_feed_has_every_change_and_the_newest_values() {
     assert_eq!(later, ["event expired key a:2 type none", "event set key a:2", "event flushdb"]);
 }
 
-/// So a reader learns where it can begin.
+/// With `+`, a reader learns where it can begin.
 #[test]
 fn a_plus_stands_for_the_current_position() {
     check(
@@ -120,7 +122,7 @@ fn a_reader_that_comes_too_late_is_told_where_to_go_on() {
     assert!(changes(&mut keyspace, "__changes@0__:*", position).is_empty());
     run(&mut keyspace, "set quiet 2");
     assert_eq!(changes(&mut keyspace, "__changes@0__:quiet", position).len(), 1);
-    // After two databases were exchanged, no one knows which key has changed.
+    // After two databases were swapped, it is unknown which keys have changed.
     run(&mut keyspace, "swapdb 0 1");
     assert!(
         self::text(&run(&mut keyspace, &format!("xread streams __changes@0__:* {position}")))

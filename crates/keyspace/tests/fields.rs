@@ -140,7 +140,7 @@ fn several_keys_are_set_with_one_lifetime() {
     );
 }
 
-/// If too many expire at once, some stay for a while, but no one sees them.
+/// If too many fields expire at once, some stay for a while, but no command sees them.
 #[test]
 fn expired_fields_are_removed_step_by_step() {
     let mut keyspace = Keyspace::new(7);

@@ -1,4 +1,4 @@
-//! The second count of work: it ends commands that forget to count their own, and then they have changed nothing.
+//! The data budget ends commands that fail to estimate their own work, and such commands change nothing.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -37,7 +37,7 @@ impl Data {
         Self { keyspace: Keyspace::new(7), level }
     }
 
-    /// The reply, and the work that was paid.
+    /// The reply, and the work that was charged.
     fn run(&mut self, command: &Command) -> (Reply, u64) {
         let context = Context::new(LIMITS, 0, 1).at_level(self.level);
         let reply = self.keyspace.write(command, &context);
@@ -157,7 +157,8 @@ fn zeros_that_fill_a_gap_count() {
     data.refuses(&Command::Transaction(Box::new(transaction)), "many gaps");
 }
 
-/// What a command may do after its first change cannot end it, unless it can be undone. So it must be little.
+/// After its first change, the budget cannot end a command that has no undo records. So its remaining work
+/// must be small.
 #[test]
 fn no_command_does_much_more_than_it_can_pay_for() {
     let mut data = Data::new(LEVEL_OF_FUSES);
@@ -193,7 +194,7 @@ fn no_command_does_much_more_than_it_can_pay_for() {
     }
 }
 
-/// An older program, which may run beside this one, has no such count.
+/// A server of an older version, which may run in the same cluster, has no data budget.
 #[test]
 fn in_an_older_log_every_command_runs_to_its_end() {
     let mut data = Data::new(LEVEL_OF_FUSES - 1);

@@ -1,4 +1,4 @@
-//! One of several groups touches only its own keys, and only one slot or database at a time.
+//! In a sharded cluster, a group touches only its own keys, and only one slot or database at a time.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

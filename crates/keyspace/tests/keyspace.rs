@@ -479,7 +479,7 @@ proptest! {
     }
 }
 
-/// Two keys with the same deadline in the same shard must not be confused.
+/// Two keys with the same deadline in the same key table must not be confused.
 #[test]
 fn many_keys_with_one_deadline_expire_completely() {
     const KEYS: usize = 60_000;
@@ -553,7 +553,8 @@ fn many_members_at_once_give_the_same_sorted_set() {
     }
 }
 
-/// Short commands that would keep all servers busy, or need much memory. Newer logs allow some of them.
+/// Short commands that would keep all servers busy, or need much memory. Higher format levels allow some of
+/// them.
 #[test]
 fn expensive_commands_are_refused() {
     let mut keyspace = Keyspace::new(7);

@@ -1,4 +1,5 @@
-//! Small collections need at most 1.1 times the memory of Redis, and count what they need. `scripts/memory` measures whole processes.
+//! Small collections need at most 1.1 times the memory of Redis, and their accounted memory matches what they
+//! need. `scripts/memory` measures whole processes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -61,7 +62,7 @@ fn small_collections_need_little_more_memory_than_in_redis() {
     }
 }
 
-/// Otherwise servers with the old and the new program would disagree about whether memory is full.
+/// Otherwise servers of the older and the newer version would disagree about whether memory is full.
 #[test]
 fn a_log_of_an_older_level_counts_as_before() {
     let mut keyspace = Keyspace::new(7);

@@ -1,5 +1,5 @@
-//! A log of an old level that was written at the memory limit must give the same replies, prices, counts and digests as in the program that
-//! wrote it, however keys are stored today.
+//! A log of a lower format level that was written at the memory limit must give the same replies, costs,
+//! accounted memory and digests as in the version that wrote it, however keys are stored today.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

@@ -1,4 +1,4 @@
-//! What scripts and libraries may cost all servers.
+//! The limits on what scripts and libraries may cost all servers.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -23,7 +23,7 @@ fn at_level(keyspace: &mut Keyspace, level: u16, words: &[&str]) -> String {
     text(&keyspace.write(&Command::Single(call(words)), &Context::new(LIMITS, 0, 1).at_level(level)))
 }
 
-/// Whether a limit has ended this, so that nothing of it stays.
+/// Whether a limit has ended the command, so that it has changed nothing.
 fn is_ended(reply: &Reply) -> bool {
     let limits =
         [ErrorText::ScriptSteps, ErrorText::ScriptBytes, ErrorText::TooMuchWork].map(CommandError::from);
@@ -34,7 +34,7 @@ fn transaction(commands: Vec<Call>) -> Command {
     Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
 }
 
-/// Each of them would need hours.
+/// Without the data budget, each of these scripts would need hours.
 #[test]
 fn work_that_no_function_counts_ends_a_script() {
     let mut keyspace = Keyspace::new(1);
@@ -82,7 +82,7 @@ fn a_transaction_can_load_many_scripts() {
     assert_eq!(at_level(&mut keyspace, 10, &["eval", "return 9999", "0"]), "9999");
 }
 
-/// In a log of a lower level, scripts keep their results.
+/// At a lower format level, scripts keep their results.
 #[test]
 fn scripts_have_the_results_of_their_level() {
     let mut keyspace = Keyspace::new(1);

@@ -304,7 +304,7 @@ impl Permissions for OnlyGet {
     }
 }
 
-/// Comparing many keys with many patterns once ended one server after the other.
+/// Comparing many keys with many patterns once crashed one server after the other.
 #[test]
 fn a_script_pays_for_the_permissions_of_its_user() {
     let script = "local k = ('k'):rep(1000) for i = 1, 1000 do redis.pcall('exists', k) end return 'end'";

@@ -91,7 +91,7 @@ fn expensive_commands_on_streams_are_refused() {
         assert_eq!(entries.len(), 50_000);
     }
     assert!(text(&run(&mut keyspace, "xpending s g")).starts_with("[50000 "));
-    // What the command has read from another stream before is undone.
+    // The deliveries from the first stream are undone, too.
     run(&mut keyspace, "xgroup create t g 0 mkstream");
     run(&mut keyspace, "xadd t 1-1 f a");
     let context = Context::new(LIMITS, keyspace.now_ms(), 1).within(300);
@@ -113,7 +113,7 @@ fn an_entry_is_not_added_if_the_others_cannot_be_trimmed() {
     assert_eq!(text(&run(&mut keyspace, "xlen s")), "1000");
 }
 
-/// Its consumers make room in it.
+/// Reading is how the consumers of a full stream make room in it.
 #[test]
 fn a_full_stream_can_still_be_read() {
     let mut keyspace = Keyspace::new(7);

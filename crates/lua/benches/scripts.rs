@@ -9,7 +9,7 @@ use quorate_lua::{Budget, Edition, Host, Left, Machine, Outcome, Reply, Stopped,
 
 const BUDGET: Budget = Budget { steps: 1 << 40, bytes: 1 << 30, data_budget: 1 << 40 };
 
-/// Releasing a lock: the script of most libraries.
+/// Releasing a lock: the script of most client libraries.
 const UNLOCK: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 const LOOP: &str = "local x = 0 for i = 1, 1000000 do x = x + i % 7 end return x";

@@ -1,5 +1,10 @@
-//! Source to instructions, in one pass without a tree. If a function uses a variable of the function around it, that variable lives in
-//! a cell. This is known only at the end, so such a script is compiled twice.
+//! Compiles source text to instructions, in one pass without a syntax tree.
+//!
+//! A variable that an inner function captures must live in a cell. The compiler learns this only after it has
+//! emitted the declaration, so a script with captured variables is compiled twice.
+//!
+//! **The emitted code is part of the log format.** Each instruction costs a step, so even an optimisation
+//! changes which scripts exceed their budget.
 
 mod expressions;
 mod statements;
@@ -11,28 +16,27 @@ use crate::lexer::{Lexer, Token};
 use crate::opcode::{Capture, Constant, Op, Program, Prototype, Variable};
 use expressions::Expression;
 
-/// Blocks, functions and expressions inside each other.
+/// The deepest nesting of blocks, functions and expressions.
 const DEPTH_MAX: usize = 200;
 const VARIABLES_MAX: usize = 200;
 const CAPTURES_MAX: usize = 60;
-/// Registers of a function.
+/// The most registers of a function.
 const REGISTERS_MAX: usize = 250;
 
 /// Compiles a script.
 ///
-/// # Errors
-/// If it is not Lua 5.1. The text begins with the name and the line.
+/// # Errors If the source is not Lua 5.1. The error text begins with the name and the line.
 pub fn compile(source: &[u8], name: &str, edition: Edition) -> Result<Program, String> {
     compile_chunk(source, edition).map_err(|Problem { line, text }| format!("{name}:{line}: {text}"))
 }
 
-/// Why a text is not Lua.
+/// A syntax error.
 pub(crate) struct Problem {
     pub(crate) line: u32,
     pub(crate) text: String,
 }
 
-/// The same for a text whose name is known only if it is needed.
+/// Compiles a text without naming it, so that the caller computes the name only after an error.
 pub(crate) fn compile_chunk(source: &[u8], edition: Edition) -> Compiled<Program> {
     let mut captured = Vec::new();
     loop {
@@ -46,15 +50,15 @@ pub(crate) fn compile_chunk(source: &[u8], edition: Edition) -> Compiled<Program
     }
 }
 
-/// A variable that can be used now.
+/// A local variable that is in scope.
 struct Local<'a> {
     name: &'a [u8],
-    /// See [`key_of`].
+    /// The result of [`key_of`] for the name.
     key: u64,
     register: u8,
     /// The number of its declaration in the source.
     declaration: usize,
-    /// Its place in [`Prototype::variables`].
+    /// Its index in [`Prototype::variables`].
     variable: usize,
 }
 
@@ -69,7 +73,7 @@ struct Scope<'a> {
     locals: Vec<Local<'a>>,
     /// The first register that is not in use.
     free: usize,
-    /// No instruction before this one may be replaced, because a jump ends behind it.
+    /// The target of the latest jump. No instruction before it may be replaced.
     landed: usize,
     /// The jumps of `break`, for each loop.
     breaks: Vec<Vec<usize>>,
@@ -98,22 +102,23 @@ impl<'a> Scope<'a> {
 struct Compiler<'a> {
     lexer: Lexer<'a>,
     token: Token<'a>,
-    /// The token after it, if it was looked at.
+    /// The token after the current one, if it was already scanned.
     next: Option<(Token<'a>, u32)>,
-    /// The line of [`Compiler::token`], and that of the one before it.
+    /// The line of [`Compiler::token`], and that of the previous token.
     line: u32,
     last_line: u32,
     scopes: Vec<Scope<'a>>,
-    /// How many variables with each name exist now, in all functions. Otherwise, each global name would be searched in all of them.
+    /// How many variables with each name are in scope, in all enclosing functions. Without this, each global
+    /// name would be searched in all those functions.
     visible: BTreeMap<&'a [u8], usize>,
     program: Program,
     texts: BTreeMap<Vec<u8>, u32>,
     numbers: BTreeMap<u64, u32>,
     depth: usize,
-    /// Whether each declaration is used by a function inside.
+    /// For each declaration, whether an inner function captures it.
     captured: Vec<bool>,
     declarations: usize,
-    /// Such a use was not known before.
+    /// A capture was found that was unknown at the declaration, so another pass is needed.
     has_missed_capture: bool,
 }
 
@@ -201,7 +206,7 @@ impl<'a> Compiler<'a> {
         if self.accept(word)? { Ok(()) } else { self.expected(word) }
     }
 
-    /// The end of something that began in this line.
+    /// Expects the word that closes a construct which `begun` opened in this line.
     fn expect_end(&mut self, word: &str, begun: &str, line: u32) -> Compiled<()> {
         if self.is(word) || line == self.line {
             return self.expect(word);
@@ -270,14 +275,14 @@ impl<'a> Compiler<'a> {
         self.scope().function.code.len()
     }
 
-    /// Marks that a jump ends here.
+    /// Marks the next instruction as the target of a jump.
     fn land(&mut self) -> usize {
         let here = self.here();
         self.scope().landed = here;
         here
     }
 
-    /// The jump at `from` ends here.
+    /// Makes the next instruction the target of the jump at `from`.
     fn patch(&mut self, from: usize) {
         let here = self.land();
         self.patch_to(from, here);
@@ -299,7 +304,7 @@ impl<'a> Compiler<'a> {
         };
     }
 
-    /// The latest instruction, unless a jump ends behind it.
+    /// The latest instruction, unless a jump targets the instruction after it.
     fn latest(&mut self) -> Option<Op> {
         let scope = self.scope();
         if scope.landed == scope.function.code.len() { None } else { scope.function.code.last().copied() }
@@ -317,7 +322,7 @@ impl<'a> Compiler<'a> {
         }
         let scope = self.scope();
         scope.free = free;
-        // Calls of methods and loops use some behind.
+        // Method calls and loops use a few more registers.
         scope.function.registers = scope.function.registers.max(free as u8 + 4);
         Ok(first as u8)
     }
@@ -364,7 +369,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// The variables after the first `count` end here.
+    /// Ends the scope of all variables after the first `count`.
     fn end_locals(&mut self, count: usize) {
         let here = self.here();
         let scope = self.scopes.last_mut().expect("a function is being compiled");
@@ -392,7 +397,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Finds a variable of the functions around this one. Returns its number among the captured ones.
+    /// Finds a variable of the enclosing functions. Returns its number among the captured variables.
     fn capture(&mut self, level: usize, name: &'a [u8]) -> Compiled<Option<u8>> {
         if let Some(known) = self.scopes[level].captured.iter().position(|captured| *captured == name) {
             return Ok(Some(known as u8));

@@ -1,18 +1,24 @@
-//! The second count of work. Library functions estimate their own steps, and one of them will forget something. Fuel is paid below them, by
-//! [`Strings`](crate::strings::Strings) and [`Table`](crate::table::Table), the only ways to their contents.
+//! The budget for access to strings and tables.
+//!
+//! Library functions estimate their own steps, but an estimate can miss something. So
+//! [`Strings`](crate::strings::Strings) and [`Table`](crate::table::Table), the only ways to reach the
+//! contents of strings and tables, charge this *data budget* themselves. Its unit is called a *cost unit*.
+//!
+//! **Every charge is part of the log format**, because it decides whether a script is stopped and undone.
 
 use std::cell::Cell;
 
 use crate::machine::{Fail, Left, Stopped};
 
-/// What a script has left. Fuel that was not free costs steps, so that all of its work has one limit. See [`Budget`](crate::Budget).
+/// The steps and the free cost units that a script has left. Once the free units are used up, each further
+/// unit costs a step, so all work has one limit. See [`Budget`](crate::Budget).
 #[derive(Debug)]
 pub(crate) struct DataBudget {
     steps: Cell<u64>,
     free: Cell<u64>,
 }
 
-/// There is no fuel left, so the script ends.
+/// The budget is exhausted, so the script ends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent;
 
@@ -25,7 +31,7 @@ impl Default for DataBudget {
 }
 
 impl DataBudget {
-    /// Pays for work before it is done.
+    /// Charges this many cost units, before the work is done.
     #[inline(always)]
     pub(crate) fn burn(&self, data_budget: u64) -> Paid<()> {
         if data_budget == 0 {
@@ -50,13 +56,13 @@ impl DataBudget {
         Err(Spent)
     }
 
-    /// Pays for an instruction. Returns whether there was a step left.
+    /// Charges for one instruction. Returns whether a step was left.
     #[inline(always)]
     pub(crate) fn step(&self) -> bool {
         self.take_steps(1)
     }
 
-    /// Changes nothing if there are too few.
+    /// Charges steps. Returns `false`, and changes nothing, if too few are left.
     #[inline(always)]
     pub(crate) fn take_steps(&self, steps: u64) -> bool {
         let left = self.steps.get();

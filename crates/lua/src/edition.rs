@@ -1,14 +1,18 @@
-//! Which results scripts have.
+//! Editions: the versions of the interpreter's behaviour. Each format level of the log has one edition.
 
-/// A program keeps the results that it had when the log accepted it. Servers that replay an old log, or an older program that runs beside
-/// this one, would have other data otherwise.
+/// A version of the interpreter's behaviour.
+///
+/// A script keeps the results that it had when the log accepted it. Otherwise a server that replays an old
+/// log, or a server of an older version in the same cluster, would end up with different data. **So never
+/// change an existing edition**, not even to fix a bug. A correction needs a new edition and a new format
+/// level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Edition {
     /// Some results differ from those of Redis.
     First,
-    /// Only the limits of `unpack` and `string.byte` do.
+    /// Only the limits of `unpack` and `string.byte` differ from those of Redis.
     Second,
-    /// Those of Redis 7.0.15.
+    /// The results are those of Redis 7.0.15.
     #[default]
     Exact,
 }
@@ -17,7 +21,7 @@ pub enum Edition {
 const STACK_MAX: usize = 8_000;
 
 impl Edition {
-    /// Whether results are those of Redis, see [`Edition::Second`].
+    /// Whether the corrections of [`Edition::Second`] apply. Also true for [`Edition::Exact`].
     pub(crate) fn is_exact(self) -> bool {
         self >= Self::Second
     }

@@ -2,12 +2,12 @@
 
 use crate::number;
 
-/// Keywords and signs are the same to the compiler.
+/// The compiler treats keywords and signs alike, as `Token::Word`.
 const KEYWORDS: [&str; 21] = [
     "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
     "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
-/// The longer ones first.
+/// Longer signs come first, so that the longest match wins.
 const SIGNS: [&str; 25] = [
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(", ")", "{",
     "}", "[", "]", ";", ":", ",",
@@ -41,7 +41,7 @@ impl<'a> Lexer<'a> {
         self.peek_at(0)
     }
 
-    /// 0 at the end.
+    /// The byte at this offset from the current one; 0 after the end.
     fn peek_at(&self, offset: usize) -> u8 {
         self.source.get(self.at + offset).copied().unwrap_or(0)
     }
@@ -149,7 +149,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// The number of signs in a long bracket that begins here.
+    /// The number of `=` signs in a long bracket that begins here.
     fn bracket(&self) -> Option<usize> {
         let level = self.source[self.at..].iter().skip(1).take_while(|byte| **byte == b'=').count();
         (self.peek() == b'[' && self.peek_at(level + 1) == b'[').then_some(level)
@@ -181,7 +181,7 @@ impl<'a> Lexer<'a> {
         Ok(Some(text))
     }
 
-    /// One line end of any system.
+    /// Skips one line end of any operating system.
     fn skip_line(&mut self) {
         let is_pair = matches!((self.peek(), self.peek_at(1)), (b'\n', b'\r') | (b'\r', b'\n'));
         self.at += 1 + usize::from(is_pair);
@@ -237,7 +237,7 @@ impl<'a> Lexer<'a> {
                 text.push(u8::try_from(code).map_err(too_large)?);
                 return Ok(());
             }
-            // The end of the source is noticed by the caller.
+            // The caller notices the end of the source.
             0 if self.is_at_end() => return Ok(()),
             other => other,
         };

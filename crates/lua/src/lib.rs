@@ -1,10 +1,35 @@
-//! Lua 5.1 for scripts that every server of a cluster runs itself, as Redis 7.0 offers it.
+//! A deterministic Lua 5.1 interpreter with the libraries of Redis 7.0, for scripts that every server of a
+//! cluster runs itself.
 //!
-//! The same script gives the same result, the same order of tables and the same count of steps on every machine. Nothing that a script
-//! does can end the process, use more than its [`Budget`], or read what another script has left: there is no `unsafe` code, no collector
-//! and no address. All that a script creates is in vectors that are cut back after it.
+//! A script has the same result, the same order of tables and the same number of steps on every machine. No
+//! script can crash the process, use more than its [`Budget`], or read what another script has left. The
+//! crate has no `unsafe` code and no garbage collector, and exposes no memory addresses. Everything that a
+//! script creates lives in vectors that are truncated when the script ends.
 //!
 //! The crate knows neither keys nor servers. A script reaches them through a [`Host`].
+//!
+//! # Costs are part of the log format
+//!
+//! A script that exceeds its budget is stopped, and its changes are undone. So every charge and every limit
+//! in this crate decides the effect of a log entry, including the plain numbers in calls of `charge` and
+//! `burn`. After a change, a server that replays the log could stop a script that once finished, and its data
+//! would diverge. Change a cost or a result only for a new [`Edition`].
+//!
+//! # Modules
+//!
+//! | module | what it holds |
+//! |---|---|
+//! | `edition` | The versions of the interpreter's behaviour |
+//! | `lexer` | Splits source text into tokens |
+//! | `compiler` | Compiles tokens to instructions |
+//! | `opcode` | The instructions, and the compiled program |
+//! | `machine` | The virtual machine: calls, operators, errors and replies |
+//! | `value` | The values of a script |
+//! | `strings` | The storage of all strings |
+//! | `table` | Tables, with the order and length of Lua 5.1 |
+//! | `number` | Parsing and formatting of numbers |
+//! | `data_budget` | The budget for access to strings and tables |
+//! | `library` | The library functions, such as `string.format` and `redis.call` |
 
 #![allow(
     clippy::wildcard_enum_match_arm,

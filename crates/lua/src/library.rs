@@ -1,4 +1,8 @@
-//! The functions that scripts can use. Each one charges for its work and its bytes before it does anything large.
+//! The library functions that scripts can call. Each function charges for its work and its bytes before it
+//! does anything large.
+//!
+//! **These charges are part of the log format**, because they decide whether a script is stopped and undone.
+//! Change them only for a new edition.
 
 mod base;
 mod bits;
@@ -18,11 +22,13 @@ use crate::value::{Text, Value, to_integer};
 pub use functions::FLAGS;
 pub(crate) use math::{FIRST_RANDOM, random_from};
 
-/// A library function. Its results are in place of the function; it returns their number.
+/// A library function. It leaves its results on the stack, from the place of the function on, and returns
+/// their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
-/// Many functions look at all their arguments.
+/// A call is charged one cost unit for this many arguments, because many functions look at all their
+/// arguments.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
-/// Nothing pays for the libraries themselves.
+/// The message of `expect` during setup, when no script runs and so no budget applies.
 const FREE: &str = "no script runs";
 type Row = (&'static str, &'static str, Function);
 
@@ -68,7 +74,7 @@ pub(crate) struct ReplyNames {
     pub(crate) map: Text,
     pub(crate) set: Text,
     pub(crate) big_number: Text,
-    /// A table with the two others.
+    /// The field `verbatim_string`, a table with the fields `string` and `format`.
     pub(crate) verbatim: Text,
     pub(crate) string: Text,
     pub(crate) format: Text,
@@ -79,7 +85,7 @@ pub(crate) struct Libraries {
     functions: Vec<Function>,
     pub(crate) globals: u32,
     pub(crate) string_metatable: u32,
-    /// The name `redis`, its table, and the table that has this name while a library is loaded.
+    /// The name `redis`, its table, and the table that replaces it while a library is loaded.
     pub(crate) redis: (Text, u32, u32),
     pub(crate) keys: Text,
     pub(crate) arguments: Text,
@@ -258,7 +264,7 @@ impl Machine {
         self.set_version();
     }
 
-    /// Scripts see the version of their edition.
+    /// Sets the Redis version that scripts see to that of their edition.
     pub(crate) fn set_version(&mut self) {
         let Libraries { redis: (_, table, loading), version_names: [text, number], versions, .. } =
             self.libraries;

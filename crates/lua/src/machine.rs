@@ -1,4 +1,7 @@
-//! The machine that runs scripts.
+//! The virtual machine that runs scripts, and its budget.
+//!
+//! **The charges here and in `machine/` are part of the log format**, because they decide whether a script is
+//! stopped and undone. Change them only for a new edition.
 
 mod calls;
 mod execute;
@@ -20,10 +23,10 @@ pub(crate) use calls::Arguments;
 pub use functions::{Function, LIBRARY};
 pub use replies::Reply;
 
-/// What a script reaches of the world.
+/// The interface through which a script runs commands.
 pub trait Host {
-    /// Runs a command, and takes what it costs from what the script has left. `protocol` is the version of the protocol whose replies the
-    /// script wants.
+    /// Runs a command, and subtracts its cost from `left`. `protocol` is the version of the protocol whose
+    /// replies the script wants.
     ///
     /// # Errors
     /// If the script must end. It cannot catch this.
@@ -34,53 +37,54 @@ pub trait Host {
     fn is_allowed(&mut self, words: &[&[u8]]) -> Option<bool>;
 }
 
-/// Why a script was ended. Everything that it has changed must be undone.
+/// Why a script was stopped. Everything that it has changed must be undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stopped {
-    /// It has used all [`Budget::steps`].
+    /// The script has used all [`Budget::steps`].
     Steps,
-    /// It has used all [`Budget::bytes`].
+    /// The script has used all [`Budget::bytes`].
     Bytes,
-    /// It has used all [`Budget::data_budget`], and the rest of its steps for the same.
+    /// The script has used all of [`Budget::data_budget`], and then its remaining steps for access to data.
     DataBudget,
-    /// The host does not run a command, and knows why.
+    /// The host has refused to run a command, and keeps the reason itself.
     Host,
 }
 
-/// What a script may use.
+/// The limits for the work and memory of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     /// Instructions, and the work of library functions in the same unit: a few nanoseconds.
     pub steps: u64,
-    /// All bytes that it ever asks for; at most 1 GiB.
+    /// The sum of all bytes that the script allocates; at most 1 GiB.
     pub bytes: u64,
-    /// Free work that the steps do not cover. Most scripts have hardly any. Further units, of about ten nanoseconds, cost a step
-    /// each. `u64::MAX` for old logs, in which such work has no limit.
+    /// Free cost units for access to strings and tables that the steps do not cover. Most scripts need hardly
+    /// any. A unit is about ten nanoseconds, and each unit beyond this number costs a step. `u64::MAX` at the
+    /// lower format levels, at which such work has no limit.
     pub data_budget: u64,
 }
 
-/// What a script has not used yet.
+/// The unused part of a script's budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left {
-    /// Of [`Budget::steps`].
+    /// The rest of [`Budget::steps`].
     pub steps: u64,
-    /// Of [`Budget::data_budget`].
+    /// The rest of [`Budget::data_budget`].
     pub data_budget: u64,
 }
 
 /// How a script has ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It has returned this.
+    /// The script has returned this reply.
     Reply(Reply),
-    /// An error. What it has changed stays.
+    /// The script has raised an error. Its changes stay.
     Error {
-        /// With the class, for example `ERR`.
+        /// The text of the error, with its class, for example `ERR`.
         text: Vec<u8>,
         /// The line of the script.
         line: u32,
     },
-    /// See [`Stopped`].
+    /// A limit or the host has stopped the script. Its changes must be undone.
     Stopped(Stopped),
 }
 
@@ -105,24 +109,24 @@ impl Fail {
 }
 
 const BYTES_MAX: u64 = 1 << 30;
-/// For memory from the system, besides the steps.
+/// Cost units for allocating a string, besides the steps.
 const TEXT_COST: u64 = 3;
-/// Values of the stack that one unit of fuel copies.
+/// Values of the stack that are copied for one cost unit.
 const VALUES_PER_COST_UNIT: usize = 16;
 
-/// A script that was loaded, or a text that it has loaded itself.
+/// A loaded program: the script itself, or a text that the script has loaded.
 struct Chunk {
     program: Arc<Program>,
-    /// The place of its first constant.
+    /// The index of its first constant.
     constants: usize,
     name: ChunkName,
 }
 
-/// What errors call a text. It is written only when there is an error.
+/// The name of a chunk in error messages. It is formatted only when there is an error.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ChunkName {
     Known(&'static str),
-    /// The script has chosen it.
+    /// A name that the script has chosen.
     Given(Text),
     /// The beginning of this source.
     Source(Text),
@@ -131,11 +135,11 @@ pub(crate) enum ChunkName {
 struct Closure {
     chunk: u32,
     prototype: u32,
-    /// The place of the first captured cell.
+    /// The index of the first captured cell.
     cells: u32,
 }
 
-/// A function of a library with values of its own.
+/// A closure of a library function, with the values that are bound to it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bound {
     pub(crate) function: u16,
@@ -145,26 +149,26 @@ pub(crate) struct Bound {
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     function: u32,
-    /// The place of the function and of its results.
+    /// The stack index of the function, and later of its results.
     at: usize,
     /// The first register.
     base: usize,
     /// The next instruction.
     next: usize,
     wanted: u16,
-    /// Arguments besides the parameters. They are before the registers.
+    /// The number of arguments besides the parameters (`...`). They lie before the registers.
     others: usize,
-    /// A library function has called this one.
+    /// A library function has called this function.
     is_entry: bool,
 }
 
-/// A coroutine that does not run.
+/// A coroutine, with its stack while it is not running.
 #[derive(Default)]
 struct Thread {
     stack: Vec<Value>,
     frames: Vec<Frame>,
     state: ThreadState,
-    /// The place for the results of its `coroutine.yield`, and how many are wanted.
+    /// The stack index for the results of its `coroutine.yield`, and how many are wanted.
     pending: (usize, u16),
 }
 
@@ -173,7 +177,7 @@ enum ThreadState {
     #[default]
     Suspended,
     Running,
-    /// It has resumed another one.
+    /// The coroutine has resumed another coroutine.
     Normal,
     Dead,
 }
@@ -188,12 +192,12 @@ struct Base {
 /// Runs scripts, one after the other. Nothing of a script is left after it.
 pub struct Machine {
     stack: Vec<Value>,
-    /// Nothing behind this place of the stack has changed since the last script.
+    /// The stack from this index on is unchanged since the last script ended.
     used: usize,
     /// The end of the last open list of values.
     top: usize,
     frames: Vec<Frame>,
-    /// Library functions that have called functions.
+    /// How many library functions are in the middle of calling another function.
     depth: u32,
     /// The instruction after the current one.
     next: usize,
@@ -210,20 +214,20 @@ pub struct Machine {
     /// The depth at which the running coroutine began.
     thread_depth: u32,
     transfer: Vec<Value>,
-    /// The same for the running coroutine.
+    /// The value of `Thread::pending` for the running coroutine.
     pending: (usize, u16),
     chunks: Vec<Chunk>,
     constants: Vec<Value>,
     budget: Budget,
-    /// That of the program that runs.
+    /// The edition of the program that is running.
     pub(crate) edition: Edition,
-    /// The line in which the error that is under way began.
+    /// The line in which the current error was raised.
     error_line: Option<u32>,
     pub(crate) libraries: Libraries,
     /// The version of the protocol whose replies `redis.call` returns.
     pub(crate) protocol: u8,
     pub(crate) random: u64,
-    /// See [`functions`].
+    /// The functions that the text of a library has registered, with their callbacks.
     registered: Vec<(Function, Value)>,
     registered_names: BTreeSet<Vec<u8>>,
     base: Base,
@@ -236,7 +240,7 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// With all libraries.
+    /// A machine with all libraries loaded.
     pub fn new() -> Self {
         let mut machine = Self {
             stack: vec![Value::Nil; 256],
@@ -300,7 +304,7 @@ impl Machine {
         self.strings.data_budget.set(Left { steps: budget.steps, data_budget: budget.data_budget });
     }
 
-    /// What the last script has left.
+    /// The part of its budget that the last script has not used.
     pub fn left(&self) -> Left {
         self.strings.data_budget.left()
     }
@@ -338,7 +342,7 @@ impl Machine {
         self.tables.truncate(self.base.tables);
         self.tables.shrink_to(1 << 10);
         self.stack.resize(256, Value::Nil);
-        // The first places also have the function and its arguments.
+        // The first places also hold the main function and its arguments.
         let used = std::mem::take(&mut self.used).clamp(4, 256);
         self.stack[..used].fill(Value::Nil);
         self.stack.shrink_to(1 << 12);
@@ -386,7 +390,8 @@ impl Machine {
         self.stack[at]
     }
 
-    /// Copies values within the stack. All of them go through here, because a script can have millions.
+    /// Copies values within the stack. Every such copy must use this function, which charges for it, because
+    /// a script can have millions of values.
     #[inline]
     pub(crate) fn move_values(&mut self, from: usize, to: usize, count: usize) -> Result<()> {
         self.pay_for_values(count)?;
@@ -411,17 +416,17 @@ impl Machine {
         self.is_direct
     }
 
-    /// The number of functions that run, for [`Machine::drop_frames`].
+    /// The depth of the call stack, for [`Machine::drop_frames`].
     pub(crate) fn frames(&self) -> usize {
         self.frames.len()
     }
 
-    /// Ends the functions that an error has left.
+    /// Drops the call frames that an error has left.
     pub(crate) fn drop_frames(&mut self, count: usize) {
         self.frames.truncate(count);
     }
 
-    /// An error was caught.
+    /// Forgets the line of an error that was caught.
     pub(crate) fn clear_error(&mut self) {
         self.error_line = None;
     }
@@ -434,18 +439,19 @@ impl Machine {
         self.strings.data_budget.set(left);
     }
 
-    /// Pays for work that the steps do not cover.
+    /// Charges cost units for work that the steps do not cover.
     #[inline]
     pub(crate) fn burn(&self, data_budget: u64) -> Result<()> {
         Ok(self.strings.data_budget.burn(data_budget)?)
     }
 
-    /// Counts memory that old logs have for nothing.
+    /// Charges for memory that is free at the lower format levels.
     pub(crate) fn charge_exact(&mut self, bytes: usize) -> Result<()> {
         if self.budget.data_budget == u64::MAX { Ok(()) } else { self.charge(0, bytes as u64) }
     }
 
-    /// Checks that there is memory for something that is freed at once. Old logs have no such limit.
+    /// Checks that the budget has room for a temporary allocation, without charging it. The lower format
+    /// levels have no such check.
     pub(crate) fn lend(&mut self, bytes: usize) -> Result<()> {
         if self.budget.data_budget != u64::MAX && bytes as u64 > self.budget.bytes {
             return Err(self.exhausted(false));
@@ -455,7 +461,7 @@ impl Machine {
 
     // --- the budget ---
 
-    /// Counts work before it is done.
+    /// Charges steps and bytes, before they are used.
     #[inline]
     pub(crate) fn charge(&mut self, steps: u64, bytes: u64) -> Result<()> {
         if bytes > self.budget.bytes || !self.strings.data_budget.take_steps(steps) {
@@ -492,7 +498,7 @@ impl Machine {
 
     // --- tables without metatables ---
 
-    /// Prepares a key. Long strings cost work.
+    /// Hashes a string before it is used as a key. Long strings are charged for that.
     #[inline]
     pub(crate) fn prepare(&mut self, key: Value) -> Result<()> {
         if let Value::Text(text) = key

@@ -1,24 +1,26 @@
-//! Numbers as text and back, as the C library does it.
+//! Formats and parses numbers as the C library does.
 
 use std::io::Write as _;
 
-/// The digits after the first one in `%.14g`, as `tostring` writes numbers.
+/// The precision of `%.14g`, with which `tostring` writes numbers.
 const DIGITS: usize = 14;
-/// Above this, Redis does not write whole numbers as integers: half of the largest one.
+/// Half of the largest integer. Redis does not write larger whole numbers as integers.
 const INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
 
-/// A whole number of a few digits and nothing else.
+/// The fast path of parsing: a text of up to 15 digits and nothing else.
 pub(crate) fn parse_digits(text: &[u8]) -> Option<f64> {
     let is_plain = !text.is_empty() && text.len() <= 15 && text.iter().all(u8::is_ascii_digit);
     is_plain.then(|| text.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0')) as f64)
 }
 
-/// The fuel for reading a number besides that for its bytes: with more than 19 digits, it can need exact arithmetic.
+/// Cost units for parsing a number, besides those for its bytes. A number with more than 19 digits can need
+/// exact arithmetic.
 pub(crate) fn parse_cost(length: usize) -> u64 {
     if length > 20 { 200 } else { 6 }
 }
 
-/// Reads a number like `strtod`, and a hexadecimal one. Spaces around it do not matter, and a zero ends it.
+/// Parses a decimal or hexadecimal number like `strtod`. Spaces around the number do not matter, and a zero
+/// byte ends the text.
 pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next()?;
     let text = std::str::from_utf8(text).ok()?.trim_matches([' ', '\t', '\n', '\r', '\x0B', '\x0C']);
@@ -34,7 +36,7 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
         return None;
     }
     let number: f64 = digits.parse().ok()?;
-    // The text `nan` is the positive one.
+    // The text `nan` is the NaN with a positive sign.
     Some(if number.is_nan() { f64::NAN.copysign(sign) } else { sign * number })
 }
 
@@ -56,7 +58,7 @@ fn parse_hex(text: &str) -> Option<f64> {
     Some(libm::ldexp(number, exponent.clamp(-5_000, 5_000).checked_sub(places)?))
 }
 
-/// What `tostring` returns.
+/// Writes a number as `tostring` does.
 pub(crate) fn write(number: f64, out: &mut Vec<u8>) {
     if number.trunc() == number && number.abs() < 1e14 && (number != 0.0 || number.is_sign_positive()) {
         return write_integer(number as i64, out);
@@ -116,7 +118,8 @@ pub(crate) fn write_general(number: f64, digits: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// As Redis 7.4 writes numbers that become words of a command: whole ones as integers, and others with as few digits as tell them apart.
+/// Writes a number as Redis 7.4 does for the words of a command: a whole number as an integer, and any other
+/// with the fewest digits that identify it.
 pub(crate) fn write_shortest(number: f64, out: &mut Vec<u8>) {
     if let Some(text) = special(number) {
         return out.extend_from_slice(text.as_bytes());
@@ -128,7 +131,7 @@ pub(crate) fn write_shortest(number: f64, out: &mut Vec<u8>) {
     let (mantissa, exponent) = text.split_once('e').expect("Rust writes an exponent");
     let exponent: i32 = exponent.parse().expect("Rust writes a number");
     let digits = mantissa.replace('.', "");
-    // The place of the last digit, seen from the point.
+    // The position of the last digit, relative to the decimal point.
     let (count, last) = (digits.len() as i32, exponent + 1 - digits.len() as i32);
     out.extend((number < 0.0).then_some(b'-'));
     let text = if last >= 0 && exponent < count + 7 {
@@ -145,7 +148,7 @@ pub(crate) fn write_shortest(number: f64, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Infinity, or no number.
+/// The text of an infinity or a NaN.
 pub(crate) fn special(number: f64) -> Option<&'static str> {
     match (number.is_nan(), number.is_infinite(), number.is_sign_negative()) {
         (true, _, true) => Some("-nan"),
@@ -169,7 +172,7 @@ pub(crate) fn general(number: f64, digits: usize, keeps_zeros: bool) -> String {
     if exponent < -4 || exponent >= digits as i32 {
         return format!("{}{}", shorter(mantissa), exponent_text(exponent));
     }
-    // The same digits with the point at another place.
+    // Keeps the digits, and moves the decimal point.
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
     let all = mantissa.replace('.', "");
     shorter(&match usize::try_from(exponent) {

@@ -1,4 +1,4 @@
-//! The instructions of the machine, which has registers.
+//! The instructions of the register-based virtual machine.
 
 use crate::edition::Edition;
 
@@ -8,18 +8,18 @@ pub(crate) const CONSTANT: Operand = 256;
 /// As a number of arguments or results: all that there are.
 pub(crate) const ALL: u16 = u16::MAX;
 
-/// The first field is the register of the result, if there is one.
+/// An instruction. The first field is the register of the result, if there is one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
     Move(u8, u8),
     Constant(u8, u32),
-    /// Registers from the first one, and their number.
+    /// Sets registers to `nil`: the first register, and their number.
     Nil(u8, u8),
     Bool(u8, bool),
     Global(u8, u32),
     /// Always an error: scripts have no global variables of their own.
     SetGlobal,
-    /// Reads a variable of a function outside.
+    /// Reads a captured variable of an enclosing function.
     Captured(u8, u8),
     SetCaptured(u8, Operand),
     /// Puts the value of a register into a new cell, which then is in the register.
@@ -30,11 +30,12 @@ pub(crate) enum Op {
     Index(u8, u8, Operand),
     /// Table, key, value.
     SetIndex(u8, Operand, Operand),
-    /// `object:name`: the function, and the object behind it.
+    /// `object:name`: loads the function, and the object into the register after it.
     Method(u8, u8, Operand),
     /// A new table with room for this many elements of a list, and for this many others.
     Table(u8, u16, u16),
-    /// Puts this many registers behind the table into it. The place of the first one is in [`Op::Place`], which follows.
+    /// Puts this many registers after the table into the table. The index of the first element is in
+    /// [`Op::Place`], which follows.
     List(u8, u16),
     Place(u32),
     Add(u8, Operand, Operand),
@@ -64,7 +65,7 @@ pub(crate) enum Op {
     Call(u8, u16, u16),
     TailCall(u8, u16),
     Return(u8, u16),
-    /// The other arguments of the function.
+    /// `...`: the arguments besides the parameters.
     Others(u8, u16),
     Function(u8, u32),
     ForStart(u8, i32),
@@ -126,7 +127,8 @@ impl Op {
         }
     }
 
-    /// The same instruction with another register for its only result, if it has one.
+    /// This instruction with another register for its result. `None` unless the result can simply be
+    /// redirected.
     pub(crate) fn into(self, register: u8) -> Option<Self> {
         Some(match self {
             Self::Move(_, from) => Self::Move(register, from),
@@ -185,7 +187,7 @@ impl Op {
 pub(crate) enum Capture {
     /// The cell in this register.
     Register(u8),
-    /// Captured by that function, too.
+    /// The enclosing function has captured the variable, too, under this number.
     Outer(u8),
 }
 
@@ -194,7 +196,7 @@ pub(crate) enum Capture {
 pub(crate) struct Variable {
     pub(crate) name: u32,
     pub(crate) register: u8,
-    /// The instructions at which it exists.
+    /// The range of instructions in which the variable exists.
     pub(crate) from: usize,
     pub(crate) to: usize,
 }
@@ -224,7 +226,7 @@ pub(crate) enum Constant {
 #[derive(Debug, Default)]
 pub struct Program {
     pub(crate) edition: Edition,
-    /// The first one is the script itself.
+    /// The functions of the source. The first is the script itself.
     pub(crate) functions: Vec<Prototype>,
     pub(crate) constants: Vec<Constant>,
 }

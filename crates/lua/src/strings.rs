@@ -1,4 +1,6 @@
-//! All strings of a script, one after the other. Whoever wants their bytes pays for them.
+//! All strings of a script, in one buffer. Each access to their bytes is charged to the data budget.
+//!
+//! **These charges are part of the log format**, because they decide whether a script is stopped and undone.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -6,9 +8,9 @@ use std::ops::Range;
 use crate::data_budget::{DataBudget, Paid};
 use crate::value::Text;
 
-/// Bytes that are copied or compared for one unit of fuel, …
+/// Bytes that are copied or compared for one cost unit.
 const COPIED_BYTES: usize = 64;
-/// … and bytes that are looked at one after the other.
+/// Bytes that are examined one by one for one cost unit.
 const READ_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -19,16 +21,16 @@ struct Slot {
     hash: Option<u32>,
 }
 
-/// See the module documentation.
+/// The storage of all strings of a script.
 #[derive(Debug, Default)]
 pub(crate) struct Strings {
     bytes: Vec<u8>,
     slots: Vec<Slot>,
-    /// Tables pay with it, too.
+    /// The budget of the script. Tables charge it, too.
     pub(crate) data_budget: DataBudget,
 }
 
-/// A place to which [`Strings::truncate`] goes back.
+/// A state to which [`Strings::truncate`] returns.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
     bytes: usize,
@@ -44,7 +46,7 @@ impl Strings {
         Ok(self.slot(start))
     }
 
-    /// Everything from `start` to the end is a string.
+    /// Registers the bytes from `start` to the end of the buffer as a string.
     fn slot(&mut self, start: usize) -> Text {
         let slot = Slot { start: start as u32, length: (self.bytes.len() - start) as u32, hash: None };
         grow(&mut self.slots, 1);
@@ -52,8 +54,8 @@ impl Strings {
         Text(self.slots.len() as u32 - 1)
     }
 
-    /// Joins strings. A string that is the last one is continued and not copied, so a loop can append to it again and again.
-    /// Also returns how many bytes are new.
+    /// Joins strings, and also returns how many bytes were added. If the first part is at the end of the
+    /// buffer, it is extended without a copy, so a loop can append to it cheaply.
     pub(crate) fn join(&mut self, parts: &[Text]) -> Paid<(Text, usize)> {
         let had = self.bytes.len();
         let Some((first, rest)) = parts.split_first() else { return Ok((self.add(b"")?, 0)) };
@@ -84,7 +86,7 @@ impl Strings {
         Ok(self.unpaid(text))
     }
 
-    /// The same for a part.
+    /// A part of the bytes, for functions that look at each of them once.
     pub(crate) fn get_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
         self.data_budget.burn((part.len() / READ_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
@@ -95,13 +97,13 @@ impl Strings {
         self.copied_part(text, 0..self.length(text))
     }
 
-    /// The same for a part.
+    /// A part of the bytes, for functions that only copy them.
     pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
         self.data_budget.burn((part.len() / COPIED_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
     }
 
-    /// The bytes of a short string; nothing of a longer one.
+    /// The bytes of a string of up to 15 bytes, without a charge. Empty for a longer string.
     pub(crate) fn unpaid_start(&self, text: Text) -> &[u8] {
         if self.length(text) <= 15 { self.unpaid(text) } else { &[] }
     }
@@ -111,7 +113,8 @@ impl Strings {
         self.unpaid(text).get(at).copied()
     }
 
-    /// For searching, which pays for each byte that it looks at. Nothing else may call this.
+    /// The bytes without a charge. Outside of this file, only the pattern matcher may call this, because it
+    /// charges for each byte that it examines.
     pub(crate) fn unpaid(&self, text: Text) -> &[u8] {
         let slot = self.slots[text.0 as usize];
         &self.bytes[slot.start as usize..(slot.start + slot.length) as usize]
@@ -125,7 +128,7 @@ impl Strings {
         self.slots[text.0 as usize].hash.is_some()
     }
 
-    /// Prepares a string for being a key.
+    /// Computes the hash of a string, so that it can be a key.
     pub(crate) fn hash(&mut self, text: Text) -> Paid<()> {
         if self.slots[text.0 as usize].hash.is_none() {
             self.slots[text.0 as usize].hash = Some(hash_of(self.get(text)?));
@@ -180,8 +183,9 @@ pub(crate) fn grow<T>(vector: &mut Vec<T>, count: usize) {
     }
 }
 
-/// A large one gets room for all that a script may have. The system gives memory only for what is used, but a copy for each step of growth
-/// would need twice the memory, and most of the time.
+/// Grows a vector. A large vector gets room for everything that a script may allocate. The system provides
+/// memory only for the part that is used, whereas a copy for each step of growth would need twice the memory,
+/// and most of the time.
 #[cold]
 fn grow_slowly<T>(vector: &mut Vec<T>, count: usize) {
     const SMALL_BYTES: usize = 4 << 20;

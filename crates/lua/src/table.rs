@@ -1,4 +1,8 @@
-//! Tables. Their order and length are those of Lua 5.1, so that `pairs`, `#` and `cjson.encode` answer as in Redis.
+//! Tables. Their order and length are those of Lua 5.1, so that `pairs`, `#` and `cjson.encode` answer as in
+//! Redis.
+//!
+//! **The costs and thresholds in this file are part of the log format**, because they decide whether a script
+//! is stopped and undone. So is the layout, which decides the order of `pairs`.
 
 use crate::data_budget::Paid;
 use crate::edition::Edition;
@@ -8,13 +12,14 @@ use crate::value::Value;
 /// Larger whole numbers are never in the array.
 const ARRAY_MAX: u32 = 1 << 26;
 const NONE: u32 = u32::MAX;
-/// Nodes with the same place that a search looks at without fuel, …
+/// Nodes of a collision chain that a search examines without a charge.
 const FREE_NODES: u32 = 4;
-/// … and the fuel for each further one, which often is not in the processor's cache.
+/// Cost units for each further node, which often is not in the processor's cache.
 const NODE_COST: u64 = 3;
-/// Empty places that are skipped for one unit of fuel.
+/// Empty places that are skipped for one cost unit.
 const SKIPPED: usize = 2;
-/// Elements of a table that may not be in the processor's cache, and the fuel for reaching one of them.
+/// A table with more elements than this may not be in the processor's cache, so reaching an element costs
+/// `FAR_COST`.
 const CACHED: usize = 1 << 16;
 const FAR_COST: u64 = 8;
 
@@ -23,17 +28,17 @@ struct Node {
     /// `nil` if the node was never used.
     key: Value,
     value: Value,
-    /// The next node with the same place.
+    /// The next node of the collision chain.
     next: u32,
 }
 
 const EMPTY: Node = Node { key: Value::Nil, value: Value::Nil, next: NONE };
 
-/// See the module documentation.
+/// A table: an array for the keys from 1 on, and a hash table of nodes for all other keys.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     array: Vec<Value>,
-    /// Their number is a power of two, or 0.
+    /// The number of nodes is a power of two, or 0.
     nodes: Vec<Node>,
     /// All nodes from here on are in use.
     free: usize,
@@ -42,7 +47,7 @@ pub(crate) struct Table {
     pub(crate) is_frozen: bool,
 }
 
-/// What a change has cost.
+/// The cost of resizing a table, which the caller must charge.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
     /// Elements that were moved.
@@ -62,7 +67,7 @@ fn array_index(key: Value) -> u32 {
     }
 }
 
-/// The number of bits of the places up to `index`: 1 is 0, 2 is 1, 3 and 4 are 2, and so on.
+/// The binary logarithm of `index`, rounded up: 0 for 1, 1 for 2, 2 for 3 and 4, and so on.
 fn class(index: u32) -> usize {
     (u32::BITS - (index - 1).leading_zeros()) as usize
 }
@@ -198,7 +203,7 @@ impl Table {
                 self.nodes[at].next = free as u32;
                 at = free;
             } else {
-                // The other key is not at its own place, so it moves.
+                // The key in this node belongs to another chain, so it moves to the free node.
                 let (mut before, mut seen) = (other, 0);
                 while self.nodes[before].next != at as u32 {
                     before = self.nodes[before].next as usize;
@@ -226,7 +231,8 @@ impl Table {
         None
     }
 
-    /// Chooses new sizes: more than half of the array is in use.
+    /// Resizes the table, and then sets the key. The array gets the largest size at which more than half of
+    /// it is in use.
     fn rehash(&mut self, key: Value, value: Value, strings: &Strings) -> Paid<Cost> {
         strings.data_budget.burn(((self.array.len() + self.nodes.len()) / SKIPPED) as u64)?;
         let mut counts = [0_u32; 28];
@@ -297,8 +303,8 @@ impl Table {
         Ok(Cost { moved: nodes as u64, bytes: self.bytes() })
     }
 
-    /// What `#` returns: a place with a value before one without. `None` if doubling the place finds no end, so that the caller must look at
-    /// one place after the other.
+    /// The result of `#`: an index with a value that is followed by `nil`. `None` if doubling the index finds
+    /// no end, so that the caller must try one index after the other.
     pub(crate) fn length(&self, strings: &Strings, edition: Edition) -> Paid<Option<usize>> {
         let size = self.array.len();
         if self.array.last().is_some_and(|last| last.is_nil()) {
@@ -309,7 +315,8 @@ impl Table {
         }
         let (mut low, mut high) = (size, size + 1);
         while !self.at(high, strings)?.is_nil() {
-            // Old logs depend on it that places beyond 2^64 start again from 0. At 0, doubling has no end.
+            // In the first edition, indexes beyond 2^64 wrap around to 0, and logs depend on that. From 0,
+            // doubling would never end.
             (low, high) = (high, high.wrapping_mul(2));
             if high == 0 || edition.is_exact() && high > i32::MAX as usize {
                 return Ok(None);

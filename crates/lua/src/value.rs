@@ -1,6 +1,6 @@
 //! The values of a script. They are small and are copied; what they refer to is in the vectors of the machine.
 
-/// A value. Its number, if it has one, is a place in one of the machine's vectors.
+/// A value. Strings, tables, functions and coroutines are indexes into the machine's vectors.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Value {
     #[default]
@@ -15,14 +15,14 @@ pub(crate) enum Value {
     Function(u32),
     /// A function of a library.
     Native(u16),
-    /// A function of a library with values of its own, for example the iterator of `gmatch`.
+    /// A library function with bound values, for example the iterator of `gmatch`.
     Bound(u32),
     Thread(u32),
-    /// A variable that a function inside uses, too. Scripts never see this value itself.
+    /// A variable that an inner function has captured. Scripts never see this value itself.
     Cell(u32),
 }
 
-/// A string: its place in [`Strings`](crate::strings::Strings).
+/// A string: its index in [`Strings`](crate::strings::Strings).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Text(pub(crate) u32);
 
@@ -36,7 +36,7 @@ impl Value {
         matches!(self, Self::Nil)
     }
 
-    /// What `type` returns.
+    /// The result of `type`.
     pub(crate) fn type_name(self) -> &'static str {
         match self {
             Self::Nil => "nil",
@@ -55,7 +55,7 @@ impl Value {
 /// 2^63
 const LIMIT: f64 = 9_223_372_036_854_775_808.0;
 
-/// What C makes of a number that it turns into an integer without a sign.
+/// Converts a number to an unsigned integer as C does.
 pub(crate) fn to_unsigned(number: f64) -> u64 {
     match number >= LIMIT {
         true if number < 2.0 * LIMIT => number as u64,
@@ -64,7 +64,7 @@ pub(crate) fn to_unsigned(number: f64) -> u64 {
     }
 }
 
-/// What C makes of a number that it turns into an integer: the smallest one if it does not fit.
+/// Converts a number to an integer as C does: to the smallest integer if the number does not fit.
 pub(crate) fn to_integer(number: f64) -> i64 {
     if (-LIMIT..LIMIT).contains(&number) { number as i64 } else { i64::MIN }
 }

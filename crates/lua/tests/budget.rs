@@ -14,7 +14,7 @@ use generator::Generator;
 
 const BUDGET: Budget = Budget { steps: 3_000_000, bytes: 64 << 20, data_budget: 1_500_000 };
 
-/// Each of them ends by itself or by its budget.
+/// Each of these scripts ends by itself or by its budget.
 const HOSTILE: [&str; 34] = [
     "while true do end",
     "repeat until false",
@@ -59,9 +59,9 @@ fn every_script_ends_within_its_budget() {
         let begun = Instant::now();
         let reply = evaluate(Edition::Exact, &mut machine, script, 1, BUDGET);
         println!("{:>5} ms  {script}  {}", begun.elapsed().as_millis(), reply.map_or("stopped", |_| "ended"));
-        // Far more than it needs; on the system a step takes a few nanoseconds.
+        // Far more time than a script needs: a step takes a few nanoseconds.
         assert!(begun.elapsed() < Duration::from_secs(20), "{script}");
-        // Nothing is left for the next one.
+        // Nothing is left for the next script.
         let next = evaluate(Edition::Exact, &mut machine, "return 1 + 1", 1, BUDGET);
         assert_eq!(next, Some(Reply::Integer(2)), "after {script}");
     }
@@ -95,7 +95,7 @@ fn a_script_cannot_change_what_others_see() {
     }
 }
 
-/// The same script needs the same steps, also on a machine that has run others.
+/// A script always needs the same steps, even on a machine that has run other scripts.
 #[test]
 fn random_scripts_are_repeated_exactly() {
     let (mut used, mut fresh) = (Machine::new(), Machine::new());

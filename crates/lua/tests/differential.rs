@@ -22,7 +22,7 @@ use quorate_lua::{Budget, Edition, Machine, Reply};
 use common::evaluate;
 use generator::Generator;
 
-/// Scripts without a time limit.
+/// How many scripts run if no duration is set.
 const SCRIPTS: u64 = 1_500;
 const DIFFERENCES_MAX: usize = 8;
 
@@ -108,7 +108,8 @@ fn random_scripts_answer_as_in_redis() {
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// The generator must find what the first edition does wrong, or it would not find the same in the exact one.
+/// The generator must find the mistakes of the first edition, or it would not find such mistakes in the exact
+/// edition either.
 #[test]
 fn the_generator_finds_the_differences_of_the_first_edition() {
     assert!(differences(Edition::First).0.len() >= DIFFERENCES_MAX);

@@ -1,5 +1,6 @@
-//! Work that library functions do not count is paid below them. Each script would take minutes or hours otherwise, so it ends because of its
-//! fuel, or has done little when its steps end.
+//! The data budget charges for work that library functions do not estimate. Without it, each of these scripts
+//! would take minutes or hours. With it, a script either exhausts the budget, or has done little when its
+//! steps end.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -9,7 +10,7 @@ use quorate_lua::{Budget, Edition, Machine, Outcome, Reply, Stopped, compile};
 
 use common::Commands;
 
-/// That of one script.
+/// The budget of one script.
 const BUDGET: Budget = Budget { steps: 16_000_000, bytes: 64 << 20, data_budget: 3_200_000 };
 
 fn run(machine: &mut Machine, script: &str) -> Outcome {
@@ -17,7 +18,7 @@ fn run(machine: &mut Machine, script: &str) -> Outcome {
     machine.run(&program, &mut Commands::default(), (&[], &[]), 1, BUDGET)
 }
 
-/// One round is possible, this many are not.
+/// One iteration fits into the budget, but this many do not.
 #[test]
 fn long_texts_and_large_tables_cost_fuel() {
     let text = "local s = ('1'):rep(1e6)";
@@ -89,7 +90,7 @@ fn fuel_does_not_end_ordinary_scripts() {
     }
 }
 
-/// Whoever replays an old log has the same steps and no fuel.
+/// A replay at a lower format level takes the same steps, and has no data budget.
 #[test]
 fn old_logs_have_no_fuel() {
     let (mut machine, script) =
@@ -100,5 +101,5 @@ fn old_logs_have_no_fuel() {
     assert_eq!((outcome, machine.left().steps), (Outcome::Reply(Reply::Integer(1)), 20_000 - STEPS));
 }
 
-/// Counted by the first program that could run scripts.
+/// The steps as counted by the first version that could run scripts.
 const STEPS: u64 = 8_560;

@@ -1,5 +1,5 @@
-//! The answers of a stock redis-server 7.0.15 to short scripts, and those of 7.4.7 where numbers become words. Each script is followed by its
-//! reply, as Python shows it.
+//! The replies of a stock redis-server 7.0.15 to short scripts, and those of 7.4.7 where numbers become
+//! words. Each script is followed by its reply, as Python shows it.
 
 mod common;
 

@@ -33,7 +33,7 @@ impl Keyspace {
         if left == 0 || !self.expiring().any(is_due) {
             return;
         }
-        // Transactions that watch one of the keys must fail.
+        // Raises the version, so that transactions that watch one of the hashes fail.
         self.version += 1;
         let (at, imported) = ((self.hasher, self.now_ms, self.version), self.imported);
         let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
@@ -69,7 +69,7 @@ impl Keyspace {
         all.filter_map(Deadlines::first).map(|(due, _)| due).min()
     }
 
-    /// When the next key or field expires that still exists.
+    /// The next deadline of a key or field that has not expired yet.
     pub fn next_expiry_ms(&self) -> Option<u64> {
         let after = (self.now_ms.saturating_add(1), 0);
         let all = self.expiring().flat_map(|(_, database)| [&database.deadlines, &database.field_deadlines]);

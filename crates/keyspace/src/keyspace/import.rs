@@ -1,5 +1,7 @@
-//! Databases into which an import copies data. Until it ends, nothing in them expires or is evicted, because the commands that prolong the life
-//! of a key arrive late. Only the import itself writes there.
+//! The databases into which a migration imports data. Only the import writes to them.
+//!
+//! Until the import ends, nothing in these databases expires or is evicted, because the commands that extend
+//! the TTL of a key arrive late.
 
 use super::Keyspace;
 use crate::command::Command;
@@ -14,12 +16,12 @@ use crate::view::Context;
 pub struct Imported(pub u16);
 
 impl Imported {
-    /// Whether this database belongs to it.
+    /// Whether this database is in the set.
     pub fn contains(self, database: u8) -> bool {
         self.0 >> database & 1 == 1
     }
 
-    /// Their numbers.
+    /// The numbers of the databases in the set.
     pub fn numbers(self) -> impl Iterator<Item = u8> {
         (0..16).filter(move |database| self.contains(*database))
     }
@@ -36,8 +38,10 @@ impl Keyspace {
         self.imported = databases;
     }
 
-    /// Runs a command or a transaction from the log. If its reply will be stored and memory is full, there is `room`: then nothing happens unless
-    /// the reply and the data need at most as many bytes more than the data before.
+    /// Runs a command or a transaction from the log.
+    ///
+    /// `room` is given if memory is full and the reply will be stored. The command then takes effect only if
+    /// the data and the reply together need at most `room` bytes more than the data before.
     pub fn write_within(&mut self, command: &Command, context: &Context, room: Option<u64>) -> Reply {
         if !context.is_import() {
             return self.run_write(command, context, room);
@@ -51,14 +55,14 @@ impl Keyspace {
 }
 
 impl Edit<'_> {
-    /// Whether a key with this deadline need not be stored.
+    /// Whether this deadline has passed, so that its key need not be stored.
     pub(crate) fn is_past(&self, deadline_ms: u64) -> bool {
         deadline_ms == 0 || deadline_ms <= self.now_ms() && !self.context.is_import()
     }
 
-    /// Fails if this command would change a database of which only an import may change keys.
+    /// Fails if this command would change a database that only an import may change.
     pub(crate) fn check_import(&self, spec: &Spec, database: u8) -> Result<(), CommandError> {
-        // Scripts may read. Commands without keys check it themselves.
+        // Scripts may still read. Commands without keys call `check_imported` themselves.
         if self.view().state().is_ok_and(|state| state.imported == Imported::default())
             || !spec.is_write()
             || spec.runs_script()
@@ -69,7 +73,7 @@ impl Edit<'_> {
         self.check_imported(database)
     }
 
-    /// The same for a command that changes this database.
+    /// Fails if an import is writing to this database, and the command is not part of the import.
     pub(crate) fn check_imported(&self, database: u8) -> Result<(), CommandError> {
         let is_imported = self.view().state().is_ok_and(|state| state.imported().contains(database));
         if is_imported && !self.context.is_import() { Err(ErrorText::Imported.into()) } else { Ok(()) }

@@ -11,7 +11,8 @@ use crate::value::{Body, More};
 
 /// Keys that are fetched into the processor's cache together: about as many as it can wait for at once.
 pub const PREFETCHED_MAX: usize = 32;
-/// The places of a long value that are read: one in each of the first cache lines. The processor fetches the following ones without being asked.
+/// The offsets that are read in a long value: one in each of the first cache lines. The processor prefetches
+/// the following lines by itself.
 const TOUCHED: [usize; 5] = [0, 56, 120, 184, 248];
 
 fn touch(body: &Body) -> usize {

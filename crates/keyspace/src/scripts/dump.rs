@@ -1,16 +1,18 @@
-//! The form in which `FUNCTION DUMP` and `FUNCTION RESTORE` pass libraries on. It is that of Redis, so they can move between both.
+//! The payload of `FUNCTION DUMP` and `FUNCTION RESTORE`. The format is that of Redis, so libraries can be
+//! copied in both directions.
 //!
-//! For each library the byte 245, the length of its text and the text; then the version of the format (2 bytes) and a checksum (8).
+//! Each library is the byte 245, the length of its text and the text. The version of the format (2 bytes) and
+//! a checksum (8) follow the last library.
 
 const LIBRARY: u8 = 245;
 /// The version that Redis 7.0 writes.
 const VERSION: u16 = 10;
-/// Redis 7.4 writes this one. Later ones may contain something else.
+/// The version that Redis 7.4 writes. Later versions may contain something else.
 const VERSION_MAX: u16 = 12;
-/// Text that Redis has compressed may become this long.
+/// The most bytes of all texts after decompression.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The texts of libraries in one piece.
+/// Builds the payload from the texts of libraries.
 pub(crate) fn pack<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for text in texts {
@@ -49,7 +51,7 @@ fn take<'a>(rest: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// A length, or `None` for the other forms that begin with the same byte.
+/// Reads a length. `None` if the first byte announces another encoding.
 fn take_length(rest: &mut &[u8]) -> Option<usize> {
     let first = usize::from(*take(rest, 1)?.first()?);
     match first >> 6 {
@@ -144,7 +146,7 @@ mod tests {
                 wrong[at] ^= 1;
                 assert_eq!(unpack(&wrong), None);
                 assert_eq!(unpack(&bytes[..at]), None);
-                // The same with a right checksum must not cause a panic.
+                // Damaged bytes with a correct checksum must not cause a panic either.
                 let end = wrong.len() - 8;
                 let sum = checksum(&wrong[..end]);
                 wrong[end..].copy_from_slice(&sum.to_le_bytes());

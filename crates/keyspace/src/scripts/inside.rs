@@ -1,4 +1,4 @@
-//! The commands inside scripts.
+//! Runs the commands that a script calls with `redis.call`, and charges for them.
 
 use quorate_lua::{Host, Left, Stopped};
 use quorate_resp::parse_integer;
@@ -19,24 +19,26 @@ use crate::spec::{Args, CommandResult, Function, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-/// The reply of a command is copied twice before the script has it. A value in the arguments is kept, and the old one for undoing the script.
+/// The factor by which bytes of arguments and replies are charged. A reply is copied twice before the script
+/// has it. A value in the arguments is stored, and the old value is kept for undoing the script.
 const COPIES: usize = 3;
-/// The work of a command besides its own: finding it, its reply, and what undoing it needs.
+/// The estimated overhead of a command in a script: finding the command, its reply, and its undo records.
 const WRITE_WORK: u64 = 30;
 const READ_WORK: u64 = 6;
 
 /// Bytes of arguments for one unit of work, whatever becomes of the command.
 const BYTES_PER_WORK: usize = 100;
-/// From [`LEVEL_OF_REAL_WORK`] on, these are the prices of finding a command, of each of its words, and of the text of an error.
+/// From [`LEVEL_OF_REAL_WORK`] on: the costs of finding a command, of each of its words, and of the text of
+/// an error.
 const CALL_NS: u64 = 250;
 const WORD_NS: u64 = 50;
 const ERROR_NS: u64 = 500;
 
-/// What a script can reach.
+/// The access that a script has to the data.
 pub(crate) enum Data<'a, 'b> {
-    /// It may change keys.
+    /// The script may change keys.
     Edit(&'a mut Edit<'b>),
-    /// It only reads.
+    /// The script only reads.
     View(&'a View<'b>),
 }
 
@@ -56,7 +58,8 @@ static WITHOUT_DATA: [Spec; 4] = [
     }),
     SELECT,
 ];
-/// Commands about the connection, the server or the cluster. The server has them in its own table.
+/// Commands about the connection, the server or the cluster, which scripts may not run. The server has them
+/// in its own table.
 const NOT_FOR_SCRIPTS: &[&str] = &[
     "acl",
     "auth",
@@ -92,11 +95,11 @@ const NOT_FOR_SCRIPTS: &[&str] = &[
     "wait",
     "waitaof",
 ];
-/// The same, but at lower levels, they are called unknown.
+/// More commands that scripts may not run. Below format level 10, the error calls them unknown.
 const ALSO_NOT_FOR_SCRIPTS: &[&str] = &["import", "latency", "lolwut", "module", "monitor"];
-/// The same from [`LEVEL_OF_REAL_WORK`] on.
+/// More commands that scripts may not run. Below [`LEVEL_OF_REAL_WORK`], the error calls them unknown.
 const NEWEST_NOT_FOR_SCRIPTS: &[&str] = &["group"];
-/// At lower levels, scripts can run only the newer ones of the commands that wait.
+/// Blocking commands that scripts may not run below format level 10.
 const NOT_FOR_OLD_SCRIPTS: &[&str] = &["blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax"];
 /// Chooses the database for the rest of the script.
 const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match database(args[0]) {
@@ -106,7 +109,7 @@ const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match data
 })
 .group("connection");
 
-/// Whether a server has a command that begins with this word in lower case, besides the commands on keys.
+/// Whether this word, in lower case, begins a command that the server answers itself.
 pub fn is_for_server(name: &[u8]) -> bool {
     // Some of their subcommands are commands on keys.
     const CONTAINERS: &[&str] = &["function", "memory", "object", "script", "xgroup", "xinfo"];
@@ -121,28 +124,30 @@ fn database(argument: &[u8]) -> Option<u8> {
         .filter(|number| usize::from(*number) < DATABASES)
 }
 
-/// The world of a running script.
+/// The host of a running script: its data, its database and its permissions.
 pub(super) struct Inside<'a, 'b> {
     pub(super) data: Data<'a, 'b>,
     pub(super) context: &'b Context,
     pub(super) database: u8,
     pub(super) scope: Scope<'a>,
     pub(super) is_read_only: bool,
-    /// Full memory does not matter: the script has a flag for that, or has already changed something.
+    /// The memory limit does not apply: the script has the flag `allow-oom`, or has already changed
+    /// something.
     pub(super) may_grow: bool,
-    /// What the script had when its work was last counted.
+    /// The budget that the script had left when its work was last charged.
     pub(super) left: Left,
 }
 
 impl Inside<'_, '_> {
-    /// Counts what the script has done itself.
+    /// Charges the command for the script's own work since the last call.
     pub(super) fn count(&mut self, left: Left) -> Result<(), CommandError> {
         let before = std::mem::replace(&mut self.left, left);
         self.context.charge((before.steps - left.steps).div_ceil(STEPS_PER_WORK))?;
         paid(run::pay_for(self.context, before, left))
     }
 
-    /// Permissions are patterns, which are compared with whole keys.
+    /// Charges for the words of a command by their length, because permissions are patterns that are compared
+    /// with whole keys.
     fn pay_for_words(&self, words: &Args<'_>) -> Result<(), CommandError> {
         let bytes: usize = words.iter().map(|word| word.len()).sum();
         paid(if self.context.has_level(LEVEL_OF_REAL_WORK) {
@@ -163,7 +168,7 @@ impl Inside<'_, '_> {
 
     fn run(&mut self, words: &Args<'_>, protocol: u8) -> Result<quorate_lua::Reply, CommandError> {
         let error = |text: &str| Ok(quorate_lua::Reply::Error(text.as_bytes().to_vec()));
-        // Also for a command that is refused: permissions are checked first.
+        // Even a command that is refused is charged, because permissions are checked first.
         self.pay_for_words(words)?;
         let Some(spec) = find(words).filter(|spec| self.context.knows(spec)) else {
             let also = if self.context.is_corrected() { ALSO_NOT_FOR_SCRIPTS } else { &[] };
@@ -191,7 +196,8 @@ impl Inside<'_, '_> {
         if let Some(missing) = self.context.missing_permission(spec, arguments)? {
             return error(&format!("ERR The user executing the script {missing}"));
         }
-        // Clients have to send each argument, a script can repeat a long one.
+        // A client has to send each argument, but a script can repeat a long argument for free, so the bytes
+        // are charged.
         let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
         self.context.charge(if spec.is_write() { WRITE_WORK } else { READ_WORK })?;
         self.context.charge_bytes(COPIES * bytes)?;
@@ -263,7 +269,7 @@ impl Host for Inside<'_, '_> {
 
     fn is_allowed(&mut self, words: &[&[u8]]) -> Option<bool> {
         if self.pay_for_words(words).is_err() {
-            // The script ends when its work is counted.
+            // The budget is exhausted, so the script ends when its work is next charged.
             return Some(false);
         }
         let spec = find(words).filter(|spec| self.context.knows(spec))?;

@@ -11,22 +11,23 @@ use super::{Flags, HEAD_BYTES, OVERHEAD_BYTES, words_of};
 use crate::error::{CommandError, ErrorText};
 use crate::value::mix;
 
-/// See the module documentation.
+/// A library: its name, its text and the functions that it registers.
 pub(crate) struct Library {
     pub(crate) name: String,
     pub(crate) text: Bytes,
-    /// The results that its functions had when the log accepted it. They keep them.
+    /// The edition at the time when the log accepted the library. Its functions keep the results of that
+    /// edition.
     edition: Edition,
     /// Compiled when it is first used.
     program: OnceLock<Result<Arc<Program>, String>>,
     pub(crate) functions: Vec<Function>,
-    /// The place of each function. Upper and lower case are the same.
+    /// The index in `functions` of each function, by its name in lower case.
     places: BTreeMap<Vec<u8>, usize>,
 }
 
 /// Memory of a function besides its texts.
 const FUNCTION_BYTES: u64 = 200;
-/// No description of a function has this length.
+/// As the length of a description in a snapshot: the function has no description.
 const NO_TEXT: u32 = u32::MAX;
 
 impl Library {
@@ -37,7 +38,7 @@ impl Library {
         Self { name, text, edition, program: OnceLock::new(), functions, places }
     }
 
-    /// Runs the text, which registers the functions. `left` is what it may use. Also returns what is left then.
+    /// Runs the text, which registers the functions. `left` is its budget. Also returns the remaining budget.
     ///
     /// # Errors
     /// The text of the error, or why the library was stopped.
@@ -59,12 +60,12 @@ impl Library {
             return Err(Ok("No functions registered".to_owned()));
         }
         let library = Self::of(name, text, edition, functions);
-        // It was just compiled.
+        // Keeps the program, which was just compiled.
         let _ = library.program.set(Ok(program));
         Ok((library, left))
     }
 
-    /// A library of a snapshot that contains only its text; `None` if it cannot be one.
+    /// Loads a library of which a snapshot has only the text, by running the text. `None` if that fails.
     pub(crate) fn run(text: &[u8]) -> Option<Self> {
         let left = Left { steps: STEPS_MAX, data_budget: u64::MAX };
         Self::new(text, Edition::First, left).ok().map(|(library, _)| library)
@@ -85,7 +86,7 @@ impl Library {
         self.places.keys().map(|name| &name[..])
     }
 
-    /// The memory that it needs, by a formula that is the same on all servers. In old logs, functions cost nothing.
+    /// The accounted memory of the library. In the first edition, the functions add nothing.
     pub(crate) fn bytes(&self) -> u64 {
         let texts =
             |function: &Function| function.name.len() + function.description.as_ref().map_or(0, Vec::len);
@@ -101,9 +102,12 @@ impl Library {
         (0..self.edition as u8).fold(digest, |digest, _| mix(digest))
     }
 
-    /// What follows the text in a snapshot: the edition (1 byte), the number of functions (4), and for each its name, its description and the
-    /// bits of its flags (1). Texts begin with their length (4). `None` if all of it would be longer than [`Library::bytes`], by which the
-    /// size of snapshots is limited.
+    /// The bytes that follow the text in a snapshot: the edition (1 byte), the number of functions (4), and
+    /// for each function its name, its description and the bits of its flags (1). Texts begin with their
+    /// length (4).
+    ///
+    /// `None` if text and functions would be longer than [`Library::bytes`], which limits the size of
+    /// snapshots.
     pub(super) fn functions_to_bytes(&self) -> Option<Vec<u8>> {
         let mut out = vec![self.edition as u8];
         out.put_u32_le(self.functions.len() as u32);
@@ -118,7 +122,7 @@ impl Library {
         ((self.text.len() + out.len()) as u64 + HEAD_BYTES <= self.bytes()).then_some(out)
     }
 
-    /// The inverse. Removes what it reads from the front of `bytes`.
+    /// The inverse of `functions_to_bytes`. Removes what it reads from the front of `bytes`.
     pub(super) fn parse(text: &[u8], bytes: &mut &[u8]) -> Option<Self> {
         let edition = match bytes.try_get_u8().ok()? {
             0 => Edition::First,

@@ -1,11 +1,11 @@
-//! The replies of commands for scripts, and the results of scripts as replies.
+//! Converts the replies of commands for scripts, and the results of scripts into replies.
 
 use quorate_lua::Reply as Lua;
 use quorate_resp::double_text;
 
 use crate::reply::Reply;
 
-/// The price of copying a reply for a script, in nanoseconds, from level 11 of the log on.
+/// The cost of copying a reply for a script, in nanoseconds, from format level 11 on.
 pub(super) fn cost_ns(reply: &Reply) -> u64 {
     const ITEM_NS: u64 = 60;
     const BYTES_PER_NS: usize = 8;
@@ -30,7 +30,7 @@ pub(super) fn cost_ns(reply: &Reply) -> u64 {
         }
 }
 
-/// What a command answers, for a script that wants the replies of this protocol version.
+/// Converts the reply of a command for a script that wants this protocol version.
 pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
     let all = |replies: Vec<Reply>| replies.into_iter().map(|reply| reply_for_script(reply, protocol));
     match reply {
@@ -76,7 +76,7 @@ pub(super) fn reply_for_script(reply: Reply, protocol: u8) -> Lua {
     }
 }
 
-/// The result of a script.
+/// Converts the result of a script into a reply.
 pub(super) fn reply_of(reply: Lua) -> Reply {
     let all = |replies: Vec<Lua>| replies.into_iter().map(reply_of).collect();
     match reply {

@@ -18,17 +18,17 @@ use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK, WORK_MAX};
 /// Steps of a script that count as one unit of work.
 pub(crate) const STEPS_PER_WORK: u64 = 8;
 
-/// The steps of one script.
+/// The most steps of one script.
 pub(super) const STEPS_MAX: u64 = WORK_MAX * STEPS_PER_WORK;
-/// Bytes that a script may ask for in all.
+/// The most bytes that a script may allocate in total.
 const BYTES_MAX: u64 = 64 << 20;
 
 thread_local! {
-    /// Nothing of a script is left in it, so it is no state.
+    /// The interpreter of this thread. It keeps nothing from one script to the next, so it is not state.
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new());
 }
 
-/// What runs.
+/// The script or function to run.
 #[derive(Clone, Copy)]
 pub(crate) enum Start<'a> {
     Script(&'a Script),
@@ -48,7 +48,7 @@ impl Start<'_> {
         }
     }
 
-    /// The end of an error text.
+    /// The end of an error text, which names the script and the line.
     fn place(&self, line: u32) -> String {
         match self {
             Self::Script(script) => {
@@ -61,12 +61,12 @@ impl Start<'_> {
     }
 }
 
-/// What the caller gives to a script.
+/// The keys and arguments that the caller gives to a script.
 #[derive(Clone, Copy)]
 pub(crate) struct Given<'a> {
     pub(crate) keys: &'a Args<'a>,
     pub(crate) arguments: &'a Args<'a>,
-    /// See [`WHOLE_GROUP`](super::scope::WHOLE_GROUP).
+    /// The caller has sent [`WHOLE_GROUP`](super::scope::WHOLE_GROUP) in place of the number of keys.
     pub(crate) is_for_whole_group: bool,
 }
 
@@ -81,26 +81,27 @@ impl<'a> Given<'a> {
     }
 }
 
-/// What a script may use now. Steps and fuel together are what the fuse still pays for; in old logs, fuel has no end.
+/// The budget that a script gets. Its steps and its data budget add up to what is left of the command's
+/// budget. Below format level 10, the data budget has no limit.
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
     if !context.has_level(LEVEL_OF_FUSES) {
         return Left { steps, data_budget: u64::MAX };
     }
     let all = context.data_budget().work_left().saturating_mul(STEPS_PER_WORK);
-    // What commands have estimated counts only in older logs.
+    // The estimates of commands limit the steps only at lower format levels.
     let steps = if context.has_level(LEVEL_OF_REAL_WORK) { all } else { steps.min(all) };
     Left { steps, data_budget: all - steps }
 }
 
-/// Pays into the fuse for what a script has used. Returns whether there was enough.
+/// Charges the command for what a script has used. Returns whether the budget sufficed.
 pub(crate) fn pay_for(context: &Context, before: Left, after: Left) -> bool {
     let used =
         (before.steps - after.steps).saturating_add(before.data_budget.saturating_sub(after.data_budget));
     context.data_budget().pay(used.div_ceil(STEPS_PER_WORK), 0)
 }
 
-/// Runs the text of a library to find out its functions. Also returns what is left.
+/// Runs the text of a library to find its functions. Also returns the remaining budget.
 pub(super) fn functions_of(program: &Arc<Program>, left: Left) -> (Result<Vec<Function>, Outcome>, Left) {
     MACHINE.with_borrow_mut(|machine| {
         let budget = Budget { steps: left.steps, bytes: BYTES_MAX, data_budget: left.data_budget };
@@ -151,10 +152,10 @@ pub(crate) fn run<'a>(start: Start<'_>, data: Data<'a, '_>, given: Given<'a>) ->
     let counted = inside.count(left);
     context.touched.check()?;
     match outcome {
-        // Not an error of the script, so nothing of it stays.
+        // A limit has stopped the script. Unlike after an error of Lua, all its changes are undone.
         Outcome::Stopped(Stopped::Bytes) => Err(ErrorText::ScriptBytes.into()),
         Outcome::Stopped(Stopped::Steps | Stopped::DataBudget | Stopped::Host) => {
-            // A server answers long reads on another thread if this one does not finish.
+            // Marks the budget as exhausted, so that the server repeats a long read on another thread.
             context.exhaust();
             Err(ErrorText::ScriptSteps.into())
         }

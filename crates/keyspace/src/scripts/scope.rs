@@ -1,14 +1,15 @@
-//! Which commands on whole databases a script may run if there are several groups.
+//! Which commands on whole databases a script may run in a sharded cluster.
 //!
-//! A script runs in one group. In database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB` see only the keys of that group, and so does
-//! `FLUSHALL` in every database. They would report success for a part of the keys, so they fail unless the caller has chosen that part.
+//! A script runs in one group. In database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB` see only
+//! the keys of that group, and so does `FLUSHALL` in every database. These commands would report success for
+//! a part of the keys, so they fail unless the caller has chosen that part.
 
 use crate::commands::is_word;
 use crate::flags::Flags;
 use crate::slots::tag_of;
 use crate::spec::{Args, Spec};
 
-/// From this level on, the rules of this module hold, and [`WHOLE_GROUP`] is accepted.
+/// From this format level on, the rules of this module hold, and [`WHOLE_GROUP`] is accepted.
 pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 
 /// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the group that runs it. A proxy sends it
@@ -27,7 +28,7 @@ pub(crate) enum Scope<'a> {
     Unnamed,
     /// The slot of this key, which is the first key of the script.
     SlotOf(&'a [u8]),
-    /// See [`WHOLE_GROUP`].
+    /// All keys of the group that runs the script, see [`WHOLE_GROUP`].
     Group,
 }
 
@@ -44,8 +45,9 @@ impl Scope<'_> {
     }
 }
 
-/// Many scripts get a pattern such as `cache:*`, or its beginning, as their key. Without a tag, the keys that match it are in all slots, so that
-/// key names no slot.
+/// Whether an argument is a pattern that begins with the script's key. Many scripts get a pattern such as
+/// `cache:*`, or its beginning, as their key. Without a hash tag, the matching keys are in all slots, so such
+/// a key does not choose a slot.
 fn is_pattern_from(key: &[u8], argument: &[u8]) -> bool {
     argument.starts_with(key) && argument.contains(&b'*') && tag_of(key).is_none()
 }

@@ -1,35 +1,36 @@
-//! Which commands the scripts of a client run, for `MONITOR` and `CLIENT TRACKING`. No result depends on it.
+//! Records the commands that scripts run, for `MONITOR` and `CLIENT TRACKING`. No result depends on the
+//! record.
 
 use std::cell::RefCell;
 
 use crate::command::Call;
 use crate::spec::{Args, Spec};
 
-/// Commands of one script that are kept, …
+/// The most commands that are recorded for one script.
 const CALLS_MAX: usize = 10_000;
-/// … and the bytes of their arguments.
+/// The most bytes of their arguments.
 const BYTES_MAX: usize = 16 << 20;
 
 thread_local! {
     static TRACE: RefCell<Option<Trace>> = const { RefCell::new(None) };
 }
 
-/// What scripts have run since [`begin`].
+/// The commands that scripts have run since [`begin`].
 #[derive(Debug, Default)]
 pub struct Trace {
-    /// In their order.
+    /// The commands, in the order in which they ran.
     pub calls: Vec<Call>,
     bytes: usize,
-    /// There were more, which are not in `calls`.
+    /// More commands ran than `calls` contains.
     pub is_cut: bool,
 }
 
-/// Notes from now on what scripts run on this thread.
+/// Starts to record the commands that scripts run on this thread.
 pub fn begin() {
     TRACE.set(Some(Trace::default()));
 }
 
-/// Ends what [`begin`] has begun. `None` if no script has run a command.
+/// Stops recording, and returns the record. `None` if no script has run a command.
 pub fn take() -> Option<Trace> {
     TRACE.take().filter(|trace| trace.is_cut || !trace.calls.is_empty())
 }

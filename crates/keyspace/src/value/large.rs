@@ -5,7 +5,8 @@ use std::sync::{Arc, LazyLock};
 use super::mix;
 use crate::sizes::allocated;
 
-/// Bytes of a chunk. All chunks of a value are full except the last.
+/// Bytes of a chunk. All chunks of a value are full except the last. **The digest of the state depends on
+/// this size**, so it is not free to change.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 
 /// A chunk of zeros, shared by all values that `SETRANGE` or `SETBIT` has extended.

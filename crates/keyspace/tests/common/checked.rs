@@ -1,4 +1,4 @@
-//! Runs lines with commands and their replies.
+//! Runs lines of commands, and checks their replies.
 
 use quorate_keyspace::view::LEVEL_OF_FUSES;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
@@ -18,7 +18,7 @@ pub(crate) fn run_command(keyspace: &mut Keyspace, command: &Command, limits: Li
     if command.is_write() { keyspace.write(command, &context) } else { keyspace.read(command, &context) }
 }
 
-/// The same in a log of level 10, whose limits never change.
+/// Runs a command at format level 10, whose limits never change.
 #[allow(dead_code, reason = "not every test needs it")]
 pub(crate) fn run_old(keyspace: &mut Keyspace, command: &Command) -> Reply {
     let context = Context::new(LIMITS, keyspace.now_ms(), 1).at_level(LEVEL_OF_FUSES);

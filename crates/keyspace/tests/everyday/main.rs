@@ -1,4 +1,5 @@
-//! The largest commands that people really send. Redis needs a fraction of a second for each of them, and so must every server.
+//! The largest commands in real use. Redis needs a fraction of a second for each of them, and so must every
+//! server.
 //!
 //! Each is a quarter larger than what must work. `cargo test --profile expensive -p quorate-keyspace --test everyday -- --nocapture` shows how
 //! much time they take.
@@ -201,7 +202,7 @@ const CASES: &[Case] = &[
     }),
 ];
 
-/// Runs a command as the newest log contains it, or outside of the log. Returns the error.
+/// Runs a write at the newest format level, or a read outside of the log. Returns the error.
 fn run(name: &str, keyspace: &mut Keyspace, command: &Command) -> Option<String> {
     let (kind, before) = (if command.is_write() { "write" } else { "read" }, context());
     let context = if command.is_write() { context().at_level(LEVEL_OF_REAL_WORK) } else { context() };

@@ -10,12 +10,13 @@ fn numbers(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| number.to_string())
 }
 
-/// The same command many times in a transaction.
+/// One command many times in a transaction.
 fn times(count: usize, words: &[&str]) -> Command {
     transaction(vec![command(words); count])
 }
 
-/// The same command in a script, until a limit ends it. `s` is a text of a million bytes, and `i` a number.
+/// One command in a script, repeated until a limit ends it. `s` is a text of a million bytes, and `i` a
+/// number.
 fn endless(arguments: &str) -> Command {
     script(&format!("local s, i = ('a'):rep(1e6), 0 while true do i = i + 1 redis.pcall({arguments}) end"))
 }

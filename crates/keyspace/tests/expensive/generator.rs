@@ -11,9 +11,9 @@ use crate::issue::library;
 use crate::store::{KeysLike, Store, command, compressed, compressed_list, script, transaction, words};
 
 const MIB: usize = 1 << 20;
-/// Words of a command in a script.
+/// The most words of a command in a script.
 const UNPACKED_MAX: usize = 7_900;
-/// Bytes of a command, as the servers limit them.
+/// The most bytes of a command, as the servers limit them.
 const COMMAND_BYTES_MAX: usize = 9 * MIB;
 /// Library functions with the kinds of their arguments: `t` text, `n` number, `l` table, `f` function, `v` any of them.
 const FUNCTIONS: &str = "assert vt error vn getmetatable v ipairs l load f loadstring tt next lv pairs l pcall fv rawequal vv \
@@ -45,7 +45,7 @@ const TEXTS: [&str; 16] = [
 ];
 const NUMBERS: [&str; 9] = ["0", "1", "-1", "16", "1e5", "1e6", "1e308", "2^31", "1/3"];
 const TABLES: [&str; 8] = ["{}", "list", "map", "emptied", "texts", "nested", "colliding", "powers"];
-/// What the names above stand for.
+/// The Lua expressions that the names above stand for.
 const VALUES: [(&str, &str); 13] = [
     ("letters", "('a'):rep(1e6)"),
     ("digits", "('1'):rep(1e6)"),
@@ -123,7 +123,7 @@ pub(crate) fn store() -> Store {
     store
 }
 
-/// What a seed stands for.
+/// The command or script that a seed generates.
 pub(crate) struct Program {
     pub(crate) text: String,
     pub(crate) command: Command,
@@ -144,7 +144,7 @@ impl Program {
         Self { text, command, keys }
     }
 
-    /// A command in a script that never ends. One seed after the other has the next command of the table.
+    /// A command in a script that never ends. Consecutive seeds take consecutive commands of the table.
     pub(crate) fn of_command(seed: u64) -> Self {
         let specs: Vec<&Spec> = commands::all().filter(|spec| !spec.has(Flags::NOT_IN_SCRIPTS)).collect();
         let spec = specs[seed as usize % specs.len()];
@@ -299,7 +299,7 @@ impl<'a> Arguments<'a> {
                     return;
                 }
                 match self.choice.0 % 2 {
-                    // The same again, or others.
+                    // Repeats the previous arguments, or generates others.
                     0 if number > 0 => {
                         let length = (self.words.len() - first) / number;
                         let again = self.words[first..first + length].to_vec();

@@ -1,4 +1,4 @@
-//! Inputs that have stopped servers or kept them busy for too long.
+//! Inputs that once crashed servers or kept them busy for too long.
 
 use quorate_keyspace::Command;
 

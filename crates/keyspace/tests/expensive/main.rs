@@ -1,4 +1,4 @@
-//! What commands and scripts cost in the worst case: processor time and memory.
+//! The worst-case processor time and memory of commands and scripts.
 //!
 //! A server applies a write on the thread that also sends heartbeats, and every server applies it. So whatever a client sends must end soon.
 //!
@@ -26,12 +26,12 @@ use store::{Case, Store};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// Processor time of one command on each server: twice what its work may cost, because machines differ in speed. So a price that is a
-/// little too low is not found.
+/// The most processor time of one command on each server: twice its budget, because machines differ in speed.
+/// So the test does not find a cost that is only a little too low.
 const TIME_MAX: Duration = Duration::from_millis(1_200);
 /// Memory that a command may use while it runs: that of a script, and what [`quorate_keyspace`] allows for copies and for undoing.
 const MEMORY_MAX: u64 = SCRIPT_MEMORY_MAX + 256 * MIB;
-/// The part of a script itself, with what the process needs besides, such as a list of a reply that grows.
+/// The share of the script itself, plus what the process needs besides, such as the growing list of a reply.
 const SCRIPT_MEMORY_MAX: u64 = (64 + 24) * MIB;
 const HAS_OPTIMISATIONS: bool = !cfg!(debug_assertions);
 
@@ -88,12 +88,14 @@ fn one_case() {
 
 /// The seeds of the random programs, so that each run tries the same ones.
 const SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..300 } else { 0..20 };
-/// What a program may cost in any case, in nanoseconds and bytes, and for each unit of work that it has paid. A unit costs 100 ns on the
-/// machine for which prices were set, and another may need twice that.
+/// The nanoseconds and bytes that a program may use in any case (`FREE`), and for each unit of work that it
+/// was charged (`FOR_WORK`). A unit takes 100 ns on the machine for which the costs were set, and another
+/// machine may need twice that.
 const FREE: (u64, u64) = (15_000_000, 64 * MIB);
 const FOR_WORK: (u64, u64) = (200, 128);
 
-/// The same as [`fault`] for a program that has paid little.
+/// Why the measurements of a program are not acceptable: by [`fault`], or because the program was charged too
+/// little.
 fn fault_of_program(cost: &Cost) -> Option<&'static str> {
     let time = cost.time.as_nanos() as u64;
     match fault(cost) {
@@ -105,7 +107,7 @@ fn fault_of_program(cost: &Cost) -> Option<&'static str> {
     }
 }
 
-/// The commands with the highest costs for what they have paid that are shown.
+/// How many commands are shown: those that used the most time in relation to their charges.
 const SHOWN: usize = 25;
 
 /// `QUORATE_EXPENSIVE_SEED` repeats programs in this process: `17`, or `17..20`. In the parent, `QUORATE_EXPENSIVE_SEEDS` names others.
@@ -138,7 +140,7 @@ fn check_programs(test: &str, seeds: Range<u64>, program: fn(u64) -> Program) {
     }
 }
 
-/// The time of a program as a multiple of what it has paid for, besides what is free.
+/// The time of a program as a multiple of what it was charged, besides what is free.
 fn ratio(cost: &Cost) -> f64 {
     if cost.end.is_some() {
         return f64::INFINITY;
@@ -152,7 +154,7 @@ fn random_programs_pay_for_what_they_cost() {
     check_programs("random_programs_pay_for_what_they_cost", SEEDS, Program::of);
 }
 
-/// At least three for each command.
+/// At least three seeds for each command.
 const COMMAND_SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..600 } else { 0..20 };
 
 /// A script can run a command again and again until its budget ends. That must not take much longer than it should.

@@ -15,19 +15,19 @@ use crate::{HAS_OPTIMISATIONS, MEMORY};
 pub(crate) const MIB: u64 = 1 << 20;
 /// A case that takes longer, with its preparation, is ended.
 const PROCESS_SECONDS_MAX: u64 = if HAS_OPTIMISATIONS { 3 } else { 60 };
-/// Memory of a process with a case.
+/// The most memory of a process that runs a case.
 const PROCESS_MEMORY_MAX: u64 = 4 << 30;
 /// The line with the result begins like this.
 const MARK: &str = "cost:";
 
-/// What a command has cost.
+/// The measurements of one command.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cost {
     /// Processor time of the thread.
     pub(crate) time: Duration,
     /// The highest number of bytes that were allocated at one time, besides those from before.
     pub(crate) memory: u64,
-    /// The work that was paid.
+    /// The work that was charged.
     pub(crate) work: u64,
     /// The beginning of the reply.
     pub(crate) reply: String,
@@ -70,10 +70,11 @@ fn given_memory() -> Option<usize> {
     Some(line.trim().strip_suffix(" kB")?.parse::<usize>().ok()? << 10)
 }
 
-/// What [`slowness`] takes on a quiet machine.
+/// The time that [`slowness`] takes on a quiet machine.
 const REFERENCE: Duration = Duration::from_millis(30);
 
-/// How much slower this machine is at this moment than a quiet one, because other processes need its caches and its memory, too.
+/// How much slower this machine currently is than a quiet one, because other processes need its caches and
+/// its memory, too.
 fn slowness() -> f64 {
     let text = |number: u64| mix(number).to_be_bytes().repeat(4);
     let (_, time, _) = measure(|| drop((0..100_000).map(text).collect::<BTreeSet<_>>()));
@@ -102,7 +103,7 @@ pub(crate) fn least(cost: impl Fn() -> Cost, is_too_high: impl Fn(&Cost) -> bool
     again().or_else(|_| again()).or_else(|_| again()).unwrap_or_else(|cost| cost)
 }
 
-/// Ends this process if what begins now never ends.
+/// Sets resource limits that end this process if the next case never ends.
 fn limit_this_process() {
     let seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec as u64 + 1 + PROCESS_SECONDS_MAX;
     for (resource, limit) in [(Resource::Cpu, seconds), (Resource::As, PROCESS_MEMORY_MAX)] {

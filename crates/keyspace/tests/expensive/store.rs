@@ -18,7 +18,7 @@ const SHOWN: usize = 100;
 /// A name, and a function that prepares data and returns the command to measure.
 pub(crate) struct Case(pub(crate) &'static str, pub(crate) fn(&mut Store) -> Command);
 
-/// See the module documentation.
+/// A keyspace, with the permissions under which its commands run.
 #[derive(Clone)]
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
@@ -73,7 +73,7 @@ impl Store {
             (checked, self.apply(command, &context))
         });
         let text = checked.map_or_else(|error| format!("refused: {error}"), |()| shown(&reply));
-        // A connection must hold it, too.
+        // A connection must hold the reply, too.
         let memory = memory + reply.value_bytes() as u64;
         let ((), freed, _) = measure(|| drop(reply));
         Cost { time: time + freed, memory, work: context.done(), reply: text, end: None }
@@ -165,7 +165,7 @@ pub(crate) fn compressed(bytes: usize) -> Vec<u8> {
     [&[0, 0xc3][..], &length(text.len()), &length(1 + copies * COPIED), &text, &[0; 10]].concat()
 }
 
-/// The same with a list of small numbers.
+/// A payload for `RESTORE` with a list of small numbers that takes this many bytes in its compressed form.
 pub(crate) fn compressed_list(bytes: usize) -> Vec<u8> {
     let copies = bytes / COPY.len();
     let whole = 6 + 2 + copies * COPIED + 1;

@@ -1,14 +1,14 @@
-//! Expressions. Their values stay where they are as long as possible.
+//! Compiles expressions. A value moves into a register as late as possible.
 
 use super::{Compiled, Compiler, Scope};
 use crate::lexer::Token;
 use crate::opcode::{ALL, CONSTANT, Op, Operand};
 
-/// Elements of a list that are in registers before they are put into the table.
+/// How many list elements are collected in registers before they are put into the table.
 const LIST_PART: usize = 50;
 const UNARY: u8 = 8;
 
-/// The place of a value.
+/// The location of a value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Expression {
     Nil,
@@ -29,7 +29,8 @@ pub(super) enum Expression {
     Others,
 }
 
-/// A table, or a key. Both are read only when the element is used: a function that is called in between can replace them.
+/// The table or the key of an element. Both are read only when the element is used, because a function that
+/// is called in between can replace them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     At(Operand),
@@ -38,7 +39,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// Whether it is in this variable.
+    /// Whether this part is the variable in this register.
     pub(super) fn is_in(self, register: u8) -> bool {
         self == Self::Cell(register) || self == Self::At(register.into())
     }
@@ -60,8 +61,8 @@ fn priority(token: &Token<'_>) -> Option<(&'static str, u8, u8)> {
     Some((word, left, right))
 }
 
-/// Tables get room for this many elements if the source has `count`: the number is rounded up so that it has three binary digits after
-/// the first one. The order of the table depends on it.
+/// The room that a table constructor with `count` elements reserves: `count` rounded up to four significant
+/// bits. The iteration order of the table depends on this size.
 fn room(count: usize) -> u16 {
     let (mut rest, mut exponent) = (count, 0);
     while rest >= 16 {
@@ -78,7 +79,7 @@ impl<'a> Compiler<'a> {
         self.scope().locals.last().is_none_or(|local| register > local.register)
     }
 
-    /// The registers that only this value uses are free again.
+    /// Frees the registers that only this value uses.
     fn release(&mut self, expression: Expression) {
         let registers = match expression {
             Expression::Register(register) => [Some(register), None],
@@ -124,7 +125,8 @@ impl<'a> Compiler<'a> {
         self.emit(op);
     }
 
-    /// The registers of a table and a key. Those that are in cells are put behind all registers in use, where each function has some room.
+    /// The registers of a table and a key. A part in a cell is read into the spare registers after those in
+    /// use.
     pub(super) fn read_parts(&mut self, table: Part, key: Part) -> (u8, Operand) {
         let free = self.scope().free as u8;
         let [table, key] = [(table, free), (key, free + 1)].map(|(part, to)| match part {
@@ -137,7 +139,7 @@ impl<'a> Compiler<'a> {
         (table as u8, key)
     }
 
-    /// The place of a table, whose variable is read later if it can still change.
+    /// The location of a table. A variable that can still change is read later.
     fn table_part(&mut self, table: Expression) -> Compiled<Part> {
         match table {
             Expression::Cell(cell) if self.program.edition.is_exact() => Ok(Part::Cell(cell)),
@@ -145,7 +147,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// The same for a key.
+    /// The location of a key. A variable that can still change is read later.
     fn key_part(&mut self, key: Expression) -> Compiled<Part> {
         match key {
             Expression::Cell(cell) if self.program.edition.is_exact() => Ok(Part::Cell(cell)),
@@ -254,7 +256,7 @@ impl<'a> Compiler<'a> {
         Ok(Expression::Register(to))
     }
 
-    /// `and`, `or`: the result is in the register in which the left value is.
+    /// Compiles `and` and `or`. The result is in the register of the left value.
     fn choice(&mut self, word: &str, left: Expression, right: u8, mark: usize) -> Compiled<Expression> {
         let to = self.put_next(left)?;
         debug_assert_eq!(usize::from(to), mark);
@@ -340,7 +342,7 @@ impl<'a> Compiler<'a> {
         Ok(value)
     }
 
-    /// A variable or an expression in parentheses, with fields and calls behind it.
+    /// A variable or an expression in parentheses, followed by fields and calls.
     pub(super) fn suffixed(&mut self) -> Compiled<Expression> {
         let mut value = self.primary()?;
         loop {
@@ -385,7 +387,7 @@ impl<'a> Compiler<'a> {
         }
         let value = self.expression()?;
         self.expect_end(")", "(", line)?;
-        // In parentheses, several values are one.
+        // Parentheses reduce several values to one.
         Ok(match value {
             Expression::Call(_) | Expression::Others => Expression::Register(self.put_next(value)?),
             _ => value,
@@ -400,7 +402,7 @@ impl<'a> Compiler<'a> {
         Ok(Expression::Index(table, self.key_part(name)?))
     }
 
-    /// The arguments, if the function and `given` arguments are in registers already.
+    /// Compiles the arguments and the call. The function and `given` arguments are already in registers.
     fn call(&mut self, function: u8, given: u16) -> Compiled<Expression> {
         let line = self.line;
         let mut count = given;
@@ -433,7 +435,8 @@ impl<'a> Compiler<'a> {
         Ok(Expression::Call(at))
     }
 
-    /// Puts the values of a list into the next registers. Returns their number, and whether more may follow behind them.
+    /// Puts the values of a list into the next registers. Returns their number, and whether more may follow
+    /// at run time.
     pub(super) fn list(&mut self) -> Compiled<(u16, bool)> {
         let mut count = 0;
         loop {

@@ -37,7 +37,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Returns whether there are new variables.
+    /// Compiles a statement. Returns whether it declares variables.
     fn statement(&mut self) -> Compiled<bool> {
         let line = self.line;
         let word = if let Token::Word(word) = self.token { word } else { "" };
@@ -260,7 +260,7 @@ impl<'a> Compiler<'a> {
     fn local_function(&mut self, line: u32) -> Compiled<()> {
         let name = self.name()?;
         let register = self.take_registers(1)?;
-        // It can call itself.
+        // Declared before its body, so that the function can call itself.
         self.declare(name, register)?;
         let variable = self.variable(name)?;
         let function = self.function(false, line)?;
@@ -295,7 +295,7 @@ impl<'a> Compiler<'a> {
                 && let Op::Call(function, arguments, _) = self.scope().function.code[at]
             {
                 self.scope().function.code[at] = Op::TailCall(function, arguments);
-                // For library functions.
+                // Only reached if the tail call goes to a library function.
                 self.emit(Op::Return(function, ALL));
                 return Ok(());
             }
@@ -379,7 +379,8 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// This variable changes before tables and keys in it are used, so they get a copy.
+    /// The variable in this register is assigned before the targets are used, so targets that use it as table
+    /// or key get a copy.
     fn protect(&mut self, register: u8, read: fn(u8, u8) -> Op, targets: &mut [Expression]) -> Compiled<()> {
         let mut copy = None;
         for target in targets {

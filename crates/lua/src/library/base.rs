@@ -1,4 +1,4 @@
-//! The functions without a library name, and coroutines.
+//! The global functions, such as `pcall` and `tostring`, and the `coroutine` library.
 
 use std::sync::Arc;
 
@@ -46,10 +46,10 @@ pub(super) const COROUTINES: &[Row] = &[
     ("coroutine", "yield", |machine, _, arguments| machine.yield_values(arguments)),
 ];
 
-/// Fuel for compiling one byte.
+/// Cost units for compiling one byte.
 const COMPILE_COST: u64 = 2;
 
-/// What `_G[name]` does if the variable does not exist.
+/// Raises the error for reading a global variable that does not exist.
 pub(super) fn missing_global(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result<usize> {
     let name = machine.describe(machine.argument(arguments, 2))?;
     let name = String::from_utf8_lossy(&name).into_owned();
@@ -80,7 +80,7 @@ impl Machine {
         })
     }
 
-    /// What `tostring` returns.
+    /// The result of `tostring`.
     pub(crate) fn string_of(&mut self, host: &mut dyn Host, value: Value) -> Result<Value> {
         if let Value::Text(_) = value {
             return Ok(value);
@@ -113,7 +113,7 @@ impl Machine {
         self.move_values(arguments.at + from, arguments.at, (arguments.count + 1).saturating_sub(from))
     }
 
-    /// An error with the place of the function that is `level` calls outside, if it is a text.
+    /// Raises an error. A string is prefixed with the location of the function `level` calls up the stack.
     fn raise_value<T>(&mut self, value: Value, level: i64) -> Result<T> {
         let (Value::Text(text), 1..) = (value, level) else { return Err(Fail::Raised(value)) };
         let place =
@@ -163,7 +163,7 @@ fn ipairs(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
 }
 
 impl Machine {
-    /// A library function with values of its own.
+    /// Creates a closure of a library function with these values.
     pub(super) fn bind(&mut self, function: super::Function, values: [Value; 3]) -> Result<Value> {
         self.charge(1, 64)?;
         let known = self.libraries.functions.iter().position(|it| std::ptr::fn_addr_eq(*it, function));
@@ -175,7 +175,7 @@ impl Machine {
         Ok(Value::Bound(self.bound.len() as u32 - 1))
     }
 
-    /// The values of the library function that runs.
+    /// The bound values of the library function that is running.
     pub(super) fn own_values(&mut self, arguments: Arguments) -> &mut [Value; 3] {
         match self.stack_value(arguments.at) {
             Value::Bound(bound) => &mut self.bound[bound as usize].values,
@@ -217,7 +217,7 @@ fn pairs(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resul
     machine.give(arguments, &[next, Value::Table(table), Value::Nil])
 }
 
-/// The result of `pcall` for an error. One of a command is only its text.
+/// The result of `pcall` for an error. For the error of a command, that is only its text.
 fn caught(machine: &mut Machine, error: Value) -> Result<Value> {
     machine.clear_error();
     if let Value::Table(table) = error
@@ -470,7 +470,7 @@ fn resume_own(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) 
     let is_done = machine.resume(host, thread, &values)?;
     let values = machine.take_transfer();
     if !is_done {
-        // Lua puts its own place before the text, too.
+        // Lua prefixes the text with its own location, too.
         return machine.raise_value(values[0], i64::from(machine.edition.is_exact()));
     }
     machine.charge(values.len() as u64 / 8, 0)?;

@@ -30,7 +30,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("bit", "tohex", to_hex),
 ];
 
-/// The lower 32 bits of a whole number. Others are rounded.
+/// The lower 32 bits of an argument. A fraction is rounded first.
 fn argument(machine: &mut Machine, arguments: Arguments, number: usize) -> Result<u32> {
     /// After adding this, the bits of the mantissa are those of the number.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
@@ -44,7 +44,7 @@ fn give(machine: &mut Machine, arguments: Arguments, bits: u32) -> Result<usize>
 fn fold(machine: &mut Machine, arguments: Arguments, operation: fn(u32, u32) -> u32) -> Result<usize> {
     let mut bits = argument(machine, arguments, 1)?;
     for number in 2..=arguments.count {
-        // Only errors depend on the order.
+        // The order of the arguments matters only for which error is raised.
         let number = if machine.edition.is_exact() { arguments.count + 2 - number } else { number };
         bits = operation(bits, argument(machine, arguments, number)?);
     }

@@ -1,13 +1,13 @@
-//! `string.format`
+//! `string.format`, with the conversions of C's `printf`.
 
 use crate::machine::{Arguments, Host, Machine, Result};
 use crate::number;
 use crate::value::to_unsigned;
 
-/// Strings of this many bytes are never padded.
+/// Strings of at least this many bytes are never padded.
 const LONG_TEXT: usize = 100;
 
-/// `%-5.2f`
+/// The flags, width and precision of a conversion such as `%-5.2f`.
 #[derive(Default)]
 struct Directive {
     is_left: bool,
@@ -107,13 +107,13 @@ fn convert(
     match kind {
         b'c' => {
             let number = machine.integer_argument(arguments, argument)?;
-            // C makes the smallest number of one that does not fit.
+            // C converts a number that does not fit to the smallest integer.
             let is_lost = machine.edition.is_exact() && i32::try_from(number).is_err();
             let byte = if is_lost { 0 } else { number as u8 };
             let before = result.len();
             directive.pad(&[byte], result);
             if byte == 0 && machine.edition.is_exact() {
-                // C ends the text there.
+                // In C, the zero byte ends the text.
                 let end = result[before..].iter().position(|byte| *byte == 0);
                 result.truncate(before + end.unwrap_or_default());
             }
@@ -153,7 +153,7 @@ fn convert(
             }
             let text =
                 machine.strings.get_part(text, 0..directive.precision.unwrap_or(length).min(length))?;
-            // C ends it at the first zero.
+            // In C, the first zero byte ends the text.
             directive.pad(text.split(|byte| *byte == 0).next().unwrap_or_default(), result);
         }
         other => {
@@ -208,7 +208,8 @@ impl Directive {
         self.pad(format!("{sign}{zeros}{digits}").as_bytes(), result);
     }
 
-    /// Each digit takes as long as the number is: it is computed exactly.
+    /// The cost of formatting a float. It is quadratic in the number of digits, because each digit is
+    /// computed exactly.
     fn float_cost(&self, number: f64, kind: u8) -> u64 {
         let before_point = if kind == b'f' { number.abs().max(1.0).log2() as u64 / 3 } else { 0 };
         let digits = self.precision.unwrap_or(6) as u64 + before_point.min(400);

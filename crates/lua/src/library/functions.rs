@@ -1,9 +1,10 @@
-//! `redis.register_function`: what a library of functions offers. It exists only while the text of the library runs.
+//! `redis.register_function`, with which a library declares its functions. It exists only while the text of
+//! the library runs.
 
 use crate::machine::{Arguments, Fail, Function, Host, Machine, Result};
 use crate::value::Value;
 
-/// Errors of Redis have no place in the text.
+/// Raises an error without a location in its text, as Redis does.
 fn refuse<T>(machine: &mut Machine, text: &str) -> Result<T> {
     let error = machine.named(b"err", format!("ERR {text}").as_bytes())?;
     Err(Fail::Raised(error))

@@ -1,4 +1,4 @@
-//! `cjson`
+//! `cjson`: encoding and decoding of JSON.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -7,9 +7,10 @@ use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[Row] = &[("cjson", "decode", decode), ("cjson", "encode", encode)];
 
-/// Tables inside each other.
+/// The deepest nesting of tables.
 const DEPTH_MAX: usize = 1_000;
-/// A list may have this many times more places than elements, if it is longer than [`SPARSE_MIN`].
+/// The highest index of a list may be this many times the number of its elements, if that index is above
+/// [`SPARSE_MIN`].
 const SPARSE_RATIO: u64 = 2;
 const SPARSE_MIN: u64 = 10;
 
@@ -153,7 +154,7 @@ enum Token {
     Null,
     Sign(u8),
     End,
-    /// No token, and why.
+    /// Invalid input, with the reason.
     Wrong(&'static str),
 }
 
@@ -400,7 +401,7 @@ impl Reader {
         Ok(())
     }
 
-    /// `\u00e9`, also in two parts.
+    /// Decodes an escape such as `\u00e9`, or a surrogate pair.
     fn unicode(&mut self, text: &mut Vec<u8>) -> Option<()> {
         let code = |at: usize| {
             let digits = std::str::from_utf8(self.text.get(at..at + 4)?).ok()?;

@@ -1,4 +1,5 @@
-//! `math`. The functions of the system differ in their last digits, so `libm` computes them.
+//! The `math` library. The system's functions differ in their last digits from machine to machine, so `libm`
+//! computes them.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -72,7 +73,7 @@ fn of_one(machine: &mut Machine, arguments: Arguments, function: fn(f64) -> f64)
     machine.give(arguments, &[Value::Number(function(number))])
 }
 
-/// For large angles, many digits of pi are needed.
+/// A trigonometric function. Large angles cost more, because they need many digits of pi.
 fn of_angle(machine: &mut Machine, arguments: Arguments, function: fn(f64) -> f64) -> Result<usize> {
     let angle = machine.number_argument(arguments, 1)?;
     machine.burn(if angle.abs() < 1e5 { 0 } else { 15 })?;

@@ -1,4 +1,4 @@
-//! `cmsgpack`
+//! `cmsgpack`: encoding and decoding of `MessagePack`.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -151,7 +151,8 @@ struct Reader {
     depth: usize,
 }
 
-/// `limit` has the number of values, and the argument with the place of the first one.
+/// Unpacks values. `limit` has the most values to unpack, and the number of the argument with the start
+/// offset.
 fn unpack(machine: &mut Machine, arguments: Arguments, limit: Option<(i64, usize)>) -> Result<usize> {
     let text = machine.text_argument(arguments, 1)?;
     let length = machine.strings.length(text);
@@ -185,7 +186,7 @@ impl Reader {
         Ok(&self.bytes[self.at - count..self.at])
     }
 
-    /// A number of this many bytes, the highest first.
+    /// Reads a big-endian number of this many bytes.
     fn number(&mut self, machine: &mut Machine, bytes: usize) -> Result<u64> {
         let bytes = self.take(machine, bytes)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))

@@ -20,9 +20,10 @@ enum Field {
     Double,
     /// A byte without meaning.
     Padding,
-    /// This many characters; 0 for all, or for as many as the number before says.
+    /// This many characters. 0 means all characters when packing, and as many as the previous number says
+    /// when unpacking.
     Characters(usize),
-    /// Up to a zero.
+    /// A string that ends with a zero byte.
     Text,
 }
 
@@ -104,7 +105,7 @@ impl Format {
         }
     }
 
-    /// Puts the lowest byte first or last.
+    /// Reverses little-endian bytes if the format is big-endian.
     fn order(&self, bytes: &mut [u8]) {
         if self.is_big {
             bytes.reverse();
@@ -243,7 +244,7 @@ fn end_of_text(machine: &Machine, data: Text, from: usize) -> Result<Option<usiz
     Ok(None)
 }
 
-/// The number in these bytes, the lowest first.
+/// The number in these little-endian bytes.
 fn number_of(field: Field, bytes: &[u8]) -> f64 {
     let mut whole = [0; 8];
     let count = bytes.len().min(8);

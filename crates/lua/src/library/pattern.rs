@@ -5,26 +5,26 @@ use crate::machine::{Machine, Result};
 use crate::value::Value;
 
 const CAPTURES_MAX: usize = 32;
-/// Parts of a pattern that are tried inside each other.
+/// The deepest recursion of the matcher.
 const DEPTH_MAX: usize = 200;
-/// Bytes of a set such as `[a-z]` that are looked at for one unit of fuel.
+/// Bytes of a set such as `[a-z]` that are examined for one cost unit.
 const SET_BYTES: usize = 4;
 /// Trying one part of a pattern takes as long as this many instructions.
 const STEPS_PER_TRY: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
-    /// It has begun and not ended.
+    /// The capture has begun and not ended.
     Open,
     Text(usize),
-    /// `()`: the place itself.
+    /// `()`, which captures the position.
     Position,
 }
 
 /// Why a search has ended without a result.
 pub(super) enum Wrong {
     Pattern(&'static str),
-    /// The budget is used up.
+    /// The steps are used up.
     Exhausted,
     Spent,
 }
@@ -266,7 +266,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// `%1`: the same text as a capture.
+    /// Matches a back reference such as `%1`.
     fn repeated(&mut self, at: usize, digit: u8) -> Matched<Option<usize>> {
         let number = usize::from(digit).wrapping_sub(usize::from(b'1'));
         let Some((from, Capture::Text(to))) = self.captures.get(number).copied() else {

@@ -1,4 +1,4 @@
-//! `redis`
+//! The `redis` library, such as `redis.call`.
 
 use sha1::{Digest, Sha1};
 
@@ -26,7 +26,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("redis", "status_reply", |machine, _, arguments| named(machine, arguments, b"ok")),
 ];
 
-/// `redis.REDIS_VERSION` and `redis.REDIS_VERSION_NUM` in old logs, and otherwise.
+/// `redis.REDIS_VERSION` and `redis.REDIS_VERSION_NUM` in the first edition, and in later editions.
 pub(super) const VERSIONS: [(&str, u32); 2] = [("7.0.15", 0x0007_000F), (crate::REDIS_VERSION, 0x0007_0400)];
 
 pub(super) fn constants(mut set: impl FnMut(&str, f64)) {
@@ -80,7 +80,7 @@ fn call(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments, raises
         Ok(words) => {
             let protocol = machine.protocol;
             let mut left = machine.left();
-            // Commands pay for their arguments themselves.
+            // The host charges for the arguments of a command.
             let words: Vec<&[u8]> =
                 words.iter().map(|word| machine.strings.copied(*word)).collect::<Paid<_>>()?;
             let result = host.call(&words, protocol, &mut left);
@@ -109,8 +109,8 @@ fn is_allowed(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) 
     Err(Fail::Raised(error))
 }
 
-/// An error without a space has no class, so it gets the class `ERR`. Lines end in front of the text and behind it, but not in front of the
-/// class.
+/// Normalises the text of an error. A text without a space has no class, so it gets the class `ERR`. Line
+/// ends are trimmed from both ends of the message, but not from the class.
 fn error_text(text: &[u8]) -> Vec<u8> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = text.strip_prefix(b"-").unwrap_or(text);

@@ -1,4 +1,4 @@
-//! `string`
+//! The `string` library.
 
 use super::Row;
 use super::pattern::Match;
@@ -24,12 +24,12 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("string", "upper", |machine, _, arguments| changed(machine, arguments, <[u8]>::make_ascii_uppercase)),
 ];
 
-/// A place in a string: negative ones count from its end.
+/// Resolves a position in a string. A negative position counts from the end.
 fn place(place: i64, length: usize) -> i64 {
     if place < 0 { (length as i64 + place + 1).max(0) } else { place }
 }
 
-/// The places of the arguments 2 and 3 as a range of bytes.
+/// The positions in arguments 2 and 3 as a range of bytes.
 fn range(
     machine: &mut Machine,
     arguments: Arguments,
@@ -91,7 +91,7 @@ fn char(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result
     machine.give(arguments, &[text])
 }
 
-/// A copy that was changed in place.
+/// Returns a copy of a string to which `change` was applied.
 fn changed(machine: &mut Machine, arguments: Arguments, change: fn(&mut [u8])) -> Result<usize> {
     let text = machine.text_argument(arguments, 1)?;
     let length = machine.strings.length(text) as u64;
@@ -106,7 +106,7 @@ fn repeat(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
     let text = machine.text_argument(arguments, 1)?;
     let count = machine.integer_argument(arguments, 2)?.max(0) as u64;
     let length = (machine.strings.length(text) as u64).saturating_mul(count);
-    // Twice, because it is built before it is stored.
+    // The bytes are charged twice, because the string is built before it is stored.
     machine.charge(length / 32, length.saturating_mul(2))?;
     machine.burn(length / 64 + if length > 0 { count / 16 } else { 0 })?;
     let text = if length == 0 { Vec::new() } else { machine.strings.copied(text)?.repeat(count as usize) };
@@ -151,12 +151,12 @@ fn find_plain(
     from: usize,
 ) -> Result<usize> {
     let (length, wanted) = (machine.strings.length(text), machine.strings.length(pattern));
-    // In the worst case, each place has nearly the whole pattern.
+    // In the worst case, nearly the whole pattern matches at each position.
     let steps = (length - from) as u64 / 8 * (1 + wanted.min(64) as u64 / 8);
     machine.charge(steps, 0)?;
     let found = match wanted {
         0 => Some(0),
-        // Reading the pattern would take long in vain.
+        // The pattern cannot fit, so reading it would be wasted work.
         _ if wanted > length - from => None,
         _ => {
             machine.lend(size_of::<u32>() * wanted)?;
@@ -173,7 +173,8 @@ fn find_plain(
     }
 }
 
-/// The first place of a pattern. The time depends only on the sum of both lengths.
+/// The first occurrence of a plain pattern (Knuth-Morris-Pratt). The time is linear in the sum of both
+/// lengths.
 fn search(text: &[u8], pattern: &[u8]) -> Option<usize> {
     let mut borders = vec![0_u32; pattern.len()];
     let mut length = 0;

@@ -1,4 +1,4 @@
-//! `table`
+//! The `table` library.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -16,7 +16,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("table", "sort", sort),
 ];
 
-/// For moving an element, which may not be in the list part of its table.
+/// Cost units for moving an element, which may not be in the array part of its table.
 const MOVED_COST: u64 = 2;
 
 fn at(machine: &mut Machine, table: u32, index: i64) -> Result<Value> {
@@ -146,13 +146,14 @@ fn for_each_index(machine: &mut Machine, host: &mut dyn Host, arguments: Argumen
 
 // --- sorting ---
 
-/// The order of equal elements depends on the method, so it is that of Lua 5.1: a quicksort with the median of three.
+/// A sort in progress. The order of equal elements depends on the algorithm, so it is that of Lua 5.1: a
+/// quicksort with the median of three.
 struct Sorting<'a> {
     machine: &'a mut Machine,
     host: &'a mut dyn Host,
-    /// `nil` for the operator `<`.
+    /// The comparison function; `nil` for the operator `<`.
     comparison: Value,
-    /// From index 1 on.
+    /// The elements, from index 1 on.
     values: Vec<Value>,
 }
 
@@ -171,7 +172,7 @@ fn sort(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) -> Res
     let mut sorting = Sorting { machine, host, comparison, values };
     let result = sorting.sort(1, length);
     let values = sorting.values;
-    // After an error, the table is sorted in part.
+    // After an error, the table is left partly sorted.
     for (value, index) in values.into_iter().zip(0..).skip(1) {
         set(machine, table, index, value)?;
     }
@@ -207,7 +208,7 @@ impl Sorting<'_> {
             let pivot = self.values[middle];
             self.values.swap(middle, high - 1);
             let place = self.divide(low, high, pivot)?;
-            // The smaller part first, so that few calls are inside each other.
+            // Recurses only into the smaller part, so that the recursion stays shallow.
             if place - low < high - place {
                 self.sort(low, place - 1)?;
                 low = place + 1;

@@ -4,16 +4,17 @@ use super::{Closure, Fail, Frame, Host, Machine, Result, Thread, ThreadState};
 use crate::opcode::{ALL, Capture};
 use crate::value::Value;
 
-/// Functions of the script that are active at the same time.
+/// The deepest nesting of calls of Lua functions.
 const CALLS_MAX: usize = 19_998;
-/// Library functions that call functions, inside each other.
+/// The deepest nesting of library functions that call other functions.
 const DEPTH_MAX: u32 = 180;
 /// A call takes as long as this many other instructions.
 const CALL_STEPS: u64 = 10;
 /// Registers that a library function may use without asking.
 const MARGIN: usize = 16;
 
-/// The place of a function that was called, and the number of its arguments behind it. The results begin at this place, too.
+/// The stack index of a called function, and the number of arguments that follow it. The results begin at
+/// that index, too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arguments {
     pub(crate) at: usize,
@@ -40,7 +41,7 @@ impl Machine {
         self.stack[arguments.at + number] = value;
     }
 
-    /// The results of a library function.
+    /// Returns these values from a library function.
     pub(crate) fn give(&mut self, arguments: Arguments, values: &[Value]) -> Result<usize> {
         self.reserve(arguments.at + values.len() + MARGIN)?;
         self.pay_for_values(values.len())?;
@@ -77,7 +78,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Makes `count` results at this place into as many as are wanted.
+    /// Adjusts `count` results at this stack index to the wanted number, padding with `nil`.
     #[inline]
     pub(super) fn settle(&mut self, at: usize, count: usize, wanted: u16) -> Result<()> {
         if wanted == ALL {
@@ -114,7 +115,7 @@ impl Machine {
         self.call_library(host, arguments)
     }
 
-    /// The function that a call runs. A metatable can make any value one.
+    /// The function that a call runs. The metamethod `__call` can make any value callable.
     pub(super) fn callable(&mut self, arguments: &mut Arguments) -> Result<Value> {
         let Arguments { at, count } = *arguments;
         let value = self.stack[at];
@@ -132,7 +133,8 @@ impl Machine {
         Ok(function)
     }
 
-    /// Calls a function with these arguments, and returns its first result. Uses the stack behind all registers.
+    /// Calls a function with these arguments, and returns its first result. Uses the stack above all
+    /// registers.
     pub(crate) fn call_with(
         &mut self,
         host: &mut dyn Host,
@@ -147,7 +149,7 @@ impl Machine {
         Ok(if results == 0 { Value::Nil } else { self.stack[at] })
     }
 
-    /// A place behind everything that the current function of the script uses.
+    /// A stack index above everything that the current Lua function uses.
     fn free_place(&self) -> usize {
         let Some(frame) = self.frames.last() else { return 1 };
         let closure = &self.closures[frame.function as usize];
@@ -155,7 +157,7 @@ impl Machine {
         (frame.base + usize::from(prototype.registers) + MARGIN).max(self.top)
     }
 
-    /// Makes a function of the source with the variables that it captures.
+    /// Creates a closure: a function of the source with the variables that it captures.
     pub(super) fn close(&mut self, frame: &Frame, number: u32) -> Result<Value> {
         let outer = &self.closures[frame.function as usize];
         let (chunk, outer_cells) = (outer.chunk, outer.cells as usize);
@@ -207,7 +209,8 @@ impl Machine {
         std::mem::swap(&mut self.frames, &mut thread.frames);
     }
 
-    /// Continues a coroutine. Its values, or the error, are in [`Machine::transfer`] afterwards; returns whether it went well.
+    /// Resumes a coroutine. Returns whether it ran without an error. Its values, or the error, are then in
+    /// [`Machine::transfer`].
     pub(crate) fn resume(&mut self, host: &mut dyn Host, thread: u32, values: &[Value]) -> Result<bool> {
         let state = self.threads[thread as usize].state;
         if state != ThreadState::Suspended || self.depth >= DEPTH_MAX {

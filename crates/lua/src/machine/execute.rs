@@ -9,12 +9,12 @@ use crate::value::Value;
 
 const POWER_COST: u64 = 4;
 
-/// What follows an instruction.
+/// How execution continues after an instruction.
 enum Then {
     Next,
     /// Another function runs, or this one has ended.
     Frame,
-    /// The function that a library has called is over, with this many results.
+    /// The function that a library function has called has returned this many results.
     Done(usize),
 }
 
@@ -245,7 +245,8 @@ impl Machine {
                     let count = frame.others;
                     self.reserve(to + count + 32)?;
                     self.charge(count as u64 / 8, 0)?;
-                    // Old logs depend on it that further values overwrite the next variables.
+                    // The first edition lets surplus values overwrite the next variables, and logs depend on
+                    // that.
                     let is_short = self.edition.is_exact() && wanted != ALL;
                     let count = if is_short { count.min(wanted.into()) } else { count };
                     self.move_values(base - frame.others, to, count)?;
@@ -302,7 +303,7 @@ impl Machine {
         self.raise(&format!("Script attempted to access nonexistent global variable '{name}'"))
     }
 
-    /// What `#` returns.
+    /// The result of `#`.
     pub(crate) fn length(&mut self, table: u32) -> Result<usize> {
         if let Some(length) = self.tables[table as usize].length(&self.strings, self.edition)? {
             return Ok(length);
@@ -328,7 +329,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Calls a function for the script. One of the script itself begins now.
+    /// Calls a function from the script. A library function runs at once; for a Lua function, only the frame
+    /// is pushed.
     #[inline(always)]
     fn call_from(&mut self, host: &mut dyn Host, at: usize, count: u16, wanted: u16) -> Result<Then> {
         let count = if count == ALL { self.top - at - 1 } else { usize::from(count) };
@@ -367,7 +369,7 @@ impl Machine {
                 self.frames[running].next = self.next;
                 self.call_library_from(host, arguments, ALL)?;
             } else {
-                // Old logs depend on it that `__call` loses an argument here.
+                // In the first edition, `__call` loses an argument here, and logs depend on that.
                 self.call_from(host, at, count, ALL)?;
             }
             return Ok(false);

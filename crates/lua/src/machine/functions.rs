@@ -1,5 +1,5 @@
-//! Libraries of functions: their text runs first and registers the functions, then one of them is called. So nothing of a call is left for
-//! the next one.
+//! Libraries of functions (`FCALL`). Each call first runs the text of the library, which registers the
+//! functions, and then calls one function. So no state survives from one call to the next.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ pub const LIBRARY: &str = "user_function";
 /// A function of a library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
-    /// Letters, digits and underscores.
+    /// The name, which consists of letters, digits and underscores.
     pub name: Vec<u8>,
-    /// What it does.
+    /// The description that the library has given.
     pub description: Option<Vec<u8>>,
-    /// For example `no-writes`.
+    /// The flags, for example `no-writes`.
     pub flags: Vec<&'static str>,
 }
 
-/// While a library is loaded, there is no `redis.call`.
+/// The host while a library is loaded, when there is no `redis.call`.
 struct Nothing;
 
 impl Host for Nothing {
@@ -38,8 +38,7 @@ impl Host for Nothing {
 impl Machine {
     /// Runs the text of a library, and returns its functions.
     ///
-    /// # Errors
-    /// How the library has ended instead.
+    /// # Errors The outcome, if the text has raised an error or was stopped.
     pub fn functions(
         &mut self,
         program: &Arc<Program>,
@@ -53,7 +52,7 @@ impl Machine {
         if let Outcome::Reply(_) = outcome { Ok(functions) } else { Err(outcome) }
     }
 
-    /// Calls a function of a library. See [`Machine::run`].
+    /// Calls a function of a library. The other arguments are as for [`Machine::run`].
     pub fn run_function(
         &mut self,
         (program, name): (&Arc<Program>, &[u8]),
@@ -77,9 +76,10 @@ impl Machine {
         }
     }
 
-    /// Only for names that exist, so that the order of the globals stays the same.
+    /// Sets a global variable. The name must exist already, so that the order of the globals does not change.
     fn set_global(&mut self, name: Text, value: Value) {
-        // Also without fuel, so that the next script finds the globals as they were.
+        // This must work even with an exhausted budget, so that the next script finds the globals as they
+        // were.
         let left = self.strings.data_budget.left();
         self.strings.data_budget.set(Left { data_budget: u64::MAX, ..left });
         let globals = self.libraries.globals as usize;
@@ -114,7 +114,7 @@ impl Machine {
         Ok(if results == 0 { Value::Nil } else { self.stack[0] })
     }
 
-    /// `false` if the name is taken.
+    /// Registers a function of a library. `false` if the name is taken.
     pub(crate) fn register(&mut self, function: Function, callback: Value) -> bool {
         let is_new = self.registered_names.insert(function.name.clone());
         if is_new {

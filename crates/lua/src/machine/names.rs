@@ -1,10 +1,10 @@
-//! Errors of a script, with the place and the name of the variable.
+//! The error messages of a script, with the location and the name of the variable.
 
 use super::{ChunkName, Fail, Frame, Machine, Result};
 use crate::opcode::{CONSTANT, Op, Operand, Prototype};
 use crate::value::Value;
 
-/// Instructions that the search for a name looks at for one unit of fuel.
+/// Instructions that the search for a name examines for one cost unit.
 const OPS_PER_COST_UNIT: u64 = 8;
 
 /// The name of a chunk as Lua shortens it for errors.
@@ -48,7 +48,8 @@ fn latest_write(code: &[Op], register: u8) -> Option<usize> {
 }
 
 impl Machine {
-    /// An error of the current function, with its place if the script itself has called it.
+    /// Raises an error in the current function. The text begins with the location if the script itself has
+    /// called the function.
     pub(crate) fn raise<T>(&mut self, text: &str) -> Result<T> {
         self.charge(50, 0)?;
         let place = if self.is_direct { self.place(0)? } else { String::new() };
@@ -56,7 +57,7 @@ impl Machine {
         Err(Fail::Raised(text))
     }
 
-    /// `user_script:3: `, for the function of the script that is `level` calls outside.
+    /// The location, such as `user_script:3: `, of the Lua function `level` calls up the stack.
     pub(crate) fn place(&self, level: usize) -> Result<String> {
         let inner = self.frames.iter().rev().take(level + 1);
         // A library function is in between.
@@ -82,7 +83,8 @@ impl Machine {
         &self.chunks[closure.chunk as usize].program.functions[closure.prototype as usize]
     }
 
-    /// What errors call a text. Lua has two limits for its length.
+    /// The name of a chunk in error messages. `length_max` is one of the two limits that Lua has for its
+    /// length.
     pub(crate) fn chunk_name(&self, name: ChunkName, length_max: usize) -> Result<String> {
         match name {
             ChunkName::Known(name) => Ok(name.to_owned()),
@@ -111,7 +113,7 @@ impl Machine {
         })
     }
 
-    /// How the source calls the value in a register: `local 'a'`, `field 'b'`.
+    /// The name that the source has for the value in a register: `local 'a'`, `field 'b'`.
     fn name_of(&self, register: u8) -> Result<Option<(&'static str, String)>> {
         let Some(frame) = self.frames.last() else { return Ok(None) };
         let prototype = self.prototype(frame);
@@ -146,9 +148,9 @@ impl Machine {
         }
     }
 
-    /// `attempt to index local 'a' (a nil value)`
+    /// Raises an error such as `attempt to index local 'a' (a nil value)`.
     pub(super) fn wrong_type<T>(&mut self, what: &str, value: Value, operand: Option<Operand>) -> Result<T> {
-        // Looking for the name costs as much as the function is long.
+        // The cost of finding the name grows with the length of the function.
         let length = self.frames.last().map_or(0, |frame| self.prototype(frame).code.len());
         self.charge(length as u64 / 4, 0)?;
         let register = operand.and_then(|operand| u8::try_from(operand).ok()).filter(|_| self.is_direct);
@@ -162,7 +164,7 @@ impl Machine {
         }
     }
 
-    /// The value at this place of the stack cannot be called.
+    /// Raises the error that the value at this stack index cannot be called.
     pub(super) fn wrong_call<T>(&mut self, value: Value, at: usize) -> Result<T> {
         let base = self.frames.last().map_or(0, |frame| frame.base);
         let register = at.checked_sub(base).and_then(|register| u16::try_from(register).ok());

@@ -1,4 +1,4 @@
-//! Operators on values that are not simply numbers or tables: strings as numbers, and metatables.
+//! The slow paths of operators: strings that are used as numbers, and metatables.
 
 use super::{Host, Machine, Result};
 use crate::number;
@@ -6,11 +6,11 @@ use crate::opcode::Operand;
 use crate::table;
 use crate::value::{Text, Value};
 
-/// Tables that refer to each other by `__index`.
+/// The longest chain of tables that refer to each other by `__index`.
 const CHAIN_MAX: usize = 100;
-/// Fuel for each of them from the third one on.
+/// Cost units for each table of such a chain from the third on.
 const CHAIN_COST: u64 = 7;
-/// Fuel for writing a number that is not whole.
+/// Cost units for formatting a number that is not whole.
 const FRACTION_COST: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum Arithmetic {
     Negate,
 }
 
-/// The same as that of the standard library, which calls a function for it.
+/// Gives the result of `f64::floor`, but avoids its function call for small numbers.
 #[inline]
 fn floor(number: f64) -> f64 {
     if number.abs() >= f64::from(1 << 30) || number == 0.0 || number.is_nan() {
@@ -35,7 +35,8 @@ fn floor(number: f64) -> f64 {
 }
 
 impl Arithmetic {
-    /// The processor decides which of several numbers that are no numbers is the result, so it is decided here.
+    /// Applies the operator. Processors differ in which NaN they return, so this function chooses the NaN
+    /// itself.
     #[inline]
     pub(super) fn of(self, left: f64, right: f64) -> f64 {
         let result = match self {
@@ -60,7 +61,7 @@ impl Arithmetic {
 }
 
 impl Machine {
-    /// The number that an operator uses.
+    /// The value as a number, if it is a number or a string that contains one.
     #[inline]
     pub(crate) fn to_number(&self, value: Value) -> Result<Option<f64>> {
         match value {
@@ -246,7 +247,7 @@ impl Machine {
             self.stack[at] = Value::Text(text);
             length += self.strings.length(text) as u64;
         }
-        // At most: a string that is continued is not copied.
+        // Only a small charge at first, because a string that is extended in place is not copied.
         self.charge(length / 256 + 1, 0)?;
         if length > self.budget.bytes {
             return self.charge(0, length).map(|()| Value::Nil);
@@ -286,7 +287,7 @@ impl Machine {
         }
     }
 
-    /// The function that both values have for a comparison.
+    /// The metamethod for a comparison, if both values have the same one.
     fn common_metamethod(&mut self, left: Value, right: Value, event: Text) -> Result<Option<Value>> {
         let (one, other) = (self.metamethod(left, event)?, self.metamethod(right, event)?);
         Ok(if !one.is_nil() && self.are_same(one, other)? { Some(one) } else { None })

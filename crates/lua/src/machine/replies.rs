@@ -3,10 +3,10 @@
 use super::{Fail, Machine, Outcome, Result};
 use crate::value::{Text, Value, to_integer};
 
-/// Lists inside each other in a result. Deeper ones are cut off.
+/// The deepest nesting of lists in a result. Deeper lists are cut off.
 const DEPTH_MAX: usize = 100;
 
-/// What a command or a script answers.
+/// The reply of a command or of a script.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// No value, or no list.
@@ -23,11 +23,11 @@ pub enum Reply {
     Array(Vec<Reply>),
     /// Several replies, which are a set in RESP3.
     Set(Vec<Reply>),
-    /// Names and values in turn, which are a map in RESP3.
+    /// Alternating names and values, which are a map in RESP3.
     Map(Vec<Reply>),
     /// A floating-point number. Only for RESP3.
     Double(f64),
-    /// A truth value, which is a number in RESP2.
+    /// A boolean, which is a number in RESP2.
     Bool(bool),
 }
 

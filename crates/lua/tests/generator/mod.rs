@@ -145,7 +145,7 @@ local called = setmetatable({x = 5, a = 'b'}, {__call = rawget})
         }
     }
 
-    /// No table: none may contain itself.
+    /// A value that is not a table, so that no table can contain itself.
     fn plain(&mut self) -> String {
         match self.random.below(5) {
             0 | 1 => self.number(),
