@@ -31,7 +31,7 @@ impl Client {
     /// Reserves a slot for the answer, and returns the request for the replica.
     pub(crate) fn expect(&mut self, call: &ClientCommand<'_>, operation: Operation, then: Then) -> Request {
         let caller = match (&then, &operation) {
-            // These reads are no commands of the client.
+            // The server makes these reads for itself, so the client needs no permission for them.
             (Then::Subscribe(..) | Then::Tell, _) => Caller::owner(),
             // The replica checks the permissions for the command in ONCE, and for the commands of a
             // transaction, which may have been queued for long.

@@ -84,7 +84,7 @@ pub struct Channels {
     /// The cost of all patterns, limited by [`PATTERN_STEPS_MAX`].
     pattern_steps: usize,
     elsewhere: Elsewhere,
-    /// Subscriptions that begin when the other servers know of them, in the order in which they were asked for.
+    /// Subscriptions that begin when the other servers know of them, oldest first.
     pending: VecDeque<Pending>,
     /// The clients that wait for each pending subscription.
     awaited: BTreeMap<Name, BTreeSet<ConnectionId>>,
@@ -197,8 +197,8 @@ impl Channels {
         self.subscribers.get(&name).map_or(0, BTreeSet::len) + elsewhere
     }
 
-    /// How often the clients of all servers receive a message. Beyond [`SEARCH_STEPS_MAX`] for all messages of a transaction, patterns are
-    /// not counted.
+    /// How many times the clients of all servers receive a message. Patterns are no longer counted once the
+    /// messages of a transaction have used [`SEARCH_STEPS_MAX`].
     pub(crate) fn receivers(&self, route: Route, channel: &[u8], left: &mut usize) -> usize {
         if route == Route::Shard {
             return self.subscribed(Kind::Shard, channel);

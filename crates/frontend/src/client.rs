@@ -16,8 +16,9 @@ use crate::transaction::{Multi, Once, Queued, Watched};
 pub(crate) const OK: &[u8] = b"+OK\r\n";
 /// Commands of one client that may wait for an answer. Above this, its connection is not read.
 const WAITING_MAX: usize = 8_192;
-/// Bytes of those commands. The writes of all clients share one queue, so a client that sends megabytes in
-/// advance delays all others. Two commands of the maximum size fit, so that one is always being processed.
+/// Bytes of the commands that may wait for an answer. The writes of all clients share one queue, so a client
+/// that sends megabytes in advance delays all other clients. Two commands of the maximum size fit, so that
+/// one is always being processed.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The connection state of one client.

@@ -24,7 +24,6 @@ use crate::tracking::Tracking;
 use crate::transaction::{Multi, Queued, operation};
 use crate::waiting::{Block, Look, Waiting};
 
-/// The default of [`Clients::limit_messages`].
 const MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// Memory that an argument uses besides its bytes.
 const ARGUMENT_BYTES: usize = 64;
@@ -46,7 +45,7 @@ pub struct Clients {
     monitors: BTreeSet<ConnectionId>,
     /// `notify-keyspace-events`.
     events: Events,
-    /// What the replica was last told to report.
+    /// The changes and events that the replica was last told to report.
     wanted: Wanted,
     /// Memory for the commands that go to the replica.
     room: BytesMut,

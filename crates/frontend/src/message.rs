@@ -10,7 +10,7 @@ use crate::messages::Output;
 
 /// Memory of a message of one client besides its bytes.
 pub(crate) const MESSAGE_BYTES: usize = 64;
-/// What each reply ends with.
+/// The end of every reply.
 const LINE_END: &[u8] = b"\r\n";
 
 /// One or more encoded replies.

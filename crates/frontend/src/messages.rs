@@ -70,7 +70,7 @@ pub enum Input<'a> {
 pub struct ClientCommand<'a> {
     /// The client.
     pub from: ConnectionId,
-    /// What to do.
+    /// The action that the command asks for.
     pub order: ClientRequest,
     /// The name of the command in statistics.
     pub name: &'static str,
@@ -80,7 +80,7 @@ pub struct ClientCommand<'a> {
     pub bytes: usize,
     /// The user.
     pub caller: &'a Caller,
-    /// When it arrived, since the start of the server.
+    /// When the command arrived, since the start of the server.
     pub arrived: Duration,
 }
 

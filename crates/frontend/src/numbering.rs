@@ -14,7 +14,7 @@ pub struct Numbering {
     next: Seq,
     /// The client has the answers to all commands before this one.
     first: Seq,
-    /// The client has perhaps sent the commands up to this one on another connection.
+    /// The commands up to this number may be retries of commands that were sent on another connection.
     repeated: Seq,
 }
 

@@ -33,7 +33,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// Its memory in bytes, if no value is shared.
+    /// The memory of this part in bytes, if no value is shared.
     pub fn cost(&self) -> usize {
         match self {
             Self::Encoded(bytes) => SLOT_BYTES + bytes.len(),

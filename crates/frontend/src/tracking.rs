@@ -44,8 +44,7 @@ const PREFIXES_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub struct Tracking {
     by_client: BTreeMap<ConnectionId, Tracker>,
-    /// The clients that have read a key since it last changed. As in Redis, keys with the same name in different databases are not
-    /// distinguished.
+    /// The clients that have read a key since it last changed. As in Redis, the database of a key is ignored.
     readers: BTreeSet<(Bytes, ConnectionId)>,
     /// The memory of `readers`.
     bytes: usize,
@@ -73,7 +72,7 @@ pub struct Tracker {
     pub redirect: Option<ConnectionId>,
     /// The client of `redirect` has disconnected.
     pub is_broken: bool,
-    /// The replica has not reported any changes yet. Its first report says only that any key may have changed.
+    /// The replica has not reported changes yet. Its first report says only that any key may have changed.
     is_new: bool,
     /// The argument of `CLIENT CACHING`, which applies to the next command.
     pub caching: Option<bool>,
@@ -323,7 +322,7 @@ impl Tracking {
                 self.gone.pop();
                 continue;
             };
-            // The same client may have turned tracking on again, and read this key.
+            // This client may have turned tracking on again, and read this key.
             if !self.by_client.get(&client).is_some_and(|tracker| tracker.reads.contains_key(&key)) {
                 self.remove_reader(&key, client);
             }
@@ -449,7 +448,8 @@ impl Tracking {
         }
     }
 
-    /// For each prefix of these keys: the clients that listen to it, and its keys. `None` if telling them takes too long.
+    /// For each tracked prefix of these keys: its clients and its keys. `None` if telling them takes too
+    /// long.
     fn listeners_of<'a>(&self, changed: &'a [ChangedKey], notices: &Notices<'_>) -> Option<Vec<Heard<'a>>> {
         let mut found: BTreeMap<&Bytes, (&Listeners, Vec<&ChangedKey>)> = BTreeMap::new();
         for change in changed {

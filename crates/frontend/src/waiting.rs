@@ -194,7 +194,7 @@ impl Waiting {
         waiter.map_or(0, |waiter| waiter.block.bytes)
     }
 
-    /// The tag of the command with which this client waits, if the replica is not asked for it at the moment.
+    /// The tag of the command with which this client waits, if no request is in flight for that command.
     pub(crate) fn idle_tag(&self, client: ConnectionId) -> Option<u64> {
         let waiter = self.waiters.get(self.by_client.get(&client)?)?;
         matches!(waiter.stage, Stage::Begins | Stage::Waits).then_some(waiter.request.tag)

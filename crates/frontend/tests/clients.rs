@@ -238,7 +238,8 @@ fn a_subscription_is_answered_when_the_other_server_knows_of_it() {
     assert_eq!(listeners(&servers[1]), 0);
 }
 
-/// A client that keeps what it writes would otherwise keep a value that is outdated soon, and never be told.
+/// Otherwise, a client that caches what it writes would keep the value after it is outdated, and never be
+/// told.
 #[test]
 fn a_client_is_told_of_its_own_writes_after_their_answers() {
     for mode in ["client tracking on", "client tracking on bcast"] {
@@ -256,7 +257,7 @@ fn a_client_is_told_of_its_own_writes_after_their_answers() {
             lines.iter().for_each(|line| server.do_all(1, line));
             assert_eq!(server.reads(1), answers, "{mode}");
         }
-        // Of other writes, it is told before the answers to its next commands.
+        // The invalidation for another client's write comes before the answers to the next commands.
         server.do_all(1, "get k");
         server.do_all(2, "set k 3");
         server.do_all(1, "exists other");

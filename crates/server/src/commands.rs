@@ -62,7 +62,7 @@ pub(crate) struct Call<'a> {
     pub(crate) out: &'a mut BytesMut,
 }
 
-/// What a command leads to.
+/// The result of running a command on this server.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// The answer is in [`Call::out`].

@@ -53,7 +53,7 @@ type Answer = Response<Full<Bytes>>;
 /// The open connections in the order of their arrival.
 type Open = Rc<RefCell<BTreeMap<u64, AbortHandle>>>;
 
-/// What a port serves.
+/// The pages that a port serves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
     Everything,

@@ -22,7 +22,7 @@ macro_rules! kinds {
             /// In the order of their importance.
             pub const ALL: &[Self] = &[$(Self::$kind),*];
 
-            /// Its name in metrics, in the log and in the documentation. Never changes.
+            /// The name of the problem in metrics, in the log and in the documentation. It never changes.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$kind => $name,)*

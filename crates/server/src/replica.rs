@@ -70,7 +70,7 @@ impl OwnReplica {
         self.get().is_none().then_some(&*self.load_progress)
     }
 
-    /// See [`Replica::knows_users`].
+    /// Whether this server knows the current users, see [`Replica::knows_users`].
     pub(crate) fn knows_users(&self) -> bool {
         self.get().as_ref().is_some_and(Replica::knows_users)
     }

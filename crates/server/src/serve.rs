@@ -155,13 +155,13 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     result
 }
 
-/// From opening the ports to the end. Clients can connect from the beginning, and are told how far loading
-/// is.
+/// Runs the server, from opening the ports to the end. Clients can connect from the beginning, and are told
+/// the progress of loading.
 async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     // First of all, so that a signal after `ready` always finds its handler.
     let mut orders = StopRequests::new(config.exit_on_stdin_close)?;
-    // Reserved now, so that a port in use is reported before anything is read. It listens later: until then,
-    // the other servers count this one as down.
+    // The peer port is reserved here, so that a port in use is reported before anything is read. It listens
+    // only later. Until then, the other servers consider this server down.
     let peers = listener::reserve(config.peer_listen())
         .await
         .with_context(|| flag("peer-listen", config.peer_listen()))?;

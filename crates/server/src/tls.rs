@@ -34,9 +34,9 @@ pub(crate) struct Tls {
 /// The places of the certificates.
 #[derive(Clone)]
 struct Files {
-    /// For connections between servers.
+    /// The certificate for connections between servers.
     source: CertificateSource,
-    /// For clients, if they get another certificate.
+    /// The certificate for clients, if it differs from that for servers.
     client_source: Option<CertificateSource>,
     config: ServeConfig,
 }

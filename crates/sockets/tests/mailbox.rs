@@ -30,7 +30,7 @@ fn all_items_arrive_in_order_before_the_end() {
     });
 }
 
-/// As after a pause: no later item and no end makes up for a lost wake-up.
+/// Here no later item and no closing can hide a lost wake-up, as is the case after a pause of the sender.
 #[test]
 fn a_thread_that_waits_is_woken() {
     loom::model(|| {

@@ -16,7 +16,7 @@ pub(crate) struct Client {
     /// The id of its connection, unique in this process.
     pub(crate) id: ConnectionId,
     pub(crate) address: SocketAddr,
-    /// Its user.
+    /// The user that the client is logged in as.
     pub(crate) identity: Identity,
     /// The server's address of this connection.
     pub(crate) local_address: SocketAddr,
@@ -113,7 +113,7 @@ impl Client {
         self.hears.clear();
     }
 
-    /// Its line in `CLIENT LIST`.
+    /// The client's line in `CLIENT LIST`.
     pub(crate) fn describe(&self, now: Instant, memory_bytes: usize, clients: &Clients) -> String {
         let count = |kind| clients.channels().of_client(self.id).map_or(0, |all| all.count_of(kind));
         let subscriptions = Kind::ALL.map(count);

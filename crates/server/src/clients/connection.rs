@@ -126,7 +126,7 @@ impl Connection {
     /// Memory in bytes: commands that are not finished, unsent answers, subscriptions.
     pub(crate) fn memory_bytes(&self, clients: &Clients) -> usize {
         if self.is_killed() {
-            // Its task is about to free all of this.
+            // The task of the connection is about to free all this memory.
             return 0;
         }
         let outbox = clients.get(self.id).map_or(0, |client| client.outbox().memory_bytes());

@@ -32,7 +32,7 @@ static ROWS: [(Spec, Handler); 15] = [
         Ok(Outcome::Answered)
     }),
     row("cluster|countkeysinslot", 3, countkeysinslot),
-    // It shows the names of keys, so it needs the same permission as `SCAN`.
+    // `GETKEYSINSLOT` shows the names of keys, so it needs the same permission as `SCAN`.
     (
         port_spec("cluster", "cluster|getkeysinslot", 4).also(Categories::KEYSPACE.and(Categories::READ)),
         getkeysinslot,

@@ -12,7 +12,7 @@ use crate::users::passwords::{Guesser, HashJob};
 pub(crate) enum CommandError {
     /// Redis has no such command either.
     UnknownCommand {
-        /// As sent, shortened.
+        /// The name as it was sent, shortened.
         name: String,
         /// The beginning of the arguments, quoted.
         arguments: String,
@@ -20,13 +20,13 @@ pub(crate) enum CommandError {
     UnknownSubcommand {
         /// The container's name, in upper case.
         container: String,
-        /// As sent, shortened.
+        /// The name as it was sent, shortened.
         name: String,
     },
     /// A command of Redis that makes no sense here.
     NotHere {
         name: &'static str,
-        /// What to use instead.
+        /// The advice on what to use instead.
         instead: &'static str,
     },
     /// The number of arguments is wrong.
@@ -49,7 +49,7 @@ pub(crate) enum CommandError {
     Text(String),
 }
 
-/// What a command needs before it can continue.
+/// A result that a command needs before it can continue.
 #[derive(Debug)]
 pub(crate) enum Wait {
     /// The hash of a password. Another thread computes it.

@@ -51,7 +51,7 @@ fn for_client(name: &str, section: Section, server: &Server, client: &Client) ->
     }
 }
 
-/// Not among the default sections, as in Redis.
+/// This section is not among the default sections, as in Redis.
 const COMMAND_STATS: &str = "Commandstats";
 
 /// `INFO [section …]`.

@@ -426,7 +426,7 @@ fn message(server: &Server, client: &Client, text: &str) -> Option<(ConnectionId
         false => it.name == SWITCH_MASTER.as_bytes(),
     };
     let Subscription { is_pattern, name } = client.hears.iter().find(is_heard)?;
-    // Its user may have been deleted meanwhile.
+    // The client's user may have been deleted meanwhile.
     let users = server.users.current();
     let (spec, _) = ROWS.iter().find(|(spec, _)| spec.name == "subscribe").expect("a command");
     users.still_allow(&client.identity.caller(), |user| identity::check(user, spec, &[]).is_ok()).then(|| {

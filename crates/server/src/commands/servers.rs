@@ -20,7 +20,7 @@ use crate::watch::own_report;
 struct View {
     /// The server that answers.
     id: u64,
-    /// Its clock, in milliseconds since 1970.
+    /// The clock of that server, in milliseconds since 1970.
     time_ms: u64,
     cluster: Option<String>,
     /// In a sharded cluster, a text such as `group 2 of 3`.
@@ -50,7 +50,7 @@ struct ServerView {
     is_silent: bool,
     /// Why there is no connection.
     failure: Option<String>,
-    /// Its address for the other servers.
+    /// The address that the other servers use for this server.
     address: Option<String>,
     /// The age of the report in milliseconds.
     heard_ms: Option<u64>,

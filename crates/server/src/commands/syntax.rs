@@ -14,7 +14,7 @@ pub(super) struct Argument {
     /// The word before the value: `EX` in `EX seconds`.
     token: Option<String>,
     is_optional: bool,
-    /// It can be repeated.
+    /// The argument can be repeated.
     is_multiple: bool,
     parts: Vec<Argument>,
 }

@@ -149,8 +149,8 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
     }
 }
 
-/// Lets clients that wait for an element take those that have come. `changed` are the keys that have changed since the last
-/// look; `None` if it can be any.
+/// Lets blocked clients take the elements that have arrived. `changed` are the keys that have changed since
+/// the last look; `None` if any key may have changed.
 pub(crate) fn look_for_elements(server: &Server, changed: Option<&[ChangedKey]>) {
     let (wants_look, has_subscribers) = {
         let clients = server.clients.states();

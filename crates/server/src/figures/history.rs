@@ -33,7 +33,7 @@ pub(crate) struct Sample {
 pub(crate) struct Event {
     /// Milliseconds since 1970.
     pub(crate) time_ms: u64,
-    /// Its name in the log.
+    /// The name of the event in the log.
     pub(crate) event: &'static str,
     pub(crate) text: String,
 }

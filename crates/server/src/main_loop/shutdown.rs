@@ -20,7 +20,7 @@ use crate::watch::monitor;
 /// How long the server waits for the handover of leadership and for the last answers.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
-/// What can tell the server to stop.
+/// The signals and other requests that stop the server.
 pub(crate) struct StopRequests {
     terminate: Signal,
     interrupt: Signal,

@@ -40,7 +40,7 @@ const TURNS_AHEAD_MAX: usize = 16;
 /// The pause after accepting has failed, usually because there are no files or memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What all connections to the peer port share.
+/// The state that all connections to the peer port share.
 #[derive(Default)]
 struct PeerPort {
     /// Connections that have not sent a greeting yet, oldest first.

@@ -19,7 +19,7 @@ pub(super) struct Callers {
     last_serial: u64,
 }
 
-/// What identifies a connection. A new one with the same purpose replaces the old one.
+/// The identity of a connection. A new connection with the same purpose replaces the previous connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Purpose {
     /// The data directory of the other server.

@@ -38,7 +38,7 @@ const CLOCK_READINGS: usize = 10;
 pub(crate) struct Report {
     pub(crate) version: String,
     pub(crate) uptime_s: u64,
-    /// Its clock, in milliseconds since 1970.
+    /// The server's clock, in milliseconds since 1970.
     pub(crate) clock_ms: u64,
     pub(crate) role: String,
     pub(crate) term: u64,

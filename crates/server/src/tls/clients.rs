@@ -1,4 +1,4 @@
-//! What a server demands from clients that use TLS.
+//! The TLS configuration for connections of clients.
 
 use std::path::Path;
 use std::sync::Arc;

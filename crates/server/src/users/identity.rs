@@ -36,7 +36,7 @@ impl Identity {
         Self { caller, user: None, seen: None, has_logged_in }
     }
 
-    /// Its name in `CLIENT LIST`.
+    /// The name of the user in `CLIENT LIST`.
     pub(crate) fn name(&self) -> &[u8] {
         match &*self.caller.login().user {
             b"" => b"(owner)",
@@ -44,7 +44,7 @@ impl Identity {
         }
     }
 
-    /// Its permissions; `None` if it is not logged in.
+    /// The permissions of the user; `None` if the client is not logged in.
     pub(crate) fn user(&mut self, users: &Users) -> Option<&Arc<User>> {
         if self.seen != Some(users.changes()) {
             self.seen = Some(users.changes());

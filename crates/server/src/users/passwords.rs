@@ -52,7 +52,7 @@ pub(crate) struct HashJob {
 }
 
 impl HashJob {
-    /// With the cost and the salt of this hash, which may lack the hash itself.
+    /// A job with the cost and the salt of `hash`, which may be a whole hash or only its beginning.
     pub(crate) fn like(hash: &Arc<str>, secret: [u8; 32]) -> Self {
         let is_whole = hash.matches('$').count() == 5;
         let salt = hash.rsplit_once('$').filter(|_| is_whole).map(|(salt, _)| salt.into());

@@ -9,7 +9,7 @@ use crate::peers::reports::{Report, ReportedProblem};
 use crate::problem::Problem;
 use crate::server::Server;
 
-/// Characters of a problem that the others are told.
+/// The most characters of a problem's text in a report.
 const PROBLEM_CHARS_MAX: usize = 1_000;
 
 pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Report {
