@@ -300,7 +300,8 @@ impl Collection {
         self.len() <= SMALL_SET_MAX && self.pairs.bytes() <= SMALL_SET_BYTES_MAX
     }
 
-    /// Creates the second tree of a sorted set that has become large, or removes that of one that has become small.
+    /// Creates the second tree of a sorted set that has become large, or removes the tree if the set has
+    /// become small.
     fn fit_scores(&mut self) {
         if self.kind != Kind::SortedSet {
             return;

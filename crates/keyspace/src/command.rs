@@ -1,4 +1,4 @@
-//! A command as it travels through the log: what the client sent, with its database.
+//! A command as it is stored in the log: the words that the client sent, and the number of its database.
 
 use std::fmt;
 

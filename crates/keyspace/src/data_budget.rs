@@ -194,7 +194,7 @@ impl DataBudget {
         Self::of(OLD_WORK_NS_MAX, BYTES_MAX)
     }
 
-    /// For a read outside of the log.
+    /// The budget of a read outside of the log.
     pub(crate) fn of_read() -> Self {
         Self::of(OF_READS * WORK_NS_MAX, BYTES_MAX)
     }

@@ -212,7 +212,7 @@ pub(crate) fn field_deadline(value: Record<'_>) -> u64 {
     value.unpacked().and_then(Collection::next_deadline).unwrap_or(0)
 }
 
-/// What a key contributes to the counts of its database.
+/// The contribution of one key to the sums and deadlines of its database.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Account {
     pub(crate) sizes: Sizes,

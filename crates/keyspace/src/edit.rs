@@ -27,7 +27,7 @@ use crate::value::{Meta, Value};
 use crate::view::{Context, LEVEL_OF_FUSES, View};
 pub(crate) use collections::ITEM_WORK;
 
-/// What happens to the deadline of a key that is set.
+/// The deadline that a key gets when it is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
     /// The key keeps its deadline.
@@ -293,7 +293,8 @@ impl<'a> Edit<'a> {
     /// Removes all keys of a database.
     pub fn empty(&mut self, database: u8) -> Result<(), CommandError> {
         if self.state()?.database(database).keys == 0 {
-            // Otherwise, the transactions of clients that watch a missing key would fail.
+            // Emptying an empty database must change nothing, or the transactions of clients that watch a
+            // missing key would fail.
             return Ok(());
         }
         self.prepare(EMPTIED_NS, EMPTIED_BYTES)?;

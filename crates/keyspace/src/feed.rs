@@ -30,7 +30,8 @@ const CHANGES_PER_WORK: usize = 8;
 /// The cost of examining `CHANGES_PER_WORK` changes.
 const CHANGES_NS: u64 = 100;
 
-/// The name `__changes@0__:user:*` stands for all keys of database 0 that begin with `user:`, and without the star for one key.
+/// A feed, parsed from its name. `__changes@0__:user:*` stands for all keys of database 0 that begin with
+/// `user:`. A name without the star stands for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feed<'a> {
     database: u8,
@@ -68,7 +69,7 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// What a command reads of one feed: the changes after the id `after`.
+/// One feed that a command reads: the changes after the id `after`.
 struct Reading<'a> {
     feed: Feed<'a>,
     after: Id,

@@ -120,7 +120,7 @@ impl Place {
         (0..11).map(|place| char::from(LETTERS[letter(place) as usize])).collect()
     }
 
-    /// The distance in meters. Precise enough for everything but stored scores.
+    /// The distance in meters. Precise enough unless the distance is stored as a score.
     pub(crate) fn distance(self, other: Self) -> f64 {
         pay_ns(DISTANCE_NS);
         self.distance_by([libm::sin, libm::cos, libm::asin], other)

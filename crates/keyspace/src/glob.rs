@@ -12,7 +12,7 @@ const SPECIAL: &[u8] = b"*?[\\";
 /// stands for itself.
 ///
 /// Takes about one step for each byte of pattern and text. A long piece between two stars that contains `?`,
-/// `[` or `\` takes one pass over the text for every 64 of its characters.
+/// `[` or `\` takes one pass over the text per 64 of its characters.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut rest, mut left) = (pattern, text);
     while rest.first().is_some_and(|byte| *byte != b'*') {

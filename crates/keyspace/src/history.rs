@@ -20,7 +20,7 @@ const CHUNK_BYTES: usize = 4 << 10;
 /// A chunk with less room than this gets no further change. Most changes are smaller.
 const CHANGE_BYTES: usize = 128;
 
-/// In the byte with the number of the database: the key no longer exists.
+/// A flag in the byte with the number of the database: the key no longer exists.
 const IS_REMOVED: u8 = 1 << 7;
 
 /// The place of a change: the index of its log entry, and its number in the entry.

@@ -312,7 +312,7 @@ impl Keyspace {
             || call.spec.has(Flags::HAS_SCRIPT) && call.first_argument().is_some_and(is_plain)
     }
 
-    /// What `WATCH` remembers about a key.
+    /// The record that `WATCH` keeps about a key.
     pub fn watch(&self, database: u8, key: &[u8]) -> WatchedKey {
         let version = self.get(database, key).map_or(0, |value| value.meta().version);
         WatchedKey { database, key: Bytes::copy_from_slice(key), version, observed: self.version }

@@ -43,7 +43,7 @@ struct LoadedDatabase {
     field_deadlines: usize,
 }
 
-/// What a snapshot stores about a database besides its keys.
+/// The data that a snapshot stores about a database besides its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseHead {
     /// The number of the database.

@@ -40,7 +40,7 @@ const KIND_BITS: u8 = 7;
 const LENGTH_BITS: u32 = 14;
 /// Bytes of a deadline in each of its forms. Six are enough until the year 10889.
 const DEADLINE_BYTES: [usize; 4] = [0, 6, 8, 8];
-/// What a key weighs besides its bytes, see [`Page::weight`].
+/// The weight of a key besides its bytes, see [`Page::weight`].
 const KEY_WEIGHT: usize = 64;
 
 const _: () = assert!(INSIDE_BYTES_MAX < OUTSIDE as usize && 18 + 2 * INSIDE_BYTES_MAX < 1 << LENGTH_BITS);
@@ -225,13 +225,13 @@ impl<'a> Records<'a> {
         (Held::Shared(&outside[0]).block().ok().expect("a long key is a block"), outside.get(1))
     }
 
-    /// The bytes of a record, without looking at them.
+    /// The bytes of a record, without reading their memory.
     #[inline]
     pub(crate) fn bytes_of(self, place: Place) -> &'a [u8] {
         &self.records[place.at..place.next(self.index[place.number]).at]
     }
 
-    /// The parts of a record that lie outside, without looking at them.
+    /// The parts of a record that lie outside, without reading their memory.
     #[inline]
     pub(crate) fn outside_of(self, place: Place) -> &'a [Body] {
         &self.outside[place.outside..place.next(self.index[place.number]).outside]

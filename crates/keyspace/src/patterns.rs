@@ -2,8 +2,8 @@
 
 use crate::glob::One;
 
-/// Many glob patterns, see [`matches()`](crate::matches), compiled into one automaton. Matching takes one
-/// step for each byte of the text and every 64 characters of all patterns.
+/// Many glob patterns, see [`matches()`](crate::matches), compiled into one automaton. For each byte of the
+/// text, matching takes one step per 64 characters of all patterns.
 #[derive(Debug)]
 pub struct Patterns {
     /// The length of one state in 64-bit words. Each pattern has one bit for its beginning, and one for each

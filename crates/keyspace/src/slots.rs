@@ -67,7 +67,7 @@ pub fn is_in_each_group(key: &[u8]) -> bool {
 pub enum Home {
     /// A slot of database 0.
     Slot(u16),
-    /// One of the other databases.
+    /// A database other than 0.
     Database(u8),
 }
 

@@ -169,8 +169,8 @@ fn head_of(key: &[u8]) -> u64 {
     }
 }
 
-/// How many bytes the allocation of a leaf has: jemalloc has four sizes between two powers of two. A leaf with a large pair has no room
-/// for others.
+/// The size of a leaf's allocation: jemalloc has four sizes between two powers of two. A leaf with a large
+/// pair gets no spare room.
 fn room_for(bytes: usize) -> usize {
     if bytes > APPENDED_BYTES_MAX {
         return bytes;

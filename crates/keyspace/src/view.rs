@@ -63,7 +63,7 @@ const ANY_WORK: u64 = u64::MAX / 2;
 const BYTES_PER_WORK: usize = 100;
 /// Bytes that one command or transaction may read or copy by its own estimate.
 const ESTIMATED_BYTES_MAX: usize = WORK_MAX as usize * BYTES_PER_WORK;
-/// The work of removing an expired field together with others.
+/// The estimated work of removing one expired field, if many are removed together.
 pub(crate) const EXPIRED_WORK: u64 = 2;
 
 /// Decides which commands the user of a script may run inside it.

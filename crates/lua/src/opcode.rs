@@ -47,13 +47,13 @@ pub(crate) enum Op {
     Negate(u8, Operand),
     Not(u8, Operand),
     Length(u8, Operand),
-    /// Joins this many registers from the second one on.
+    /// Concatenates registers: the result, the first register to join, and their number.
     Concat(u8, u8, u8),
     Equal(u8, Operand, Operand),
     Differ(u8, Operand, Operand),
     Less(u8, Operand, Operand),
     LessEqual(u8, Operand, Operand),
-    /// These skip the next instruction, a jump, if the comparison is true.
+    /// This and the next three instructions skip the following jump if the comparison is true.
     IfEqual(Operand, Operand),
     IfDiffer(Operand, Operand),
     IfLess(Operand, Operand),

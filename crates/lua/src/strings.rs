@@ -183,7 +183,7 @@ pub(crate) fn grow<T>(vector: &mut Vec<T>, count: usize) {
     }
 }
 
-/// Grows a vector. A large vector gets room for everything that a script may allocate. The system provides
+/// Grows a vector. A large vector gets room for all bytes that a script may allocate. The system provides
 /// memory only for the part that is used, whereas a copy for each step of growth would need twice the memory,
 /// and most of the time.
 #[cold]

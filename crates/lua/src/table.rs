@@ -341,7 +341,7 @@ impl Table {
         Ok(low)
     }
 
-    /// The place of a key in the order of [`Table::entry`], so that the next one follows it.
+    /// The position after this key in the order of [`Table::entry`], from which the next key is searched.
     pub(crate) fn position(&self, key: Value, strings: &Strings) -> Paid<Option<usize>> {
         if key.is_nil() {
             return Ok(Some(0));

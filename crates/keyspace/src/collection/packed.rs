@@ -138,7 +138,7 @@ impl<'a> Packed<'a> {
 
     /// The value of [`Collection::overhead_bytes`] for the opened collection.
     pub(crate) fn overhead_bytes(self) -> usize {
-        // The second tree has a hash and a score for each member, the first one only the score.
+        // The second tree has a hash and a score for each member, whereas the first tree has only the score.
         let scores = if self.kind == Kind::SortedSet { self.bytes() + self.len() * HASH_BYTES } else { 0 };
         Collection::EMPTY_BYTES + scores
     }

@@ -102,7 +102,7 @@ impl std::fmt::Display for Id {
     }
 }
 
-/// What a stream remembers besides its entries.
+/// The counters and ids that a stream keeps besides its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     /// The highest id that an entry has had.
@@ -421,7 +421,7 @@ impl Collection {
     }
 }
 
-/// The id that an entry with this key has. Malformed ones count as 0.
+/// The id of the entry with this key. A malformed key counts as 0.
 fn id_from(key: &[u8], origin_ms: u64) -> Id {
     let id = Id::decode(key).unwrap_or_default();
     Id { ms: id.ms.saturating_add(origin_ms), ..id }

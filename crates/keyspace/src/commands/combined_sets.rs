@@ -88,7 +88,7 @@ impl Aggregate {
         match self {
             // The sum of both infinities is not a number.
             Self::Sum => zero_if_nan(one + other),
-            // Otherwise, the sign of zero could differ.
+            // Adding 0.0 turns -0.0 into 0.0. Otherwise, the sign of a zero result could differ.
             Self::Min => (one + 0.0).min(other + 0.0),
             Self::Max => (one + 0.0).max(other + 0.0),
         }

@@ -101,7 +101,7 @@ fn position(
     }
     let last = match args[2] {
         b"$" => None,
-        // As in Redis, only `XGROUP SETID` takes these.
+        // As in Redis, only `XGROUP SETID` accepts `-` and `+`.
         b"-" if !creates && context.is_corrected() => Some(Id::default()),
         b"+" if !creates && context.is_corrected() => Some(Id::MAX),
         argument => Some(id(argument, 0)?),

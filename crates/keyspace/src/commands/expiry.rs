@@ -1,4 +1,4 @@
-//! When keys expire. Time is the timestamp of the log entry.
+//! The commands that set, read and remove the TTL of a key. "Now" is the timestamp of the log entry.
 
 use super::{integer, is_word};
 use crate::edit::Edit;

@@ -44,7 +44,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("key FIELDS numfields field [field ...]", "Returns the values of fields and deletes the fields."),
 ];
 
-/// What happens to the deadlines of the fields.
+/// The change of the TTLs of the fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldTtl {
     /// The command has no option about the TTL.

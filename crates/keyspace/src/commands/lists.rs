@@ -334,7 +334,8 @@ pub(super) fn move_element(edit: &mut Edit<'_>, args: &Args<'_>, from: End, to: 
     edit.event = from.taken_from();
     if source == destination {
         edit.changes(source, to.put_to())?;
-        // In one change, because an empty list would lose its deadline.
+        // Removes and inserts in one change, because a list that became empty in between would lose its
+        // deadline.
         edit.collection(source, Kind::List, |list| {
             list.remove_element(place);
             insert(list);

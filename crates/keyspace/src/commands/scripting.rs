@@ -100,7 +100,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     .about("script", "Keeps a script for as long as EVAL would, without running it."),
 ];
 
-/// The arguments after the script: keys, and all others.
+/// Splits the arguments after the script into keys and other arguments.
 pub(super) fn split<'a>(context: &Context, args: &'a Args<'a>) -> Result<Given<'a>, CommandError> {
     let is_for_whole_group = is_word(args[1], WHOLE_GROUP) && context.has_level(LEVEL_OF_SCRIPT_SCOPES);
     let count = if is_for_whole_group { 0 } else { integer(args[1])? };

@@ -193,7 +193,8 @@ impl Options {
         Self { by, is_reverse: false, has_scores: false, limit: None }
     }
 
-    /// `is_general`: the options of `ZRANGE`, which replaces all other commands for ranges.
+    /// Parses the options. `is_general` allows those of `ZRANGE`, which replaces all other commands for
+    /// ranges.
     fn parse(mut rest: &Args<'_>, by: By, is_reverse: bool, is_general: bool) -> Result<Self, CommandError> {
         let mut options = Self { is_reverse, ..Self::new(by) };
         while let [option, after @ ..] = rest {

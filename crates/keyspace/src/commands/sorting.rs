@@ -43,7 +43,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// The work of sorting one element among others, as it is estimated.
+/// The estimated work of sorting, for each element.
 const SORTED_WORK: u64 = 4;
 /// The cost of comparing two elements that are not in the processor's cache.
 const COMPARED_NS: u64 = 25;

@@ -170,7 +170,7 @@ pub(super) fn count(argument: &[u8]) -> Result<usize, CommandError> {
 
 // --- trimming ---
 
-/// Entries whose removal is one unit of work, if the others stay where they are.
+/// How many entries are removed for one unit of work, if the stream is not rebuilt.
 const REMOVED_PER_WORK: u64 = 5;
 
 /// Which entries stay.
@@ -194,7 +194,7 @@ struct TrimOptions<'a> {
 type Sent<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<'a> TrimOptions<'a> {
-    /// Reads the options. Returns what follows them.
+    /// Parses the options. Also returns the remaining arguments.
     fn parse(mut rest: &'a Args<'a>, is_xadd: bool) -> Result<(Self, &'a Args<'a>), CommandError> {
         let mut options = Self::default();
         while let [option, more @ ..] = rest {
@@ -246,7 +246,7 @@ impl<'a> TrimOptions<'a> {
         Ok(())
     }
 
-    /// How many entries must go.
+    /// How many entries the trimming removes.
     fn removed(&self, stream: &Collection) -> usize {
         let removed = match self.kept {
             None => 0,

@@ -172,7 +172,7 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Takes `NX` or `XX`. `false` if it is another option, or contradicts an earlier one.
+    /// Takes `NX` or `XX`. Returns `false` for any other option, or if the option contradicts an earlier one.
     fn take(&mut self, option: &[u8]) -> bool {
         let new = match option {
             _ if is_word(option, "nx") => Self::IfMissing,
@@ -187,7 +187,7 @@ impl Condition<'_> {
     }
 }
 
-/// What `SET` and `MSETEX` do with the deadline of a key. `command` is the number of the command.
+/// The deadline that `SET` and `MSETEX` give to a key. `command` is the number of the command.
 fn new_deadline(edit: &Edit<'_>, command: u16, lifetime: &Ttl<'_>) -> Result<Deadline, CommandError> {
     Ok(match lifetime.deadline(edit, command)? {
         Some(due) => Deadline::At(due),

@@ -6,7 +6,8 @@ use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind}
 use crate::costs::{TEXT_NS, pay_for};
 use crate::data_budget::pay_bytes;
 
-/// The newest version of Redis' format that is known completely, that of Redis 7.4. Newer ones have the same types, and more.
+/// The newest version of Redis' format that is completely supported, that of Redis 7.4. Newer versions have
+/// the same types, and more.
 const VERSION_MAX: u16 = 12;
 /// The versions from this one on are those of Valkey, in which some types have other numbers.
 pub(super) const VALKEY_VERSION: u16 = 80;

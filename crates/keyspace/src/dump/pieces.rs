@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::load::{Content, load};
 use crate::collection::{Collection, Id, Kind};
 
-/// Elements in one command. Far more would keep the servers busy for too long.
+/// The most elements in one command. Far more would keep the servers busy for too long.
 const ELEMENTS_MAX: usize = 10_000;
 
 /// The most bytes of a string that one command brings.

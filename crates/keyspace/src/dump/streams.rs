@@ -229,7 +229,8 @@ fn load_producers(stream: &mut Collection, reader: &mut Reader<'_>) -> Option<()
     for ((id, producer), given) in &sent {
         // Without this check, a command whose budget is exhausted would continue to the end of the loop.
         pay_for(4 * CHANGED_ITEM_NS, producer.len() + given.len()).then_some(())?;
-        // Only ids that were made from the time can have a producer.
+        // Only an entry whose id was generated from the time can have a producer, so `id.ms` is its time of
+        // arrival.
         stream.remember(producer, given, *id, id.ms);
     }
     Some(())
@@ -245,7 +246,7 @@ fn load_group(
     let last = id(reader)?;
     let read = match version {
         2.. => Some(reader.length()?).filter(|read| *read != u64::MAX),
-        // Older versions of Redis have not counted them.
+        // Older versions of Redis did not count the entries that a group has read.
         _ if format.is_corrected => stream.counted_up_to(last),
         _ => None,
     };

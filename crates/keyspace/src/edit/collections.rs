@@ -11,7 +11,7 @@ use crate::spec::Args;
 use crate::value::Meta;
 use crate::view::EXPIRED_WORK;
 
-/// The work of changing one item of a collection.
+/// The estimated work of changing one item of a collection.
 pub(crate) const ITEM_WORK: u64 = 10;
 /// Bytes that an item of a collection needs besides its own, at most: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;

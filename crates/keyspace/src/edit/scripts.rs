@@ -65,7 +65,8 @@ impl Edit<'_> {
     fn change_scripts(&mut self) -> Result<&mut Scripts, CommandError> {
         self.view().state()?;
         self.prepare(CHANGED_KEY_NS, 0)?;
-        // The oldest copy is enough, because it is restored last. Each further one would make the next change copy all scripts again.
+        // The oldest copy of the scripts is enough for undoing, because it is restored last. Each further
+        // copy would make the next change copy all scripts again.
         if self.undo.is_some() && !std::mem::replace(&mut self.has_old_scripts, true) {
             let old = Arc::clone(self.state()?.scripts_mut());
             old.pay_for_copy();

@@ -16,7 +16,7 @@ enum Step {
     Snapshot,
 }
 
-/// Short ones, and those around the lengths at which a text leaves its page or gets chunks.
+/// Short lengths, and lengths around those at which a text leaves its page or gets chunks.
 fn any_length() -> impl Strategy<Value = usize> {
     prop_oneof![8 => 0..20usize, 3 => 195..205usize, 1 => 4_090..4_100usize, 1 => 30_000..70_000usize]
 }

@@ -71,7 +71,7 @@ pub(crate) struct Given<'a> {
 }
 
 impl<'a> Given<'a> {
-    /// `database` is the one in which the script begins.
+    /// The scope of the script. `database` is the database in which the script begins.
     fn scope(self, database: u8) -> Scope<'a> {
         match self.keys.first() {
             None if self.is_for_whole_group => Scope::Group,

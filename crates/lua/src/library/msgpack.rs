@@ -30,7 +30,8 @@ fn pack(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result
     machine.give(arguments, &[text])
 }
 
-/// The head of a value with a length: a short form below `short`, or one of the longer ones.
+/// Writes the head of a value with a length: the short form if the length is below `short`, and otherwise a
+/// longer form.
 fn head(out: &mut Vec<u8>, length: usize, (short, first): (usize, u8), longer: [Option<u8>; 3]) {
     let (length, [one, two, four]) = (length as u64, longer);
     if length < short as u64 {
