@@ -152,7 +152,8 @@ impl Command {
 
     /// Reads a command and removes it from the front of `bytes`. Copies nothing.
     ///
-    /// # Errors If the command is malformed, or a newer version has written it.
+    /// # Errors
+    /// If the command is malformed, or a newer version has written it.
     pub fn decode(bytes: &mut Bytes) -> Result<Self, Malformed> {
         match bytes.try_get_u8().map_err(|_| ENDS)? {
             SINGLE => Ok(Self::Single(Call::decode(bytes)?)),

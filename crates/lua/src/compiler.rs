@@ -25,7 +25,8 @@ const REGISTERS_MAX: usize = 250;
 
 /// Compiles a script.
 ///
-/// # Errors If the source is not Lua 5.1. The error text begins with the name and the line.
+/// # Errors
+/// If the source is not Lua 5.1. The error text begins with the name and the line.
 pub fn compile(source: &[u8], name: &str, edition: Edition) -> Result<Program, String> {
     compile_chunk(source, edition).map_err(|Problem { line, text }| format!("{name}:{line}: {text}"))
 }

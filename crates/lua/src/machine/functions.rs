@@ -38,7 +38,8 @@ impl Host for Nothing {
 impl Machine {
     /// Runs the text of a library, and returns its functions.
     ///
-    /// # Errors The outcome, if the text has raised an error or was stopped.
+    /// # Errors
+    /// The outcome, if the text has raised an error or was stopped.
     pub fn functions(
         &mut self,
         program: &Arc<Program>,
