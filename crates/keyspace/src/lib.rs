@@ -5,7 +5,8 @@
 //! why all servers that apply the same log have the same data.
 //!
 //! To add a command, write its function and its row of the command table in one of the files in `commands/`,
-//! add its number to `tests/command_numbers.txt`, and run `UPDATE_README=1 cargo test -p quorate commands`.
+//! add its number to `tests/command_numbers.txt`, and run
+//! `UPDATE_README=1 cargo test -p quorate-server commands`.
 //! Dispatch, `COMMAND`, the documentation, key lookup and memory limits follow from the row.
 //!
 //! # Costs are part of the log format
