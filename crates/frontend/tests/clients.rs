@@ -34,7 +34,7 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
     assert_eq!(server.clients.waiting(), 0);
 }
 
-/// Then the replica says why, but only once.
+/// The replica's error says why there is no data, and the client gets it only once.
 #[test]
 fn a_client_that_begins_to_wait_without_data_gets_one_answer() {
     let mut server = Server::new(1);
@@ -238,7 +238,8 @@ fn a_subscription_is_answered_when_the_other_server_knows_of_it() {
     assert_eq!(listeners(&servers[1]), 0);
 }
 
-/// A client that keeps what it writes would otherwise keep a value that is outdated soon, and never be told.
+/// Otherwise, a client that caches what it writes would keep the value after it is outdated, and never be
+/// told.
 #[test]
 fn a_client_is_told_of_its_own_writes_after_their_answers() {
     for mode in ["client tracking on", "client tracking on bcast"] {
@@ -256,7 +257,7 @@ fn a_client_is_told_of_its_own_writes_after_their_answers() {
             lines.iter().for_each(|line| server.do_all(1, line));
             assert_eq!(server.reads(1), answers, "{mode}");
         }
-        // Of other writes, it is told before the answers to its next commands.
+        // The invalidation for another client's write comes before the answers to the next commands.
         server.do_all(1, "get k");
         server.do_all(2, "set k 3");
         server.do_all(1, "exists other");
@@ -267,7 +268,7 @@ fn a_client_is_told_of_its_own_writes_after_their_answers() {
     }
 }
 
-/// Then the value that it has written is outdated when it gets the answer.
+/// The value that the client has written is already outdated when it gets the answer.
 #[test]
 fn a_client_is_told_of_a_write_that_came_right_after_its_own() {
     for mode in ["client tracking on noloop", "client tracking on bcast noloop"] {

@@ -1,4 +1,4 @@
-//! Opens a data folder in the only safe order: lock, identity, newest snapshot, log.
+//! Opens a data directory in the only safe order: lock, identity, newest snapshot, log.
 
 use std::sync::Arc;
 
@@ -19,28 +19,29 @@ use crate::small_file::FileError;
 use crate::snapshot::{self, LoadState, SnapshotError, SnapshotFile, SnapshotReader, StateError};
 use crate::wal::{IfMissing, OpenError, Wal, WalConfig};
 
-/// How to open a data folder.
+/// How to open a data directory.
 #[derive(Clone, Debug)]
 pub struct FolderConfig {
     /// The server that is starting.
     pub node: NodeId,
     /// A new random number for each boot. It identifies the boot, and becomes the incarnation of an empty
-    /// folder.
+    /// directory.
     pub fresh_incarnation: Incarnation,
-    /// See [`WalConfig::segment_bytes`].
+    /// The maximum size of a segment of the log, as in [`WalConfig::segment_bytes`].
     pub segment_bytes: u64,
-    /// See [`WalConfig::tail_bytes`].
+    /// How many bytes of entries that the snapshot already covers are returned, as in
+    /// [`WalConfig::tail_bytes`].
     pub tail_bytes: u64,
 }
 
-/// An open data folder.
+/// An open data directory.
 pub struct Folder {
-    /// The owner of the folder. When the cluster is founded, store the result of [`Identity::founded`] with
-    /// [`identity::store`] before the first vote.
+    /// The owner of the directory. When the cluster is founded, store the result of [`Identity::founded`]
+    /// with [`identity::store`] before the first vote.
     pub identity: Identity,
     /// The latest known boots of the other servers.
     pub boots: KnownBoots,
-    /// The writes that this server must not run.
+    /// The quarantined writes, which this server must not run.
     pub held: QuarantinedWrites,
     /// The log.
     pub wal: Wal,
@@ -48,14 +49,14 @@ pub struct Folder {
     pub restored: Restored,
     /// The newest snapshot, which was read completely. The log continues after it.
     pub snapshot: Option<SnapshotFile>,
-    /// Keep the lock as long as you use any part of the folder.
+    /// Keep the lock as long as you use any part of the directory.
     pub lock: Box<dyn FolderLock>,
 }
 
-/// Why a data folder was not opened.
+/// Why a data directory was not opened.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// Another process uses the folder.
+    /// Another process uses the directory.
     #[error(
         "the data folder is in use by another server: stop that one, or give this one a folder of its own"
     )]
@@ -72,7 +73,7 @@ pub enum FolderError {
          means", .found.get(), .expected.get()
     )]
     OtherNode {
-        /// The owner of the folder.
+        /// The owner of the directory.
         found: NodeId,
         /// The server that was started.
         expected: NodeId,
@@ -92,7 +93,7 @@ pub enum FolderError {
          again; either finishes it"
     )]
     RecoveryUnfinished,
-    /// The backup from which the folder was restored is missing.
+    /// The backup from which the directory was restored is missing.
     #[error(
         "this data folder was restored from {origin}, which is not in it any more: restore it anew, in an empty folder"
     )]
@@ -100,13 +101,13 @@ pub enum FolderError {
         /// The missing backup.
         origin: Origin,
     },
-    /// See [`SnapshotError`].
+    /// The newest snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// See [`StateError::Content`].
+    /// The snapshot file is intact, but its content is not a valid state ([`StateError::Content`]).
     #[error(transparent)]
     State(Box<dyn std::error::Error + Send + Sync>),
-    /// See [`OpenError`].
+    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenError),
 }
@@ -121,7 +122,8 @@ impl From<StateError> for FolderError {
 }
 
 impl FolderError {
-    /// Whether data that the folder held is lost. Its server can only go on with another folder.
+    /// Whether data that the directory held is lost. The server can then continue only with another data
+    /// directory.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Log(OpenError::Log(error)) => !matches!(error, LogError::NewerFormat { .. }),
@@ -138,7 +140,7 @@ impl FolderError {
         }
     }
 
-    /// Whether the content of the folder is refused, so that another start does not help.
+    /// Whether the content of the directory is refused, so that another start does not help.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::File(error) => !matches!(error, FileError::Disk(_)),
@@ -155,7 +157,7 @@ impl FolderError {
 }
 
 impl Folder {
-    /// Locks and opens the folder. An empty one gets a new identity. Verifies the newest snapshot without
+    /// Locks and opens the directory. An empty one gets a new identity. Verifies the newest snapshot without
     /// keeping its state.
     pub fn open(disk: Arc<dyn Disk>, config: &FolderConfig) -> Result<Self, FolderError> {
         let mut verify = |reader: &mut SnapshotReader<'_>| {
@@ -222,15 +224,16 @@ impl Folder {
         })?;
         snapshot::clean(&*names)?;
         force_recover::clean(&*names)?;
-        // The last step, so that a refused folder stays unchanged. It must be synced before the server sends
-        // a message: otherwise a power failure could take the boot number back, and it would be used twice.
+        // The last step, so that a refused directory stays unchanged. It must be synced before the server
+        // sends a message: otherwise a power failure could take the boot number back, and it would be used
+        // twice.
         let identity = identity.booted(nonce);
         identity::store_boot(&*names, &identity)?;
         Ok(Self { identity, boots, held, wal, restored, snapshot, lock })
     }
 }
 
-/// A folder in the middle of a restore must not be used.
+/// A directory in the middle of a restore must not be used.
 pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), FolderError> {
     if disk.exists(RESTORING_FILE)? { Err(FolderError::RestoreUnfinished) } else { Ok(()) }
 }

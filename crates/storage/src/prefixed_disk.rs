@@ -1,11 +1,11 @@
-//! A folder within a folder: all its file names have a prefix. So the code that creates a normal folder can also
-//! prepare the replacement of one.
+//! A virtual directory inside a data directory: all its file names have a prefix. So the code that creates a
+//! normal data directory can also prepare a replacement.
 
 use std::sync::Arc;
 
 use crate::disk::{Disk, DiskError, DiskFile, FolderLock};
 
-/// The caller must hold the lock of the real folder.
+/// The caller must hold the lock of the real directory.
 pub(crate) struct PrefixedDisk {
     disk: Arc<dyn Disk>,
     prefix: &'static str,

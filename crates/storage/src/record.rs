@@ -1,12 +1,12 @@
-//! The layout of one record of the log, byte by byte. Knows nothing of files: it turns values into bytes and
-//! back.
+//! The layout of one record of the log, byte by byte. This module knows nothing of files: it turns values
+//! into bytes and back.
 //!
 //! All numbers are little-endian. A record is a head of 48 bytes, a payload, and zeros up to a multiple of 8:
 //!
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 4 | length of the payload, without the zeros after it |
-//! | 4 | 4 | CRC-32C of: the folder's incarnation (8 bytes, not stored here), bytes 0–3, bytes 8 to the end |
+//! | 4 | 4 | CRC-32C of: the directory's incarnation (8 bytes, not stored here), bytes 0–3, bytes 8 to the end |
 //! | 8 | 1 | kind: 1 segment header, 2 write, 3 synced marker, 4 seal |
 //! | 9 | 1 | format version: 1 |
 //! | 10 | 2 | reserved, zeros |
@@ -22,7 +22,7 @@
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `QRTLOG` and two zeros |
-//! | 8 | 8 | the folder's incarnation |
+//! | 8 | 8 | the directory's incarnation |
 //! | 16 | 8 | length of the segment's file |
 //! | 24 | 16 | hard state: term, vote (0 = none) |
 //! | 40 | 16 | base: the snapshot after which the log was started again: term, index; zeros if never |
@@ -30,8 +30,8 @@
 //! | 72 | 32 | reserved, zeros |
 //!
 //! Payload of a write: flags (1 byte: 1 = with hard state), 3 reserved, number of entries (4), term (8), vote
-//! (8), then each entry as [`crate::entry_bytes`] lays it out. Payload of a seal: length of the next segment's file (8).
-//! Markers have none.
+//! (8), then each entry as [`crate::entry_bytes`] lays it out. Payload of a seal: length of the next
+//! segment's file (8). Markers have no payload.
 //!
 //! If the first entry of a write has an index that the log already contains, the write replaces the log from there on. A write
 //! above the limit of a payload needs several records. A crash may leave only some of them, which is harmless, because nothing
@@ -45,7 +45,7 @@ use crate::entry_bytes::{self, position_at, put_position, put_u32};
 use crate::fields::{put_u64, u32_at, u64_at};
 use crate::identity::Incarnation;
 
-/// The version of the format. The next one is 3, because programs before the first format used 2.
+/// The version of the format. The next version must be 3, because builds that predate this format used 2.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 /// Maximum size of a record's payload. A larger write needs several records.
 pub const RECORD_PAYLOAD_BYTES_MAX: usize = 32 << 20;
@@ -154,11 +154,11 @@ pub(crate) struct Record {
 /// Why a record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoRecord {
-    /// The bytes are damaged, incomplete, zeros, or belong to another folder.
+    /// The bytes are damaged, incomplete, zeros, or belong to another directory.
     Invalid,
     /// A newer version of Quorate wrote the record.
     Newer { found: u8 },
-    /// The checksum is correct, but the content is invalid: a bug of the program that wrote it.
+    /// The checksum is correct, but the content is invalid: a bug of the binary that wrote it.
     Senseless(&'static str),
 }
 
@@ -239,7 +239,7 @@ pub(crate) fn whole_bytes(head: &[u8], segment: u64) -> Option<usize> {
     (length <= RECORD_PAYLOAD_BYTES_MAX).then(|| record_bytes(length))
 }
 
-/// Decodes the record at the start of `bytes`, which must belong to this segment and folder.
+/// Decodes the record at the start of `bytes`, which must belong to this segment and directory.
 pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<Record, NoRecord> {
     let whole = whole_bytes(bytes, segment).and_then(|whole| bytes.get(..whole)).ok_or(NoRecord::Invalid)?;
     let length = u32_at(whole, 0) as usize;
@@ -247,7 +247,7 @@ pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<R
     if checksum != u32_at(bytes, 4) {
         return Err(NoRecord::Invalid);
     }
-    // The checksum is correct, so a program wrote the rest intentionally.
+    // The checksum is correct, so a binary wrote the rest intentionally.
     if whole[9] != FORMAT_VERSION {
         return Err(NoRecord::Newer { found: whole[9] });
     }
@@ -268,7 +268,7 @@ pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<R
     Ok(Record { head, body, checksum, bytes: whole.len() })
 }
 
-/// The incarnation in the segment header at the start of `bytes`, of any folder.
+/// The incarnation in the segment header at the start of `bytes`, of any directory.
 pub(crate) fn header_owner(bytes: &[u8], segment: u64) -> Option<Incarnation> {
     if bytes.len() < HEADER_RECORD_BYTES || &bytes[HEAD_BYTES..HEAD_BYTES + 8] != MAGIC {
         return None;
@@ -302,8 +302,8 @@ fn decode_write(payload: &[u8]) -> Result<Body, NoRecord> {
     if entries.len() == count { Ok(Body::Write { hard_state, entries }) } else { Err(SHAPE) }
 }
 
-/// Includes the incarnation, so that records of other folders are invalid here, even if a client stores such
-/// a record as a value.
+/// Includes the incarnation, so that records of other directories are invalid here, even if a client stores
+/// such a record as a value.
 fn checksum(owner: Incarnation, record: &[u8]) -> u32 {
     let sum = crc32c::crc32c(&owner.0.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &record[..4]);

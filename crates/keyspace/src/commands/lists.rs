@@ -28,12 +28,12 @@ pub(super) enum End {
 }
 
 impl End {
-    /// What subscribers are told if elements are taken from this end, …
+    /// The name of the key event for taking elements from this end.
     fn taken_from(self) -> &'static str {
         if self == Self::Left { "lpop" } else { "rpop" }
     }
 
-    /// … or put there.
+    /// The name of the key event for adding elements to this end.
     fn put_to(self) -> &'static str {
         if self == Self::Left { "lpush" } else { "rpush" }
     }
@@ -297,7 +297,7 @@ fn lrem(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         places.drain(..places.len().saturating_sub(wanted));
     }
     if !places.is_empty() {
-        // The list may be built again.
+        // The list may have to be rebuilt.
         edit.context.charge(list.len() as u64)?;
         edit.collection(args[0], Kind::List, |list| list.remove_elements(&places))?;
     }
@@ -334,7 +334,8 @@ pub(super) fn move_element(edit: &mut Edit<'_>, args: &Args<'_>, from: End, to: 
     edit.event = from.taken_from();
     if source == destination {
         edit.changes(source, to.put_to())?;
-        // In one change, because an empty list would lose its deadline.
+        // Removes and inserts in one change, because a list that became empty in between would lose its
+        // deadline.
         edit.collection(source, Kind::List, |list| {
             list.remove_element(place);
             insert(list);

@@ -1,4 +1,5 @@
-//! Messages to subscribers. Every server passes a message on when it applies the command, so all subscribers see the same order.
+//! The commands that publish messages. Every server passes a message on when it applies the command, so all
+//! subscribers see the same order.
 
 use crate::edit::Edit;
 use crate::error::CommandError;
@@ -25,7 +26,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("shardchannel message", "Sends a message to all subscribers of a sharded channel."),
 ];
 
-/// The server knows how many clients receive the message.
+/// Replies with 0 as a placeholder, because only the server knows how many clients receive the message.
 fn publish(edit: &mut Edit<'_>, args: &Args<'_>, route: Route) -> CommandResult {
     if args[0].len() > CHANNEL_BYTES_MAX {
         let (bytes, limit) = (args[0].len() as u64, CHANNEL_BYTES_MAX as u64);

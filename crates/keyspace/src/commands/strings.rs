@@ -162,7 +162,7 @@ fn strlen(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::count(view.string(args[0])?.map_or(0, Record::len)))
 }
 
-/// When a `SET` takes effect.
+/// The condition under which a `SET` takes effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition<'a> {
     Always,
@@ -172,7 +172,7 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Takes `NX` or `XX`. `false` if it is another option, or contradicts an earlier one.
+    /// Takes `NX` or `XX`. Returns `false` for any other option, or if the option contradicts an earlier one.
     fn take(&mut self, option: &[u8]) -> bool {
         let new = match option {
             _ if is_word(option, "nx") => Self::IfMissing,
@@ -187,7 +187,7 @@ impl Condition<'_> {
     }
 }
 
-/// What `SET` and `MSETEX` do with the deadline of a key. `command` is the number of the command.
+/// The deadline that `SET` and `MSETEX` give to a key. `command` is the number of the command.
 fn new_deadline(edit: &Edit<'_>, command: u16, lifetime: &Ttl<'_>) -> Result<Deadline, CommandError> {
     Ok(match lifetime.deadline(edit, command)? {
         Some(due) => Deadline::At(due),
@@ -340,7 +340,7 @@ fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(found);
     }
     match lifetime.deadline(edit, GETEX)? {
-        // As with `EXPIRE`, it has expired already.
+        // The deadline has passed, so the key is deleted, as with `EXPIRE`.
         Some(due) if edit.is_past(due) && edit.context.is_corrected() => drop(edit.remove(args[0])?),
         Some(due) => edit.set_deadline(args[0], due)?,
         None if lifetime.has_word && edit.context.is_corrected() => drop(persist(edit, args)?),

@@ -23,7 +23,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Notes that a script was used. This stays if the script is undone.
+    /// Notes that a script was used. The note stays even if the changes of the script are undone.
     pub(crate) fn note_use(&mut self, script: &Script) -> Result<(), CommandError> {
         let state = self.state()?;
         let version = state.version();
@@ -44,7 +44,8 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Changes the libraries of functions. Nothing changes if that returns an error, which becomes the reply.
+    /// Changes the libraries of functions. Nothing changes if `change` returns an error, which becomes the
+    /// reply.
     pub(crate) fn change_libraries(
         &mut self,
         change: impl FnOnce(&mut Scripts) -> Result<(), String>,
@@ -64,7 +65,8 @@ impl Edit<'_> {
     fn change_scripts(&mut self) -> Result<&mut Scripts, CommandError> {
         self.view().state()?;
         self.prepare(CHANGED_KEY_NS, 0)?;
-        // The oldest copy is enough, because it is restored last. Each further one would make the next change copy all scripts again.
+        // The oldest copy of the scripts is enough for undoing, because it is restored last. Each further
+        // copy would make the next change copy all scripts again.
         if self.undo.is_some() && !std::mem::replace(&mut self.has_old_scripts, true) {
             let old = Arc::clone(self.state()?.scripts_mut());
             old.pay_for_copy();

@@ -12,7 +12,7 @@ use crate::users::passwords::{Guesser, HashJob};
 pub(crate) enum CommandError {
     /// Redis has no such command either.
     UnknownCommand {
-        /// As sent, shortened.
+        /// The name as it was sent, shortened.
         name: String,
         /// The beginning of the arguments, quoted.
         arguments: String,
@@ -20,13 +20,13 @@ pub(crate) enum CommandError {
     UnknownSubcommand {
         /// The container's name, in upper case.
         container: String,
-        /// As sent, shortened.
+        /// The name as it was sent, shortened.
         name: String,
     },
     /// A command of Redis that makes no sense here.
     NotHere {
         name: &'static str,
-        /// What to use instead.
+        /// The advice on what to use instead.
         instead: &'static str,
     },
     /// The number of arguments is wrong.
@@ -37,28 +37,29 @@ pub(crate) enum CommandError {
     NotAnInteger,
     /// An error of the replica that is known without asking it.
     Reply(ReplyError),
-    /// The password of the connection was removed, or its user. The connection must end.
+    /// The password or the user of this connection was removed. The connection must end.
     LoginLost,
-    /// The password could not be checked yet, for this reason. The connection must end, because many clients log in only once. A Redis Sentinel
-    /// would keep it, and take this server for dead.
+    /// The password could not be checked yet, for this reason. The connection must end, because many clients
+    /// log in only once. For example, a Redis Sentinel would keep the connection, and consider this server
+    /// dead.
     LoginTooEarly(Box<Self>),
-    /// No error yet: the command has changed nothing, and must run again when this is known.
+    /// No error yet: the command has changed nothing, and must run again when this result is known.
     Wait(Wait),
     /// Any other error, beginning with its class.
     Text(String),
 }
 
-/// What a command needs before it can continue.
+/// A result that a command needs before it can continue.
 #[derive(Debug)]
 pub(crate) enum Wait {
     /// The hash of a password. Another thread computes it.
     Hash {
         job: HashJob,
-        /// If this is a login.
+        /// Set if the password belongs to a login.
         guesser: Option<Guesser>,
     },
-    /// All changes to users that were acknowledged by now. Without them, this server might refuse what was just allowed on
-    /// another one.
+    /// All changes to users that have been acknowledged. Without them, this server might refuse a command
+    /// that was just allowed through another server.
     Users,
 }
 
@@ -71,7 +72,7 @@ impl CommandError {
         Self::Text(format!("ERR {text}"))
     }
 
-    /// The data folder is still being read.
+    /// The error while the data directory is being loaded.
     pub(super) fn loading(percent: u64) -> Self {
         Self::Reply(ReplyError::Loading(format!("this server reads its data folder, {percent} %")))
     }

@@ -1,4 +1,5 @@
-//! `GROUP`, `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. They also work without a leader.
+//! `GROUP`, `SERVERS`, `HISTORY` and `LOG`: what this server knows, for the console and for scripts. These
+//! commands also work without a leader.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +20,10 @@ use crate::watch::own_report;
 struct View {
     /// The server that answers.
     id: u64,
-    /// Its clock, in milliseconds since 1970.
+    /// The clock of that server, in milliseconds since 1970.
     time_ms: u64,
     cluster: Option<String>,
-    /// Such as `group 2 of 3`, if there are several.
+    /// In a sharded cluster, a text such as `group 2 of 3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     /// The group of this server, in a form that programs can read.
@@ -49,7 +50,7 @@ struct ServerView {
     is_silent: bool,
     /// Why there is no connection.
     failure: Option<String>,
-    /// Its address for the other servers.
+    /// The address that the other servers use for this server.
     address: Option<String>,
     /// The age of the report in milliseconds.
     heard_ms: Option<u64>,
@@ -65,7 +66,8 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// The beginning of the verdict, and the address of the console. The rest needs a login.
+/// The first word of the verdict on the cluster's health, and the address of the console. The whole verdict
+/// needs a login.
 fn short_verdict(call: &mut Call<'_>) -> Outcome {
     let (server, status) = (call.server, call.server.replica.status());
     let (sentence, _) = verdict(server, &status, &diagnose(server, &status));
@@ -77,7 +79,7 @@ fn short_verdict(call: &mut Call<'_>) -> Outcome {
     Outcome::Answered
 }
 
-/// Proxies trust this answer, so it comes from the state and not from the settings.
+/// `GROUP`. Proxies trust this answer, so it comes from the replicated state and not from the settings.
 fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     let replica = server.replica.get();

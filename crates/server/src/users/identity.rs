@@ -20,7 +20,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// The default user, if it needs no password.
+    /// A client that has not logged in. It is the default user, if that user needs no password.
     pub(crate) fn stranger() -> Self {
         Self::new(DEFAULT_USER.into(), 0, false)
     }
@@ -36,7 +36,7 @@ impl Identity {
         Self { caller, user: None, seen: None, has_logged_in }
     }
 
-    /// Its name in `CLIENT LIST`.
+    /// The name of the user in `CLIENT LIST`.
     pub(crate) fn name(&self) -> &[u8] {
         match &*self.caller.login().user {
             b"" => b"(owner)",
@@ -44,7 +44,7 @@ impl Identity {
         }
     }
 
-    /// Its permissions; `None` if it is not logged in.
+    /// The permissions of the user; `None` if the client is not logged in.
     pub(crate) fn user(&mut self, users: &Users) -> Option<&Arc<User>> {
         if self.seen != Some(users.changes()) {
             self.seen = Some(users.changes());
@@ -68,12 +68,13 @@ impl Identity {
         self.caller.login().user.is_empty()
     }
 
-    /// Whether the client has proven who it is. A user that needs no password can also log in: with any one.
+    /// Whether the client has proven its identity. A user that needs no password can log in with any
+    /// password, which proves nothing.
     pub(crate) fn has_password(&self) -> bool {
         self.is_owner() || self.caller.login().password != 0
     }
 
-    /// Who sends the next request to the replica. Its permissions were checked.
+    /// The caller for the next request to the replica. Its permissions were checked.
     pub(crate) fn caller(&self) -> Caller {
         self.caller.clone()
     }

@@ -1,5 +1,17 @@
 //! The simulated world: one virtual clock, one event queue, and all servers, disks, links and clients. This
 //! file dispatches events; the other files handle them.
+//!
+//! | files | content |
+//! |---|---|
+//! | `schedule`, `prng` | the virtual clock with its event queue, and the random numbers |
+//! | `host`, `shell` | the state of a server, and the loop that runs its replica |
+//! | `disk`, `snapshots` | a server's log writes and snapshot work |
+//! | `network`, `links` | messages and connections between servers |
+//! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
+//! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
+//! | `long_write`, `poison` | writes that take long, or that crash servers |
+//! | `operator`, `shutdown` | membership changes, leadership transfers and clean shutdowns |
+//! | `inspection`, `subscribers` | the checks after each step of a server |
 
 mod bad_memory;
 pub mod client_links;
@@ -141,15 +153,15 @@ pub enum ProcessEvent {
     IdentityDue,
     /// The known boots of other servers are written.
     BootsDue,
-    /// The folder starts over.
+    /// The directory starts over.
     ReinitDue,
     /// The next piece of snapshot work is done.
     SnapshotWork,
     /// Writes that had no disk space are tried again.
     RetryWrites,
-    /// The writes that this server must not run are stored.
+    /// The list of quarantined writes is stored.
     HeldDue,
-    /// The process ends in a write.
+    /// The process crashes in a write.
     Watchdog,
 }
 
@@ -184,11 +196,11 @@ pub struct Counts {
     pub changes: u64,
     /// Complete backups.
     pub backups: u64,
-    /// Entries of the log that an archive has got.
+    /// Entries of the log that an archiver has received.
     pub archived: u64,
     /// Snapshots received from other servers.
     pub received: u64,
-    /// Servers that refused to start on a damaged folder.
+    /// Servers that refused to start on a damaged directory.
     pub refusals: u64,
     /// Messages that their checksum rejected.
     pub garbage: u64,
@@ -213,7 +225,8 @@ pub struct World {
     pub(crate) is_short_of_memory: bool,
     pub(crate) invariants: Invariants,
     pub(crate) effects: Option<Effects>,
-    /// Committed entries that [`Self::effects`] lacks: no server has applied the first of them yet, and all may skip a write of it.
+    /// Committed entries that [`Self::effects`] lacks: no server has applied the first of them yet, and the
+    /// servers may skip a write of that entry.
     pub(crate) undecided: VecDeque<Entry>,
     pub(crate) leases: Leases,
     pub(crate) jobs: Jobs,
@@ -257,7 +270,7 @@ impl RandomStreams {
 }
 
 impl World {
-    /// A cluster with empty folders, in which no server runs yet.
+    /// A cluster with empty directories, in which no server runs yet.
     pub fn new(options: Options, prng: &mut Prng, trace: Trace) -> Self {
         Poison::begin(options.faults.flags.poison);
         let count = (options.nodes + options.spares) as usize;
