@@ -33,7 +33,7 @@ use super::place::{Place, names_in};
 use super::s3::Location;
 use super::{Failed, Target};
 use filter::Filter;
-use keeper::Keeper;
+use keeper::Archiver;
 use name::{LogName, SnapshotName};
 use spool::Spool;
 
@@ -131,7 +131,7 @@ pub(super) fn keep(
         Err(_) if !Location::is_meant(to) && spool.latest()?.is_some() => Place::Folder(to.into()),
         place => place?,
     };
-    let keeper = Keeper {
+    let keeper = Archiver {
         place,
         spool,
         spool_bytes_max,

@@ -20,7 +20,7 @@ use quorate_replica::machine::entry::{self, UserWrite};
 use quorate_storage::WritePlace;
 use quorate_tool::groups::for_each;
 
-use super::archive::replay::{Moment, Replay, Watcher, stamp_ms};
+use super::archive::replay::{PointInTime, Replay, Watcher, stamp_ms};
 use super::archive::{Archive, time_of};
 use super::{Failed, complain, groups, print};
 
@@ -93,7 +93,7 @@ pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
 fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
     let place = Archive::open(place, args.decrypt.as_ref())?;
     let mut replay = match args.from {
-        Some(from_ms) => Replay::near(&place, Moment::At(from_ms))?,
+        Some(from_ms) => Replay::near(&place, PointInTime::At(from_ms))?,
         None => Replay::oldest(&place)?,
     };
     let mut printer = Printer {
@@ -105,7 +105,7 @@ fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
         stamp_ms: 0,
         place: None,
     };
-    let end = args.to.map_or(Moment::Latest, Moment::At);
+    let end = args.to.map_or(PointInTime::Latest, PointInTime::At);
     let mut ended = replay.go_to(end, &mut printer);
     while let Err(error) = &ended {
         // The lines before the gap belong above its message.
@@ -297,10 +297,10 @@ impl Watcher for LatestWrite {
 }
 
 /// Describes the first command that a restore to `moment` leaves out.
-pub fn first_write(entry: &Entry, moment: Moment) -> Option<String> {
+pub fn first_write(entry: &Entry, moment: PointInTime) -> Option<String> {
     let first = match moment {
-        Moment::Before(place) => place.ordinal,
-        Moment::At(_) | Moment::Latest => 1,
+        PointInTime::Before(place) => place.ordinal,
+        PointInTime::At(_) | PointInTime::Latest => 1,
     };
     let numbered = (1..).zip(writes(entry)).skip_while(|(ordinal, _)| *ordinal < first);
     let (ordinal, write) = numbered.into_iter().find(|(_, write)| write.write.command().is_some())?;

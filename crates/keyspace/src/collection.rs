@@ -18,9 +18,10 @@ mod streams;
 use std::ops::Range;
 
 use crate::costs::{
-    CHANGED_ITEM_NS, CHANGED_SCORE_NS, FOUND_NS, Paid, SMALL_SET_NS, SORTED_KEY_NS, pay_for, pay_for_next,
+    CHANGED_ITEM_NS, CHANGED_SCORE_NS, Charged, FOUND_NS, SMALL_SET_NS, SORTED_KEY_NS, charge_for,
+    charge_for_next,
 };
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::database::Hasher;
 use crate::tree::{Pair, Pairs, Tree, pair_bytes, put_length};
 use crate::value::mix;
@@ -83,7 +84,7 @@ const HASH_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
 /// A sorted set with more members or bytes has a second tree, which finds the score of a member.
 ///
-/// **Part of the log format:** `pay_for_order` charges only sorted sets within these limits.
+/// **Part of the log format:** `charge_for_order` charges only sorted sets within these limits.
 const SMALL_SET_MAX: usize = 128;
 const SMALL_SET_BYTES_MAX: usize = 4 << 10;
 /// The value of a hash, set, sorted set, list or stream. Clones share their memory.
@@ -113,7 +114,7 @@ pub struct Collection {
 /// The iterator of [`Collection::names`], over fields or members.
 pub(crate) enum Names<'a> {
     /// The pairs of a tree, in which each name is preceded by its hash.
-    Tree(Paid<'a>),
+    Tree(Charged<'a>),
     Small(std::vec::IntoIter<Pair<'a>>),
     /// The fields of a packed hash, and how many remain.
     Packed(Pairs<'a>, usize),
@@ -128,12 +129,12 @@ impl<'a> Iterator for Names<'a> {
             Self::Small(pairs) => {
                 let (member, score) = pairs.next()?;
                 // Charges as much as reading a second tree would, because other servers may have one.
-                pay_for_next(HASH_BYTES + member.len() + score.len()).then_some((member, score))
+                charge_for_next(HASH_BYTES + member.len() + score.len()).then_some((member, score))
             }
             Self::Packed(pairs, left) => {
                 let (field, value) = pairs.next()?;
                 *left -= 1;
-                pay_for_next(HASH_BYTES + field.len() + value.len()).then_some((field, value))
+                charge_for_next(HASH_BYTES + field.len() + value.len()).then_some((field, value))
             }
         }
     }
@@ -342,7 +343,7 @@ impl Collection {
     }
 
     fn of_pairs(mut empty: Self, mut pairs: Vec<(Vec<u8>, &[u8])>) -> Option<Self> {
-        pay_ns(pairs.len() as u64 * SORTED_KEY_NS);
+        charge_ns(pairs.len() as u64 * SORTED_KEY_NS);
         pairs.sort_unstable();
         pairs.windows(2).all(|pair| pair[0].0 != pair[1].0).then_some(())?;
         empty.pairs = Tree::of(pairs.iter().map(|(key, value)| (&key[..], *value)));
@@ -352,8 +353,8 @@ impl Collection {
     }
 
     /// The pairs at these places. Each pair that is read is charged.
-    fn between(&self, places: Range<usize>) -> Paid<'_> {
-        Paid::new(self.pairs.between(places))
+    fn between(&self, places: Range<usize>) -> Charged<'_> {
+        Charged::new(self.pairs.between(places))
     }
 
     /// Bytes of the items at these places.
@@ -365,7 +366,7 @@ impl Collection {
 
     /// The value of a field; empty for a member of a set.
     pub(crate) fn value(&self, name: &[u8]) -> Option<&[u8]> {
-        if !pay_for(FOUND_NS, name.len()) {
+        if !charge_for(FOUND_NS, name.len()) {
             return None;
         }
         self.pairs.value(&with_hash(self.seed, name))
@@ -381,7 +382,7 @@ impl Collection {
 
     /// Sets a field, or adds a member. Returns whether it is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
-        if !pay_for(CHANGED_ITEM_NS, name.len() + value.len()) {
+        if !charge_for(CHANGED_ITEM_NS, name.len() + value.len()) {
             return false;
         }
         let key = with_hash(self.seed, name);
@@ -406,7 +407,7 @@ impl Collection {
         if self.kind == Kind::SortedSet {
             return self.remove_score(name).is_some();
         }
-        if !pay_for(CHANGED_ITEM_NS, name.len()) {
+        if !charge_for(CHANGED_ITEM_NS, name.len()) {
             return false;
         }
         let key = with_hash(self.seed, name);
@@ -420,24 +421,24 @@ impl Collection {
     /// The items at these places: fields with values, members, or members with scores as bytes. The order is
     /// that of the hashes, and is equal on all servers.
     pub(crate) fn names(&self, places: Range<usize>) -> Names<'_> {
-        self.pay_for_order();
+        self.charge_for_order();
         if self.kind == Kind::SortedSet && self.scores.is_none() {
-            pay_for(FOUND_NS, 0);
+            charge_for(FOUND_NS, 0);
             let all = self.small_set_by_hash();
             let chosen = all.into_iter().skip(places.start).take(places.len());
             return Names::Small(
                 chosen.map(|(_, member, score)| (member, score)).collect::<Vec<_>>().into_iter(),
             );
         }
-        Names::Tree(Paid::new(self.names_tree().between(places)))
+        Names::Tree(Charged::new(self.names_tree().between(places)))
     }
 
     /// Charges for sorting a small sorted set by the hashes of its members. A server needs to sort only if
     /// the set has no second tree. That depends on how large the set once was, which a server that loaded a
     /// snapshot does not know, so every server charges.
-    fn pay_for_order(&self) {
+    fn charge_for_order(&self) {
         if self.kind == Kind::SortedSet && self.is_small_set() {
-            pay_for(self.len() as u64 * SMALL_SET_NS, self.bytes());
+            charge_for(self.len() as u64 * SMALL_SET_NS, self.bytes());
         }
     }
 
@@ -447,8 +448,8 @@ impl Collection {
     /// The cursor is 0 at the beginning and at the end, and otherwise the next hash plus 1. A cursor
     /// therefore stays valid if the collection changes between two calls.
     pub(crate) fn scan(&self, cursor: u64, count: usize) -> (u64, Range<usize>) {
-        pay_for(FOUND_NS, 0);
-        self.pay_for_order();
+        charge_for(FOUND_NS, 0);
+        self.charge_for_order();
         let small;
         let tree = if self.kind == Kind::SortedSet && self.scores.is_none() {
             let names = self.small_set_by_hash();
@@ -476,7 +477,7 @@ impl Collection {
     // --- sorted sets ---
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
-        if !pay_for(FOUND_NS, member.len()) {
+        if !charge_for(FOUND_NS, member.len()) {
             return None;
         }
         let score = match &self.scores {
@@ -488,7 +489,7 @@ impl Collection {
 
     /// Adds a member, or changes its score. Returns the old score.
     pub(crate) fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        if !pay_for(CHANGED_SCORE_NS, member.len()) {
+        if !charge_for(CHANGED_SCORE_NS, member.len()) {
             return None;
         }
         let new = score_to_bytes(score);
@@ -514,7 +515,7 @@ impl Collection {
 
     fn remove_score(&mut self, member: &[u8]) -> Option<f64> {
         let old = self.score(member)?;
-        if !pay_for(CHANGED_SCORE_NS, member.len()) {
+        if !charge_for(CHANGED_SCORE_NS, member.len()) {
             return None;
         }
         let key = [&score_to_bytes(old), member].concat();
@@ -539,13 +540,13 @@ impl Collection {
     /// The place of a member with this score: `Ok` if it exists, otherwise `Err` with the place where it belongs. An empty member
     /// comes before all others with the same score.
     pub(crate) fn place_of(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
-        pay_for(FOUND_NS, member.len());
+        charge_for(FOUND_NS, member.len());
         self.pairs.find(&[&score_to_bytes(score), member].concat())
     }
 
     /// The first place behind all members with this score.
     pub(crate) fn place_after(&self, score: f64) -> usize {
-        pay_for(FOUND_NS, 0);
+        charge_for(FOUND_NS, 0);
         let next = u64::from_be_bytes(score_to_bytes(score)).saturating_add(1);
         let (Ok(place) | Err(place)) = self.pairs.find(&next.to_be_bytes());
         place

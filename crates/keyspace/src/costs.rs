@@ -9,7 +9,7 @@
 
 use std::num::NonZero;
 
-use crate::data_budget::{left_ns, pay_ns};
+use crate::data_budget::{charge_ns, left_ns};
 use crate::error::{CommandError, ErrorText};
 use crate::spec::{Args, Spec};
 use crate::tree::{Between, Pair};
@@ -71,8 +71,8 @@ const READ_BYTES_PER_NS: NonZero<usize> = NonZero::new(16).unwrap();
 /// Charges `work_ns`, plus a nanosecond for each byte of a name or value that is hashed, or copied and
 /// compared. Returns whether the budget sufficed.
 #[inline]
-pub(crate) fn pay_for(work_ns: u64, bytes: usize) -> bool {
-    pay_ns(work_ns + bytes as u64)
+pub(crate) fn charge_for(work_ns: u64, bytes: usize) -> bool {
+    charge_ns(work_ns + bytes as u64)
 }
 
 /// Turns the result of a charge into the error that ends a command whose budget is exhausted.
@@ -84,25 +84,25 @@ pub(crate) fn paid(was_enough: bool) -> Result<(), CommandError> {
 /// Charges the costs that follow from the arguments alone, so that a command that is bound to exceed its
 /// budget fails before it begins.
 #[inline]
-pub(crate) fn pay_arguments(spec: &Spec, arguments: &Args<'_>, bytes: usize) -> Result<(), CommandError> {
+pub(crate) fn charge_arguments(spec: &Spec, arguments: &Args<'_>, bytes: usize) -> Result<(), CommandError> {
     if arguments.len() > FEW_ARGUMENTS {
-        pay_for_keys(spec, arguments)?;
+        charge_for_keys(spec, arguments)?;
     }
-    paid(pay_ns(arguments.len() as u64 * ARGUMENT_NS + ns_to_read(bytes)))
+    paid(charge_ns(arguments.len() as u64 * ARGUMENT_NS + ns_to_read(bytes)))
 }
 
 #[cold]
-fn pay_for_keys(spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
+fn charge_for_keys(spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
     let keys = spec.keys_in(arguments).count() as u64;
     if spec.is_write() {
         require(keys * CHANGED_FAR_KEY_NS)?;
     }
-    paid(pay_ns(keys * FAR_KEY_NS))
+    paid(charge_ns(keys * FAR_KEY_NS))
 }
 
 /// Fails, and exhausts the budget, if less than `work_ns` is left. Otherwise charges nothing.
 pub(crate) fn require(work_ns: u64) -> Result<(), CommandError> {
-    paid(work_ns <= left_ns() || pay_ns(work_ns))
+    paid(work_ns <= left_ns() || charge_ns(work_ns))
 }
 
 /// The cost of reading these bytes once.
@@ -113,33 +113,33 @@ fn ns_to_read(bytes: usize) -> u64 {
 
 /// Charges for reading these bytes once.
 #[inline]
-pub(crate) fn pay_to_read(bytes: usize) -> bool {
-    pay_ns(ns_to_read(bytes))
+pub(crate) fn charge_to_read(bytes: usize) -> bool {
+    charge_ns(ns_to_read(bytes))
 }
 
 /// Charges for reading the next pair, which has this many bytes.
 #[inline]
-pub(crate) fn pay_for_next(bytes: usize) -> bool {
-    pay_ns(NEXT_NS + (bytes / READ_BYTES_PER_NS) as u64)
+pub(crate) fn charge_for_next(bytes: usize) -> bool {
+    charge_ns(NEXT_NS + (bytes / READ_BYTES_PER_NS) as u64)
 }
 
 /// An iterator that charges for each pair, and ends early if the budget is exhausted.
-pub(crate) struct Paid<'a>(Between<'a>);
+pub(crate) struct Charged<'a>(Between<'a>);
 
-impl<'a> Paid<'a> {
+impl<'a> Charged<'a> {
     /// Charges for finding the first pair.
     pub(crate) fn new(pairs: Between<'a>) -> Self {
-        pay_ns(FOUND_NS);
+        charge_ns(FOUND_NS);
         Self(pairs)
     }
 }
 
-impl<'a> Iterator for Paid<'a> {
+impl<'a> Iterator for Charged<'a> {
     type Item = Pair<'a>;
 
     fn next(&mut self) -> Option<Pair<'a>> {
         let (key, value) = self.0.next()?;
-        pay_for_next(key.len() + value.len()).then_some((key, value))
+        charge_for_next(key.len() + value.len()).then_some((key, value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -147,4 +147,4 @@ impl<'a> Iterator for Paid<'a> {
     }
 }
 
-impl ExactSizeIterator for Paid<'_> {}
+impl ExactSizeIterator for Charged<'_> {}

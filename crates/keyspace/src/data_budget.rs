@@ -4,7 +4,7 @@
 //! something. So keys, collections and values charge the *data budget* of the running command themselves, and
 //! no command can avoid that. The budget is in a thread-local variable.
 //!
-//! Once the budget is exhausted (`is_blown`), iterators end and lookups find nothing, so that the command
+//! Once the budget is exhausted (`is_exceeded`), iterators end and lookups find nothing, so that the command
 //! returns soon. Its changes are undone, and its reply is an error.
 //!
 //! **A cost is a formula over the log entry and the replicated state.** It must not depend on what this
@@ -71,23 +71,23 @@ impl Count {
     }
 
     #[inline]
-    fn pay_ns(&self, work_ns: u64) -> bool {
+    fn charge_ns(&self, work_ns: u64) -> bool {
         let left = self.work_ns_left.get().wrapping_sub(work_ns.min(PAYMENT_MAX) as i64);
         self.work_ns_left.set(left);
         self.note_payment();
-        !self.is_blown()
+        !self.is_exceeded()
     }
 
     #[inline]
-    fn pay_bytes(&self, bytes: usize) -> bool {
+    fn charge_bytes(&self, bytes: usize) -> bool {
         let left = self.bytes_left.get().wrapping_sub((bytes as u64).min(PAYMENT_MAX) as i64);
         self.bytes_left.set(left);
         if left < 0 {
-            // Running out of memory exhausts the work, too, so that `is_blown` needs only one comparison.
+            // Running out of memory exhausts the work, too, so that `is_exceeded` needs only one comparison.
             self.work_ns_left.set(self.work_ns_left.get().min(-1));
         }
         self.note_payment();
-        !self.is_blown()
+        !self.is_exceeded()
     }
 
     /// Counts a charge, so that tests can exhaust the budget at any chosen charge.
@@ -104,7 +104,7 @@ impl Count {
     }
 
     #[inline]
-    fn is_blown(&self) -> bool {
+    fn is_exceeded(&self) -> bool {
         self.work_ns_left.get() < 0
     }
 
@@ -138,19 +138,19 @@ impl Count {
 /// Charges for work before it is done. Returns whether the budget sufficed. Outside of a command, there is no
 /// limit.
 #[inline]
-pub(crate) fn pay_ns(work_ns: u64) -> bool {
-    PAID.with(|paid| paid.pay_ns(work_ns))
+pub(crate) fn charge_ns(work_ns: u64) -> bool {
+    PAID.with(|paid| paid.charge_ns(work_ns))
 }
 
 /// Charges for memory before it is used. Returns whether the budget sufficed.
 #[inline]
-pub(crate) fn pay_bytes(bytes: usize) -> bool {
-    PAID.with(|paid| paid.pay_bytes(bytes))
+pub(crate) fn charge_bytes(bytes: usize) -> bool {
+    PAID.with(|paid| paid.charge_bytes(bytes))
 }
 
 /// The work that was charged to the command on this thread.
 #[inline]
-pub(crate) fn paid_ns() -> u64 {
+pub(crate) fn charged_ns() -> u64 {
     PAID.with(|paid| paid.paid()[0])
 }
 
@@ -161,8 +161,8 @@ pub(crate) fn left_ns() -> u64 {
 
 /// Whether the budget of the command on this thread is exhausted, so that the command must end.
 #[inline]
-pub(crate) fn is_blown() -> bool {
-    PAID.with(Count::is_blown)
+pub(crate) fn is_exceeded() -> bool {
+    PAID.with(Count::is_exceeded)
 }
 
 /// Lifts the limits for the rest of the command. The command must run to its end, because its changes cannot
@@ -179,7 +179,7 @@ pub(crate) struct DataBudget {
     bytes_max: i64,
     /// Work and bytes of the last command.
     paid: Cell<[u64; 2]>,
-    is_blown: Cell<bool>,
+    is_exceeded: Cell<bool>,
 }
 
 /// While this guard exists, the charges on this thread go to a [`DataBudget`].
@@ -213,7 +213,7 @@ impl DataBudget {
 
     fn of(work_ns_max: u64, bytes_max: u64) -> Self {
         let [work_ns_max, bytes_max] = [work_ns_max, bytes_max].map(|max| max as i64);
-        Self { work_ns_max, bytes_max, paid: Cell::default(), is_blown: Cell::new(false) }
+        Self { work_ns_max, bytes_max, paid: Cell::default(), is_exceeded: Cell::new(false) }
     }
 
     /// Activates the budget for one command, until the guard is dropped.
@@ -228,11 +228,11 @@ impl DataBudget {
     #[inline]
     #[allow(clippy::unused_self, reason = "only a command has a fuse")]
     pub(crate) fn pay(&self, work: u64, bytes: u64) -> bool {
-        pay_ns(work.saturating_mul(WORK_NS)) && pay_bytes(bytes as usize)
+        charge_ns(work.saturating_mul(WORK_NS)) && charge_bytes(bytes as usize)
     }
 
-    pub(crate) fn is_blown(&self) -> bool {
-        self.is_blown.get() || is_blown()
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get() || is_exceeded()
     }
 
     /// The work that is still allowed, in the units of [`WORK_MAX`].
@@ -259,7 +259,7 @@ impl Drop for Lit<'_> {
     fn drop(&mut self) {
         PAID.with(|paid| {
             self.0.paid.set(paid.paid());
-            self.0.is_blown.set(paid.is_blown());
+            self.0.is_exceeded.set(paid.is_exceeded());
             paid.set([ENDLESS; 2]);
         });
     }

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::KEY_TABLES;
-use crate::costs::{CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, paid, pay_for, pay_to_read};
-use crate::data_budget::{paid_ns, pay_bytes, pay_ns, seal};
+use crate::costs::{
+    CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, charge_for, charge_to_read, paid,
+};
+use crate::data_budget::{charge_bytes, charge_ns, charged_ns, seal};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
@@ -24,7 +26,7 @@ use crate::scripts::Scripts;
 use crate::slot::{Slot, is_copied};
 use crate::spec::{CommandResult, Spec};
 use crate::value::{Meta, Value};
-use crate::view::{Context, LEVEL_OF_FUSES, View};
+use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, View};
 pub(crate) use collections::ITEM_WORK;
 
 /// The deadline that a key gets when it is set.
@@ -154,15 +156,15 @@ impl<'a> Edit<'a> {
     #[inline]
     fn prepare(&mut self, work_ns: u64, bytes: usize) -> Result<(), CommandError> {
         if self.undo.is_some() {
-            return paid(pay_ns(work_ns + UNDO_NS) && pay_bytes(UNDO_BYTES + bytes));
+            return paid(charge_ns(work_ns + UNDO_NS) && charge_bytes(UNDO_BYTES + bytes));
         }
-        paid(pay_ns(work_ns))?;
+        paid(charge_ns(work_ns))?;
         if self.has_changed {
             return Ok(());
         }
         self.has_changed = true;
-        if self.context.has_level(LEVEL_OF_FUSES) {
-            if paid_ns() > SEALED_NS_MAX || self.context.work() > SEALED_WORK_MAX {
+        if self.context.has_level(LEVEL_OF_DATA_BUDGETS) {
+            if charged_ns() > SEALED_NS_MAX || self.context.work() > SEALED_WORK_MAX {
                 self.before = self.view().state()?.history().mark();
                 self.undo = Some(Vec::new());
             } else {
@@ -221,12 +223,12 @@ impl<'a> Edit<'a> {
         self.check_string(offset.saturating_add(bytes.len()))?;
         self.charge_change(key)?;
         // A small change needs at most the checksum and a copy of one chunk.
-        paid(pay_for(CHUNK_NS, bytes.len()))?;
+        paid(charge_for(CHUNK_NS, bytes.len()))?;
         if offset > SMALL_GAP {
             // Zeros that fill a gap count as if they had been sent.
             let length = self.string(key)?.map_or(0, Record::len);
             let gap = offset.saturating_sub(length);
-            paid(pay_to_read(gap) && pay_bytes(gap))?;
+            paid(charge_to_read(gap) && charge_bytes(gap))?;
         }
         self.change(key, |slot, version| slot.write(offset, bytes, version))
     }
@@ -245,10 +247,10 @@ impl<'a> Edit<'a> {
         // A long string has a list of its chunks.
         let length = if value.kind.is_none() { value.len() } else { 0 };
         let bytes = length / CHUNK_LIST_PART;
-        paid(pay_for(bytes as u64 / 2, bytes) && pay_bytes(bytes))?;
+        paid(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;
         self.change(key, |slot, version| {
             if is_copied(from, length) || is_copied(key, length) {
-                pay_for(0, length);
+                charge_for(0, length);
             }
             slot.set(value, Meta { version, deadline_ms });
         })
@@ -281,7 +283,7 @@ impl<'a> Edit<'a> {
         let now_ms = state.now_ms();
         let Some((meta, bytes)) = state.remove(database, key) else { return Ok(false) };
         // Charges for freeing the memory of the value.
-        pay_to_read(bytes);
+        charge_to_read(bytes);
         let existed = !is_expired(meta, now_ms);
         let (events, event) = if existed { (Events::GENERIC, event) } else { (Events::EXPIRED, "expired") };
         let version = self.view().state()?.version();
@@ -310,7 +312,7 @@ impl<'a> Edit<'a> {
     pub(crate) fn publish(&mut self, route: Route, channel: &[u8], text: &[u8]) -> Result<(), CommandError> {
         self.context.charge_bytes(text.len())?;
         let bytes = channel.len() + text.len();
-        paid(pay_for(MESSAGE_NS, bytes) && pay_bytes(MESSAGE_BYTES + bytes))?;
+        paid(charge_for(MESSAGE_NS, bytes) && charge_bytes(MESSAGE_BYTES + bytes))?;
         let [channel, text] = [channel, text].map(Bytes::copy_from_slice);
         self.state()?.news().published.messages.push(Message { route, channel, text });
         Ok(())

@@ -5,7 +5,7 @@
 //! compute equal distances, so the trigonometric functions come from `libm`, not from the system.
 
 use crate::costs::{DISTANCE_NS, EXACT_DISTANCE_NS};
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::trigonometry::{arcsine, cosine, sine};
 
 /// Latitudes that a map in Mercator's projection can show.
@@ -122,13 +122,13 @@ impl Place {
 
     /// The distance in meters. Precise enough unless the distance is stored as a score.
     pub(crate) fn distance(self, other: Self) -> f64 {
-        pay_ns(DISTANCE_NS);
+        charge_ns(DISTANCE_NS);
         self.distance_by([libm::sin, libm::cos, libm::asin], other)
     }
 
     /// The distance in meters, equal to that of Redis in the last digit.
     pub(crate) fn exact_distance(self, other: Self) -> f64 {
-        pay_ns(EXACT_DISTANCE_NS);
+        charge_ns(EXACT_DISTANCE_NS);
         self.distance_by([sine, cosine, arcsine], other)
     }
 

@@ -11,7 +11,7 @@
 //! | `1` | the value minus 1 (5 bits), the length minus 1 (2 bits) |
 
 use crate::costs::REGISTERS_NS;
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 
 const MAGIC: &[u8; 4] = b"HYLL";
 const HEAD_BYTES: usize = 16;
@@ -80,7 +80,7 @@ impl Registers {
 
     /// `None` if the string is damaged.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        pay_ns(REGISTERS_NS).then_some(())?;
+        charge_ns(REGISTERS_NS).then_some(())?;
         let mut registers = Self::new();
         if is_dense(bytes) {
             // Four registers are three bytes.
@@ -125,7 +125,7 @@ impl Registers {
 
     /// Encodes the registers as a string, which is sparse as long as that is small.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        pay_ns(REGISTERS_NS);
+        charge_ns(REGISTERS_NS);
         self.sparse().unwrap_or_else(|| {
             let mut out = Self::head(DENSE);
             let (fours, _) = self.0.as_chunks::<4>();
@@ -161,7 +161,7 @@ impl Registers {
     /// The estimate, by the method of Otmar Ertl (2017), as in Redis.
     pub(crate) fn count(&self) -> u64 {
         // Charged even for a missing key, which has no registers to read.
-        pay_ns(3 * REGISTERS_NS / 4);
+        charge_ns(3 * REGISTERS_NS / 4);
         const ALPHA: f64 = 0.721_347_520_444_481_7;
         // Four tables, because the processor would stall on repeated increments of one counter.
         let mut counts = [[0u32; 1 << 6]; 4];

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::command::{Call, Command, Transaction, WatchedKey};
 use crate::commands;
-use crate::costs::{CHANGED_FAR_KEY_NS, pay_arguments, require};
+use crate::costs::{CHANGED_FAR_KEY_NS, charge_arguments, require};
 use crate::database::{Database, Hashed, Hasher, is_expired, key_table_of};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
@@ -281,7 +281,7 @@ impl Keyspace {
     fn read_one(&self, call: &Call, context: &Context) -> Result<Reply, CommandError> {
         let arguments = call.arguments();
         check_keys_of(call, &arguments, context)?;
-        pay_arguments(call.spec, &arguments, call.bytes())?;
+        charge_arguments(call.spec, &arguments, call.bytes())?;
         self.check_slots(call, &arguments, context)?;
         match call.spec.run {
             Function::Read(run) => {
@@ -555,7 +555,7 @@ const _: () = assert!(KEY_TABLES.is_power_of_two() && DATABASES <= 16);
 fn run(edit: &mut Edit<'_>, call: &Call) -> Result<Reply, CommandError> {
     let arguments = call.arguments();
     check_keys_of(call, &arguments, edit.context)?;
-    pay_arguments(call.spec, &arguments, call.bytes())?;
+    charge_arguments(call.spec, &arguments, call.bytes())?;
     edit.view().state()?.check_slots(call, &arguments, edit.context)?;
     edit.check_import(call.spec, call.database)?;
     edit.begin(call.spec, call.database);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::collection::{Collection, Found, Kind, Packed};
-use crate::costs::{pay_for, pay_to_read};
+use crate::costs::{charge_for, charge_to_read};
 use crate::value::large::{CHUNK_BYTES, Large, chunk_digest};
 use crate::value::{Body, Meta, More, Value, mix};
 
@@ -151,7 +151,7 @@ impl<'a> Record<'a> {
 
     /// All bytes of a string in one piece. Copies them if they are in several chunks.
     pub fn to_bytes(self) -> Cow<'a, [u8]> {
-        pay_for(0, self.len());
+        charge_for(0, self.len());
         match self.small() {
             Some(bytes) => Cow::Borrowed(bytes),
             None if self.len() <= CHUNK_BYTES => Cow::Borrowed(self.piece_at(0)),
@@ -174,7 +174,7 @@ impl<'a> Record<'a> {
     pub fn is(self, bytes: &[u8]) -> bool {
         let mut rest = bytes;
         self.len() == bytes.len()
-            && pay_to_read(bytes.len())
+            && charge_to_read(bytes.len())
             && self.pieces(0, bytes.len()).all(|piece| {
                 let (first, after) = rest.split_at(piece.len());
                 rest = after;
@@ -199,7 +199,7 @@ impl<'a> Record<'a> {
         std::iter::from_fn(move || {
             let piece = self.piece_at(at);
             let piece = &piece[..piece.len().min(end.saturating_sub(at))];
-            pay_to_read(piece.len());
+            charge_to_read(piece.len());
             at += piece.len();
             (!piece.is_empty()).then_some(piece)
         })

@@ -2,8 +2,8 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use crate::costs::{ITEM_NS, pay_for};
-use crate::data_budget::pay_bytes;
+use crate::costs::{ITEM_NS, charge_for};
+use crate::data_budget::charge_bytes;
 use crate::error::CommandError;
 use crate::value::{Value, mix};
 
@@ -89,7 +89,7 @@ impl Reply {
     /// A copy of these bytes.
     pub fn bytes(bytes: &[u8]) -> Self {
         // If the budget is exhausted, an error replaces the reply anyway.
-        let has_room = pay_for(ITEM_NS, bytes.len()) && pay_bytes(VALUE_BYTES + bytes.len());
+        let has_room = charge_for(ITEM_NS, bytes.len()) && charge_bytes(VALUE_BYTES + bytes.len());
         if has_room { Self::Value(Value::copy_from(bytes)) } else { Self::Nil }
     }
 

@@ -22,11 +22,11 @@ use quorate_lua::{Edition, Function, Program};
 use quorate_resp::split_words;
 use sha1::{Digest, Sha1};
 
-use crate::data_budget::{is_blown, pay_ns};
+use crate::data_budget::{charge_ns, is_exceeded};
 use crate::error::CommandError;
 use crate::tree::Tree;
 use crate::value::mix;
-use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK};
+use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK};
 pub use inside::is_for_server;
 use libraries::Library;
 
@@ -49,7 +49,7 @@ const OVERHEAD_BYTES: u64 = 500;
 const USE_WRITES: u64 = 1_000;
 /// In a snapshot, marks a library of which only the text is stored.
 const TEXT_MARK: u64 = u64::MAX;
-/// In a snapshot, marks a library that is stored with its functions, from [`LEVEL_OF_FUSES`] on.
+/// In a snapshot, marks a library that is stored with its functions, from [`LEVEL_OF_DATA_BUDGETS`] on.
 const LIBRARY_MARK: u64 = u64::MAX - 1;
 /// Bytes before a text in a snapshot.
 const HEAD_BYTES: u64 = 12;
@@ -134,7 +134,7 @@ pub(crate) fn name_of(text: &[u8]) -> Name {
 pub(crate) fn edition_of(context: &Context) -> Edition {
     match context.level() {
         LEVEL_OF_REAL_WORK.. => Edition::Exact,
-        LEVEL_OF_FUSES.. => Edition::Second,
+        LEVEL_OF_DATA_BUDGETS.. => Edition::Second,
         _ => Edition::First,
     }
 }
@@ -283,9 +283,9 @@ impl Scripts {
         }
         // Lower format levels charge for looking up each function in each library.
         let asked = if context.has_level(LEVEL_OF_REAL_WORK) { 1 } else { self.libraries.len() };
-        pay_ns(COPIED_NS * (library.functions.len() * asked) as u64);
+        charge_ns(COPIED_NS * (library.functions.len() * asked) as u64);
         for function in &library.functions {
-            if is_blown() {
+            if is_exceeded() {
                 return Err("this would keep the servers busy for too long".to_owned());
             }
             if self.function(&function.name).is_some() {
@@ -385,8 +385,8 @@ impl Scripts {
     }
 
     /// Charges for copying all scripts and libraries.
-    pub(crate) fn pay_for_copy(&self) -> bool {
-        pay_ns(COPIED_NS * (self.by_name.len() + self.libraries.len()) as u64)
+    pub(crate) fn charge_for_copy(&self) -> bool {
+        charge_ns(COPIED_NS * (self.by_name.len() + self.libraries.len()) as u64)
     }
 
     /// Whether there are no scripts and no libraries.
@@ -408,7 +408,7 @@ impl Scripts {
             out.put_slice(&script.text);
         }
         for library in self.libraries() {
-            let functions = library.functions_to_bytes().filter(|_| level >= LEVEL_OF_FUSES);
+            let functions = library.functions_to_bytes().filter(|_| level >= LEVEL_OF_DATA_BUDGETS);
             out.put_u64_le(if functions.is_some() { LIBRARY_MARK } else { TEXT_MARK });
             out.put_u32_le(library.text.len() as u32);
             out.put_slice(&library.text);
@@ -488,7 +488,7 @@ mod tests {
         }
         assert!(scripts.get(&second.name).is_none(), "it was not used for the longest time");
         assert!(scripts.get(&first.name).is_some() && scripts.get(&loaded.name).is_some());
-        let read = Scripts::parse(&scripts.to_bytes(LEVEL_OF_FUSES)).unwrap();
+        let read = Scripts::parse(&scripts.to_bytes(LEVEL_OF_DATA_BUDGETS)).unwrap();
         assert_eq!((read.digest(), read.bytes()), (scripts.digest(), scripts.bytes()));
     }
 

@@ -10,7 +10,7 @@ use std::ops::{Add, Sub};
 
 use crate::collection::{Collection, Kind};
 use crate::record::{Content, Record};
-use crate::view::LEVEL_OF_FUSES;
+use crate::view::LEVEL_OF_DATA_BUDGETS;
 
 /// From this format level on, the accounted memory follows the memory that the data really needs.
 /// `scripts/memory` compares the two.
@@ -43,7 +43,7 @@ const TREE_BYTES: usize = 64;
 pub(crate) struct Sizes {
     /// Bytes of the key, and of the value as a snapshot contains it.
     pub(crate) data: u64,
-    /// The overhead of a collection besides `data`, below [`LEVEL_OF_FUSES`].
+    /// The overhead of a collection besides `data`, below [`LEVEL_OF_DATA_BUDGETS`].
     overhead: u64,
     /// The data and the overhead from that level on, at which small collections count as packed.
     packed_data: u64,
@@ -126,7 +126,7 @@ impl Sizes {
                 let data = self.packed_data.min(self.real);
                 [data, self.real - data + deadlines * DEADLINE_BYTES]
             }
-            LEVEL_OF_FUSES.. => [self.packed_data, self.packed_overhead + old],
+            LEVEL_OF_DATA_BUDGETS.. => [self.packed_data, self.packed_overhead + old],
             _ => [self.data, self.overhead + old],
         }
     }

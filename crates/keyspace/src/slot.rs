@@ -1,7 +1,7 @@
 //! One key while it is changed. This kind of slot is unrelated to the hash slots in `slots.rs`.
 
 use crate::collection::{Collection, Kind};
-use crate::costs::pay_for;
+use crate::costs::charge_for;
 use crate::page::{Page, Place};
 use crate::record::{Held, Record};
 use crate::value::large::Large;
@@ -101,7 +101,7 @@ impl<'a> Slot<'a> {
         let old = self.get();
         let meta = Meta { version, ..old.map(Record::meta).unwrap_or_default() };
         if let Some(old) = old.filter(|old| is_copied(old.key, old.len())) {
-            pay_for(0, old.len());
+            charge_for(0, old.len());
         }
         let Ok(old) = old.map_or(Ok(&[][..]), |old| old.held.block()) else {
             self.change_more(meta, |more| {

@@ -19,8 +19,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use crate::collection::{Found, Kind};
-use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, paid, pay_for};
-use crate::data_budget::{DataBudget, is_blown, pay_bytes, pay_ns};
+use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, paid};
+use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::keyspace::Keyspace;
@@ -109,7 +109,7 @@ pub const LEVEL_OF_RELEASE: u16 = 9;
 ///
 /// This level also corrects results: a key exists until the end of its last millisecond, scripts have the
 /// results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
-pub const LEVEL_OF_FUSES: u16 = 10;
+pub const LEVEL_OF_DATA_BUDGETS: u16 = 10;
 
 /// From this format level on, the work that a command really does decides whether it exceeds its budget. Its
 /// estimate of work no longer does.
@@ -137,7 +137,7 @@ impl Context {
     pub fn at_level(self, level: u16) -> Self {
         let (work_max, data_budget) = match level {
             LEVEL_OF_REAL_WORK.. => (ANY_WORK, DataBudget::of_write()),
-            LEVEL_OF_FUSES.. => (WORK_MAX, DataBudget::of_old_write()),
+            LEVEL_OF_DATA_BUDGETS.. => (WORK_MAX, DataBudget::of_old_write()),
             _ => (WORK_MAX, DataBudget::endless()),
         };
         Self { level, work_max, data_budget, ..self }
@@ -185,9 +185,9 @@ impl Context {
         self.level
     }
 
-    /// Whether results that once differed from those of Redis are corrected, see [`LEVEL_OF_FUSES`].
+    /// Whether results that once differed from those of Redis are corrected, see [`LEVEL_OF_DATA_BUDGETS`].
     pub(crate) fn is_corrected(&self) -> bool {
-        self.has_level(LEVEL_OF_FUSES)
+        self.has_level(LEVEL_OF_DATA_BUDGETS)
     }
 
     /// Whether the rules of [`LEVEL_OF_RELEASE`] apply.
@@ -219,7 +219,7 @@ impl Context {
     ) -> Result<Option<&'static str>, CommandError> {
         let Some(permissions) = &self.permissions else { return Ok(None) };
         if self.has_level(LEVEL_OF_REAL_WORK) {
-            self.pay_ns(permissions.cost_ns(spec, arguments))?;
+            self.charge_ns(permissions.cost_ns(spec, arguments))?;
         }
         Ok(permissions.missing(spec, arguments))
     }
@@ -255,7 +255,7 @@ impl Context {
 
     /// Whether a command was refused because of its work.
     pub fn is_exhausted(&self) -> bool {
-        self.work.get() > self.work_max || self.data_budget.is_blown()
+        self.work.get() > self.work_max || self.data_budget.is_exceeded()
     }
 
     /// Returns the result of a command, or an error if the command has ended early because its budget was
@@ -263,8 +263,8 @@ impl Context {
     #[inline]
     pub(crate) fn checked(&self, result: CommandResult) -> CommandResult {
         let has_paid = match &result {
-            Ok(Reply::Array(items)) => pay_for_copies(items),
-            _ => !is_blown(),
+            Ok(Reply::Array(items)) => charge_for_copies(items),
+            _ => !is_exceeded(),
         };
         if has_paid || result.as_ref().is_err_and(|error| error.undoes()) {
             return result;
@@ -277,7 +277,7 @@ impl Context {
         self.touched.check()?;
         // `checked` has already charged for the values in arrays.
         let values = replies.iter().filter(|reply| matches!(reply, Reply::Value(_)));
-        paid(pay_bytes(values.map(Reply::shared_bytes).sum()))?;
+        paid(charge_bytes(values.map(Reply::shared_bytes).sum()))?;
         Ok(Reply::Array(replies))
     }
 
@@ -291,7 +291,7 @@ impl Context {
     /// Charges for a command's own computation, such as sorting, which the data structures cannot notice.
     /// Lower format levels use `estimate` instead of `work_ns`.
     pub(crate) fn compute(&self, work_ns: u64, estimate: u64) -> Result<(), CommandError> {
-        self.pay_ns(work_ns)?;
+        self.charge_ns(work_ns)?;
         self.charge(estimate)
     }
 
@@ -312,8 +312,8 @@ impl Context {
     }
 
     /// Charges for work that is free at format levels below [`LEVEL_OF_REAL_WORK`].
-    pub(crate) fn pay_ns(&self, work_ns: u64) -> Result<(), CommandError> {
-        paid(!self.has_level(LEVEL_OF_REAL_WORK) || pay_ns(work_ns))
+    pub(crate) fn charge_ns(&self, work_ns: u64) -> Result<(), CommandError> {
+        paid(!self.has_level(LEVEL_OF_REAL_WORK) || charge_ns(work_ns))
     }
 
     /// Whether the estimate exceeds half of [`WORK_MAX`].
@@ -333,8 +333,8 @@ impl Context {
 
 /// Charges for the values in an array. They are shared with their keys, but each client gets a copy. A single
 /// value needs no charge, because it is never too large.
-fn pay_for_copies(items: &[Reply]) -> bool {
-    pay_bytes(items.iter().map(Reply::shared_bytes).sum())
+fn charge_for_copies(items: &[Reply]) -> bool {
+    charge_bytes(items.iter().map(Reply::shared_bytes).sum())
 }
 
 /// Reads one database. Expired keys do not exist.
@@ -381,7 +381,7 @@ impl<'a> View<'a> {
     #[inline(always)]
     fn get_hashed(&self, Hashed { bytes, hash }: Hashed<'_>) -> Result<Option<Record<'a>>, CommandError> {
         let state = self.state()?;
-        paid(pay_for(KEY_NS, bytes.len()))?;
+        paid(charge_for(KEY_NS, bytes.len()))?;
         self.touch(bytes)?;
         let found = state.database(self.database).find(hash, bytes);
         Ok(found.filter(|value| !is_expired(value.meta, state.now_ms())))
@@ -446,7 +446,7 @@ impl<'a> View<'a> {
     pub(crate) fn key_table(&self, number: usize) -> Result<Vec<Record<'a>>, CommandError> {
         let state = self.state()?;
         let Some(key_table) = self.data()?.key_table(number) else { return Ok(Vec::new()) };
-        paid(pay_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
+        paid(charge_ns(KEY_TABLE_NS + key_table.len() as u64 * SORTED_KEY_NS))?;
         let is_alive = |value: &Record<'_>| !is_expired(value.meta, state.now_ms());
         let mut values: Vec<Record<'a>> = key_table.iter().filter(is_alive).collect();
         values.sort_unstable_by_key(|value| value.key());

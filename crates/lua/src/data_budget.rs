@@ -22,7 +22,7 @@ pub(crate) struct DataBudget {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent;
 
-pub(crate) type Paid<T> = Result<T, Spent>;
+pub(crate) type Charged<T> = Result<T, Spent>;
 
 impl Default for DataBudget {
     fn default() -> Self {
@@ -33,7 +33,7 @@ impl Default for DataBudget {
 impl DataBudget {
     /// Charges this many cost units, before the work is done.
     #[inline(always)]
-    pub(crate) fn burn(&self, data_budget: u64) -> Paid<()> {
+    pub(crate) fn burn(&self, data_budget: u64) -> Charged<()> {
         if data_budget == 0 {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl DataBudget {
     }
 
     #[cold]
-    fn burn_steps(&self, data_budget: u64) -> Paid<()> {
+    fn burn_steps(&self, data_budget: u64) -> Charged<()> {
         let free = self.free.get();
         self.free.set(free.saturating_sub(data_budget));
         if self.take_steps(data_budget.saturating_sub(free)) {

@@ -394,7 +394,7 @@ impl Machine {
     /// a script can have millions of values.
     #[inline]
     pub(crate) fn move_values(&mut self, from: usize, to: usize, count: usize) -> Result<()> {
-        self.pay_for_values(count)?;
+        self.charge_for_values(count)?;
         self.stack.copy_within(from..from + count, to);
         Ok(())
     }
@@ -402,13 +402,13 @@ impl Machine {
     /// Makes values of the stack `nil`.
     #[inline]
     fn clear_values(&mut self, from: usize, to: usize) -> Result<()> {
-        self.pay_for_values(to - from)?;
+        self.charge_for_values(to - from)?;
         self.stack[from..to].fill(Value::Nil);
         Ok(())
     }
 
     #[inline]
-    fn pay_for_values(&mut self, count: usize) -> Result<()> {
+    fn charge_for_values(&mut self, count: usize) -> Result<()> {
         Ok(self.strings.data_budget.burn((count / VALUES_PER_COST_UNIT) as u64)?)
     }
 

@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::data_budget::{DataBudget, Paid};
+use crate::data_budget::{Charged, DataBudget};
 use crate::value::Text;
 
 /// Bytes that are copied or compared for one cost unit.
@@ -38,7 +38,7 @@ pub(crate) struct Mark {
 }
 
 impl Strings {
-    pub(crate) fn add(&mut self, text: &[u8]) -> Paid<Text> {
+    pub(crate) fn add(&mut self, text: &[u8]) -> Charged<Text> {
         self.data_budget.burn((text.len() / COPIED_BYTES) as u64)?;
         let start = self.bytes.len();
         grow(&mut self.bytes, text.len());
@@ -56,7 +56,7 @@ impl Strings {
 
     /// Joins strings, and also returns how many bytes were added. If the first part is at the end of the
     /// buffer, it is extended without a copy, so a loop can append to it cheaply.
-    pub(crate) fn join(&mut self, parts: &[Text]) -> Paid<(Text, usize)> {
+    pub(crate) fn join(&mut self, parts: &[Text]) -> Charged<(Text, usize)> {
         let had = self.bytes.len();
         let Some((first, rest)) = parts.split_first() else { return Ok((self.add(b"")?, 0)) };
         let first = self.slots[first.0 as usize];
@@ -81,24 +81,24 @@ impl Strings {
     }
 
     /// The bytes, for functions that look at each of them once.
-    pub(crate) fn get(&self, text: Text) -> Paid<&[u8]> {
+    pub(crate) fn get(&self, text: Text) -> Charged<&[u8]> {
         self.data_budget.burn((self.length(text) / READ_BYTES) as u64)?;
         Ok(self.unpaid(text))
     }
 
     /// A part of the bytes, for functions that look at each of them once.
-    pub(crate) fn get_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
+    pub(crate) fn get_part(&self, text: Text, part: Range<usize>) -> Charged<&[u8]> {
         self.data_budget.burn((part.len() / READ_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
     }
 
     /// The bytes, for functions that only copy them.
-    pub(crate) fn copied(&self, text: Text) -> Paid<&[u8]> {
+    pub(crate) fn copied(&self, text: Text) -> Charged<&[u8]> {
         self.copied_part(text, 0..self.length(text))
     }
 
     /// A part of the bytes, for functions that only copy them.
-    pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Paid<&[u8]> {
+    pub(crate) fn copied_part(&self, text: Text, part: Range<usize>) -> Charged<&[u8]> {
         self.data_budget.burn((part.len() / COPIED_BYTES) as u64)?;
         Ok(&self.unpaid(text)[part])
     }
@@ -129,7 +129,7 @@ impl Strings {
     }
 
     /// Computes the hash of a string, so that it can be a key.
-    pub(crate) fn hash(&mut self, text: Text) -> Paid<()> {
+    pub(crate) fn hash(&mut self, text: Text) -> Charged<()> {
         if self.slots[text.0 as usize].hash.is_none() {
             self.slots[text.0 as usize].hash = Some(hash_of(self.get(text)?));
         }
@@ -142,7 +142,7 @@ impl Strings {
     }
 
     #[inline(always)]
-    pub(crate) fn are_equal(&self, left: Text, right: Text) -> Paid<bool> {
+    pub(crate) fn are_equal(&self, left: Text, right: Text) -> Charged<bool> {
         if left == right {
             return Ok(true);
         }
@@ -152,11 +152,11 @@ impl Strings {
     }
 
     #[inline(never)]
-    fn have_same_bytes(&self, left: Text, right: Text) -> Paid<bool> {
+    fn have_same_bytes(&self, left: Text, right: Text) -> Charged<bool> {
         Ok(self.copied(left)? == self.unpaid(right))
     }
 
-    pub(crate) fn order(&self, left: Text, right: Text) -> Paid<Ordering> {
+    pub(crate) fn order(&self, left: Text, right: Text) -> Charged<Ordering> {
         let length = self.length(left).min(self.length(right));
         self.data_budget.burn((length / COPIED_BYTES) as u64)?;
         Ok(self.unpaid(left).cmp(self.unpaid(right)))

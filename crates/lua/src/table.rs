@@ -4,7 +4,7 @@
 //! **The costs and thresholds in this file are part of the log format**, because they decide whether a script
 //! is stopped and undone. So is the layout, which decides the order of `pairs`.
 
-use crate::data_budget::Paid;
+use crate::data_budget::Charged;
 use crate::edition::Edition;
 use crate::strings::Strings;
 use crate::value::Value;
@@ -74,7 +74,7 @@ fn class(index: u32) -> usize {
 
 /// Whether two keys are the same. Does not look at metatables.
 #[inline]
-pub(crate) fn are_equal(left: Value, right: Value, strings: &Strings) -> Paid<bool> {
+pub(crate) fn are_equal(left: Value, right: Value, strings: &Strings) -> Charged<bool> {
     Ok(match (left, right) {
         (Value::Number(left), Value::Number(right)) => left == right,
         (Value::Text(left), Value::Text(right)) => return strings.are_equal(left, right),
@@ -124,7 +124,7 @@ impl Table {
         }
     }
 
-    fn find(&self, key: Value, strings: &Strings) -> Paid<Option<usize>> {
+    fn find(&self, key: Value, strings: &Strings) -> Charged<Option<usize>> {
         if self.nodes.is_empty() {
             return Ok(None);
         }
@@ -150,7 +150,7 @@ impl Table {
 
     /// The value of a key. A string must have been hashed.
     #[inline]
-    pub(crate) fn get(&self, key: Value, strings: &Strings) -> Paid<Value> {
+    pub(crate) fn get(&self, key: Value, strings: &Strings) -> Charged<Value> {
         if let Value::Number(_) = key {
             let index = array_index(key) as usize;
             if index > 0 && index <= self.array.len() {
@@ -164,7 +164,7 @@ impl Table {
     }
 
     /// The value at a place of a list, from 1.
-    pub(crate) fn at(&self, index: usize, strings: &Strings) -> Paid<Value> {
+    pub(crate) fn at(&self, index: usize, strings: &Strings) -> Charged<Value> {
         match self.array.get(index.wrapping_sub(1)) {
             Some(value) => Ok(*value),
             None => self.get(Value::Number(index as f64), strings),
@@ -173,7 +173,7 @@ impl Table {
 
     /// Sets a value; the key is neither `nil` nor NaN, and a string was hashed.
     #[inline]
-    pub(crate) fn set(&mut self, key: Value, value: Value, strings: &Strings) -> Paid<Cost> {
+    pub(crate) fn set(&mut self, key: Value, value: Value, strings: &Strings) -> Charged<Cost> {
         if let Value::Number(_) = key {
             let index = array_index(key) as usize;
             if index > 0 && index <= self.array.len() {
@@ -190,7 +190,7 @@ impl Table {
         }
     }
 
-    fn insert(&mut self, key: Value, value: Value, strings: &Strings) -> Paid<Cost> {
+    fn insert(&mut self, key: Value, value: Value, strings: &Strings) -> Charged<Cost> {
         if self.nodes.is_empty() {
             return self.rehash(key, value, strings);
         }
@@ -233,7 +233,7 @@ impl Table {
 
     /// Resizes the table, and then sets the key. The array gets the largest size at which more than half of
     /// it is in use.
-    fn rehash(&mut self, key: Value, value: Value, strings: &Strings) -> Paid<Cost> {
+    fn rehash(&mut self, key: Value, value: Value, strings: &Strings) -> Charged<Cost> {
         strings.data_budget.burn(((self.array.len() + self.nodes.len()) / SKIPPED) as u64)?;
         let mut counts = [0_u32; 28];
         let mut total = 1;
@@ -274,7 +274,7 @@ impl Table {
         Ok(cost)
     }
 
-    fn resize(&mut self, size: usize, others: usize, strings: &Strings) -> Paid<()> {
+    fn resize(&mut self, size: usize, others: usize, strings: &Strings) -> Charged<()> {
         strings.data_budget.burn(((size + others) / SKIPPED) as u64)?;
         let lost = if size < self.array.len() { self.array.split_off(size) } else { Vec::new() };
         // Many tables have a single element, for which a vector would take room for four.
@@ -294,7 +294,7 @@ impl Table {
     }
 
     /// Makes room for a list of this length.
-    pub(crate) fn reserve(&mut self, length: usize, strings: &Strings) -> Paid<Cost> {
+    pub(crate) fn reserve(&mut self, length: usize, strings: &Strings) -> Charged<Cost> {
         if length <= self.array.len() {
             return Ok(Cost::default());
         }
@@ -305,7 +305,7 @@ impl Table {
 
     /// The result of `#`: an index with a value that is followed by `nil`. `None` if doubling the index finds
     /// no end, so that the caller must try one index after the other.
-    pub(crate) fn length(&self, strings: &Strings, edition: Edition) -> Paid<Option<usize>> {
+    pub(crate) fn length(&self, strings: &Strings, edition: Edition) -> Charged<Option<usize>> {
         let size = self.array.len();
         if self.array.last().is_some_and(|last| last.is_nil()) {
             return self.border(0, size, strings).map(Some);
@@ -326,7 +326,7 @@ impl Table {
         if high < low { Ok(None) } else { self.border(low, high, strings).map(Some) }
     }
 
-    fn border(&self, mut low: usize, mut high: usize, strings: &Strings) -> Paid<usize> {
+    fn border(&self, mut low: usize, mut high: usize, strings: &Strings) -> Charged<usize> {
         while high - low > 1 {
             let middle = usize::midpoint(low, high);
             if self.at(middle, strings)?.is_nil() {
@@ -342,7 +342,7 @@ impl Table {
     }
 
     /// The position after this key in the order of [`Table::entry`], from which the next key is searched.
-    pub(crate) fn position(&self, key: Value, strings: &Strings) -> Paid<Option<usize>> {
+    pub(crate) fn position(&self, key: Value, strings: &Strings) -> Charged<Option<usize>> {
         if key.is_nil() {
             return Ok(Some(0));
         }
@@ -354,7 +354,7 @@ impl Table {
     }
 
     /// The first key and value from this position on, and the position after them.
-    pub(crate) fn entry(&self, from: usize, strings: &Strings) -> Paid<Option<(Value, Value, usize)>> {
+    pub(crate) fn entry(&self, from: usize, strings: &Strings) -> Charged<Option<(Value, Value, usize)>> {
         let size = self.array.len();
         for at in from..size + self.nodes.len() {
             let (key, value) = match at.checked_sub(size) {

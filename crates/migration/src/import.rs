@@ -58,7 +58,7 @@ use quorate_rdb::{Item, Reader};
 use super::keys::{Name, error_in, select};
 use super::{Failed, Target, ask_info, complain, print};
 use file_summary::Found;
-use live_migration::{Live, ask_any};
+use live_migration::{LiveMigration, ask_any};
 pub(super) use migrate_back::Exporter;
 use preflight::KnownCommands;
 pub(super) use source::{Connecting, Source};
@@ -197,7 +197,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
     // If the source does not answer, the command reports that later, or does not need the source.
     let is_quorate = !args.source_lost && Questions::open_to_any(&source).is_ok_and(|old| old.is_quorate);
     let (scans, replaces, is_stopped) = (args.scan || is_quorate, args.replace, args.writes_stopped);
-    let live = Live {
+    let live = LiveMigration {
         source,
         groups,
         is_quorate,
@@ -231,7 +231,7 @@ pub(super) fn give_back(
 ) -> Result<(), Failed> {
     let mut source = connecting.source(url)?;
     source.timeout = target.timeout;
-    let live = Live {
+    let live = LiveMigration {
         source,
         groups: std::slice::from_ref(target),
         is_quorate: false,

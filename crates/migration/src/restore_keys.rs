@@ -21,7 +21,7 @@ const NAMES_SHOWN_MAX: usize = 10;
 const VERSION: u16 = 12;
 
 /// The options of `quorate restore --only`.
-pub struct PutBack<'a> {
+pub struct RestoreKeys<'a> {
     /// The cluster.
     pub target: &'a Target,
     /// The keys to restore, as a pattern of `KEYS`.
@@ -51,7 +51,7 @@ struct Shrunk {
     elements_now: usize,
 }
 
-impl PutBack<'_> {
+impl RestoreKeys<'_> {
     /// Restores the keys. `then` is the state at the chosen point in time.
     pub fn run(&self, then: &Machine) -> Result<(), Failed> {
         let found = self.compare(then.keyspace())?;

@@ -149,7 +149,7 @@ pub struct Actions {
     pub store_held: Option<QuarantinedWrites>,
     /// The content of the data directory is obsolete: reset the directory to this identity
     /// ([`quorate_storage::reinit`]), and start a new process on it in place of this one.
-    pub begin_anew: Option<Identity>,
+    pub begin_again: Option<Identity>,
     /// Answers to clients.
     pub answers: Vec<Answer>,
     /// Reads for another thread. Each ends with an [`Event::Read`].

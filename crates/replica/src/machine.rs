@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use quorate_keyspace::history::{Chunk, History};
 use quorate_keyspace::keyspace::PREFETCHED_MAX;
-use quorate_keyspace::view::LEVEL_OF_FUSES;
+use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, mix};
 use quorate_raft::{Entry, Index, Membership, NodeId, Payload, Position};
 use quorate_storage::{ClusterId, WritePlace};
@@ -140,7 +140,7 @@ impl Machine {
     pub(crate) fn into_new_cluster(mut self, cluster: ClusterId) -> Self {
         self.keyspace.forget_time();
         self.set_import(None);
-        self.forget_moves();
+        self.forget_migrations();
         self.archive = self.archive.inherited();
         let mut new = Self { cluster, sessions: Sessions::default(), membership: None, ..self };
         new.remember(Vec::new());
@@ -177,7 +177,7 @@ impl Machine {
         self.level
     }
 
-    pub(crate) fn knows_moves(&self) -> bool {
+    pub(crate) fn knows_migrations(&self) -> bool {
         self.level >= LEVEL_OF_MIGRATIONS
     }
 
@@ -202,7 +202,7 @@ impl Machine {
     /// 1 if the millisecond of the latest timestamp counts as the current one, and not as past. So a key still exists at its
     /// deadline, as in Redis: a lifetime that began late in a millisecond must not end early in another one.
     fn current_ms(&self) -> u64 {
-        u64::from(self.level >= LEVEL_OF_FUSES)
+        u64::from(self.level >= LEVEL_OF_DATA_BUDGETS)
     }
 
     /// The digest of the whole state: equal on all servers that have applied the same entries.
@@ -342,10 +342,10 @@ impl Machine {
                         self.set_seed(seed);
                     }
                     EntryPayload::Level(level) => {
-                        let knew_moves = self.knows_moves();
+                        let knew_migrations = self.knows_migrations();
                         self.level = self.level.max(level);
-                        if self.knows_moves() && !knew_moves {
-                            self.begin_moves();
+                        if self.knows_migrations() && !knew_migrations {
+                            self.begin_migrations();
                         }
                     }
                     EntryPayload::Batch { stamp_ms, memory_bytes_max, items } => {

@@ -189,7 +189,7 @@ impl Cluster {
             let others = self.servers.keys().copied().filter(|to| *to != node);
             self.network.extend(others.map(|to| PeerEnvelope { to, ..envelope.clone() }));
         }
-        if let Some(identity) = actions.begin_anew {
+        if let Some(identity) = actions.begin_again {
             self.reset_to.insert(node, identity);
         }
         for read in actions.long_reads {

@@ -201,9 +201,9 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
         Command::Groups { from, trace: true, .. } => cli::groups::trace(&mut out, from),
         Command::Groups { from, count, .. } => cli::groups::run(&mut out, from, count),
-        Command::Moves { from, sabotage: true, .. } => cli::moves::hunt(&mut out, from),
+        Command::Moves { from, sabotage: true, .. } => cli::migrations::hunt(&mut out, from),
         Command::Moves { from, count, sabotage: false, shared } => {
-            cli::moves::run(&mut out, from, count, shared)
+            cli::migrations::run(&mut out, from, count, shared)
         }
         Command::Explore => explore_all(&mut out),
         Command::Speed { from, count } => speed(&mut out, from, count),

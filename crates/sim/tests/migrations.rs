@@ -36,7 +36,7 @@ fn the_code_knows_every_bug_by_name() {
     let code = concat!(
         include_str!("../../cutover/src/sabotage.rs"),
         include_str!("../../replica/src/sabotage/state_machine.rs"),
-        include_str!("../src/migrations/old.rs"),
+        include_str!("../src/migrations/source.rs"),
         include_str!("../src/migrations/runs.rs"),
     );
     let unknown: Vec<&str> = BUGS

@@ -293,7 +293,7 @@ fn the_code_knows_every_bug_by_name() {
         include_str!("../../storage/src/sabotage.rs"),
         include_str!("../../frontend/src/sabotage.rs"),
         include_str!("../src/clients/regulars.rs"),
-        include_str!("../src/clients/line.rs"),
+        include_str!("../src/clients/relayed_connection.rs"),
         include_str!("../src/clients/relayed.rs"),
         include_str!("../src/world/long_write.rs"),
     );

@@ -15,7 +15,7 @@ use crate::small_file::{FileError, SmallFile};
 const FILE: SmallFile = SmallFile { name: "held-writes", kind: b"QRTHELDW" };
 /// Limit of each of the two lists. A server adds to them only after a write has crashed this server or
 /// another server twice.
-pub const HELD_WRITES_MAX: usize = 1_024;
+pub const QUARANTINED_WRITES_MAX: usize = 1_024;
 
 /// The place of a write in the log. The entry is committed, so its index identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,8 +66,9 @@ pub(crate) fn parse_place(fields: &mut Fields<'_>) -> Option<WritePlace> {
 }
 
 fn decode(fields: &mut Fields<'_>) -> Option<QuarantinedWrites> {
-    let promised = fields.list(HELD_WRITES_MAX, |fields| Some((parse_place(fields)?, fields.u64()? == 1)))?;
-    let skipped = fields.list(HELD_WRITES_MAX, parse_place)?;
+    let promised =
+        fields.list(QUARANTINED_WRITES_MAX, |fields| Some((parse_place(fields)?, fields.u64()? == 1)))?;
+    let skipped = fields.list(QUARANTINED_WRITES_MAX, parse_place)?;
     Some(QuarantinedWrites {
         promised: promised.into_iter().collect(),
         skipped: skipped.into_iter().collect(),

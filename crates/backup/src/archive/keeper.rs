@@ -46,7 +46,7 @@ const RETRY_SNAPSHOT_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 const PRUNE_EVERY: Duration = Duration::from_secs(3_600);
 
 /// The settings of the archiver, and the state that its threads share.
-pub(crate) struct Keeper<'a> {
+pub(crate) struct Archiver<'a> {
     pub(super) place: Place,
     pub(super) spool: Spool,
     /// If the spooled parts are larger than this, reading pauses until some are delivered.
@@ -118,7 +118,7 @@ impl Reporter {
     }
 }
 
-impl Keeper<'_> {
+impl Archiver<'_> {
     /// Runs the archiver. Returns only after a permanent error.
     pub(crate) fn run(&self) -> Result<(), Failed> {
         thread::scope(|scope| {

@@ -21,7 +21,7 @@ use crate::{Target, backup_file, complain};
 
 /// The point in time to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum PointInTime {
     /// After everything up to this replicated time in milliseconds.
     At(u64),
     /// Before this write.
@@ -54,7 +54,7 @@ pub struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     /// Begins with the newest snapshot that is not later than `moment`. Fails if the archive begins later.
-    pub fn begin(place: &'a Archive, moment: Moment) -> anyhow::Result<Self> {
+    pub fn begin(place: &'a Archive, moment: PointInTime) -> anyhow::Result<Self> {
         let replay = Self::near(place, moment)?;
         if !replay.is_before(moment) {
             bail!("{place} begins at {}: choose a later moment", describe(&replay.machine));
@@ -64,15 +64,15 @@ impl<'a> Replay<'a> {
 
     /// Begins with the newest snapshot that is not later than `moment`, or at the beginning of the archive if
     /// that is later.
-    pub(crate) fn near(place: &'a Archive, moment: Moment) -> anyhow::Result<Self> {
+    pub(crate) fn near(place: &'a Archive, moment: PointInTime) -> anyhow::Result<Self> {
         let contents = Contents::of(&place.place)?;
         if contents.is_empty() {
             bail!("{place} is not an archive: `quorate backup --continuous --to {place}` makes one");
         }
         let is_before = |snapshot: &&SnapshotName| match moment {
-            Moment::At(ms) => u64::try_from(snapshot.taken_s).is_ok_and(|taken_s| taken_s * 1_000 <= ms),
-            Moment::Before(place) => snapshot.index.0 < place.index.0,
-            Moment::Latest => true,
+            PointInTime::At(ms) => u64::try_from(snapshot.taken_s).is_ok_and(|taken_s| taken_s * 1_000 <= ms),
+            PointInTime::Before(place) => snapshot.index.0 < place.index.0,
+            PointInTime::Latest => true,
         };
         let mut damage = None;
         for snapshot in contents.snapshots.iter().rev().filter(is_before) {
@@ -101,11 +101,11 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn is_before(&self, moment: Moment) -> bool {
+    fn is_before(&self, moment: PointInTime) -> bool {
         match moment {
-            Moment::At(ms) => self.machine.now_ms() <= ms,
-            Moment::Before(place) => self.machine.applied().0 < place.index.0,
-            Moment::Latest => true,
+            PointInTime::At(ms) => self.machine.now_ms() <= ms,
+            PointInTime::Before(place) => self.machine.applied().0 < place.index.0,
+            PointInTime::Latest => true,
         }
     }
 
@@ -142,7 +142,11 @@ impl<'a> Replay<'a> {
     }
 
     /// Applies the log up to `moment`. Returns the first entry that was not applied, if there is one.
-    pub fn go_to(&mut self, moment: Moment, watcher: &mut impl Watcher) -> anyhow::Result<Option<Entry>> {
+    pub fn go_to(
+        &mut self,
+        moment: PointInTime,
+        watcher: &mut impl Watcher,
+    ) -> anyhow::Result<Option<Entry>> {
         let step = format!("applying the log in {}", self.place);
         let mut progress = Progress::new(step.clone(), &complain);
         let logs = self.next_logs();
@@ -168,9 +172,9 @@ impl<'a> Replay<'a> {
             return Ok(later);
         }
         let is_there = match moment {
-            Moment::At(ms) => ms <= self.until_ms,
-            Moment::Before(_) => false,
-            Moment::Latest => self.gap().is_none(),
+            PointInTime::At(ms) => ms <= self.until_ms,
+            PointInTime::Before(_) => false,
+            PointInTime::Latest => self.gap().is_none(),
         };
         if is_there { Ok(None) } else { Err(self.too_late()) }
     }
@@ -179,7 +183,7 @@ impl<'a> Replay<'a> {
     pub fn go_on(
         &mut self,
         target: &Target,
-        moment: Moment,
+        moment: PointInTime,
         watcher: &mut impl Watcher,
     ) -> anyhow::Result<Option<Entry>> {
         let mut reader = LogReader::new(&target.access.servers, target.timeout);
@@ -204,7 +208,7 @@ impl<'a> Replay<'a> {
                 return Ok(Some(later));
             }
             if is_complete {
-                let is_there = matches!(moment, Moment::At(ms) if ms <= self.until_ms);
+                let is_there = matches!(moment, PointInTime::At(ms) if ms <= self.until_ms);
                 return if is_there { Ok(None) } else { Err(self.too_late()) };
             }
         }
@@ -215,7 +219,7 @@ impl<'a> Replay<'a> {
         &mut self,
         part: &Part,
         entries: Vec<Entry>,
-        moment: Moment,
+        moment: PointInTime,
         watcher: &mut impl Watcher,
     ) -> anyhow::Result<Option<Entry>> {
         if part.cluster != self.machine.cluster() {
@@ -231,15 +235,17 @@ impl<'a> Replay<'a> {
                 return Ok(Some(entry));
             }
             match moment {
-                Moment::At(ms) if stamp_ms(&entry).is_some_and(|stamp_ms| stamp_ms > ms) => {
+                PointInTime::At(ms) if stamp_ms(&entry).is_some_and(|stamp_ms| stamp_ms > ms) => {
                     return Ok(Some(entry));
                 }
-                Moment::Before(place) if entry.position.index == place.index => {
+                PointInTime::Before(place) if entry.position.index == place.index => {
                     let before = Entry { position: entry.position, payload: until(&entry.payload, place) };
                     self.apply_entry(&before, watcher)?;
                     return Ok(Some(entry));
                 }
-                Moment::At(_) | Moment::Before(_) | Moment::Latest => self.apply_entry(&entry, watcher)?,
+                PointInTime::At(_) | PointInTime::Before(_) | PointInTime::Latest => {
+                    self.apply_entry(&entry, watcher)?
+                }
             }
         }
         let is_same = part.digest.is_none_or(|digest| digest == self.machine.digest());
@@ -330,7 +336,7 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
     }
     loop {
         let from = describe(&replay.machine);
-        let ended = replay.go_to(Moment::Latest, &mut NoObserver);
+        let ended = replay.go_to(PointInTime::Latest, &mut NoObserver);
         let to = describe(&replay.machine);
         let moments = if from == to { to } else { format!("every moment from {from}, to {to}") };
         text.push_str(&format!("{place}: {moments} can be restored\n"));

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, score_to_bytes, with_hash};
 use crate::costs::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS};
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::tree::Tree;
 
 /// `fill_leaves` does not rebuild a larger collection. This limit alone is plain tuning: `fill_leaves`
@@ -40,7 +40,7 @@ impl Collection {
     /// Adds distinct members to an empty sorted set.
     pub(crate) fn fill_scored(&mut self, members: &[(Vec<u8>, f64)]) {
         // Charges for sorting the members again, by hash, for the second tree.
-        pay_ns(members.len() as u64 * SORTED_KEY_NS);
+        charge_ns(members.len() as u64 * SORTED_KEY_NS);
         let pair =
             |(member, score): &(Vec<u8>, f64)| ([&score_to_bytes(*score), &member[..]].concat(), &b""[..]);
         self.fill_pairs(members.iter().map(pair).collect());
@@ -63,7 +63,7 @@ impl Collection {
                 self.remove(member);
             });
         }
-        if !pay_ns(all * KEPT_ITEM_NS) {
+        if !charge_ns(all * KEPT_ITEM_NS) {
             return;
         }
         let key_at = |place| self.pairs.get(place).map_or_else(Vec::new, |(key, _)| key.to_vec());

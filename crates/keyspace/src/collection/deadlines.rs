@@ -9,7 +9,7 @@
 
 use super::{Collection, Kind, REMOVED_PART, digest_of, with_hash};
 use crate::costs::{KEPT_FIELD_NS, REMOVED_FIELD_NS};
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::tree::{Pairs, Tree};
 
 /// Every deadline of a field is below this value, as in Redis.
@@ -98,7 +98,7 @@ impl Collection {
             return;
         }
         // Many fields have expired, so rebuilding both trees is faster than removing each field.
-        pay_ns(count as u64 * REMOVED_FIELD_NS + self.len() as u64 * KEPT_FIELD_NS);
+        charge_ns(count as u64 * REMOVED_FIELD_NS + self.len() as u64 * KEPT_FIELD_NS);
         let mut deadlines = std::mem::take(&mut self.more).unwrap_or_default();
         let times = deadlines.between(first..first + count).map(|(key, _)| key.to_vec());
         let mut keys: Vec<Vec<u8>> = due.iter().map(|field| by_field(field)).chain(times).collect();

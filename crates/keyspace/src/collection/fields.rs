@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::packed::{BYTES_MAX, HEAD_BYTES, ITEMS_MAX, head};
 use super::{HASH_BYTES, Kind, Packed, digest_of, hash_of, with_hash};
-use crate::costs::{CHANGED_ITEM_NS, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, charge_for};
 use crate::database::Hasher;
 use crate::spec::Args;
 use crate::tree::{Pair, Pairs, pair_bytes, put};
@@ -72,7 +72,7 @@ impl Fields<'_> {
 
     /// Returns whether the field is new.
     fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
-        if !pay_for(CHANGED_ITEM_NS, field.len() + value.len()) {
+        if !charge_for(CHANGED_ITEM_NS, field.len() + value.len()) {
             return false;
         }
         let key = with_hash(self.seed, field);
@@ -91,7 +91,7 @@ impl Fields<'_> {
 
     /// Returns whether the field existed.
     fn remove(&mut self, field: &[u8]) -> bool {
-        let found = if pay_for(CHANGED_ITEM_NS, field.len()) { self.find(field) } else { None };
+        let found = if charge_for(CHANGED_ITEM_NS, field.len()) { self.find(field) } else { None };
         let Some((old, place)) = found else { return false };
         self.block = Cow::Owned(self.changed(place, &with_hash(self.seed, field), Some(old), None));
         true

@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use std::ops::Deref;
 
 use super::{Collection, HASH_BYTES, Kind, Names, Packed};
-use crate::costs::{FOUND_NS, pay_for};
-use crate::data_budget::pay_ns;
+use crate::costs::{FOUND_NS, charge_for};
+use crate::data_budget::charge_ns;
 
 /// A collection that a command has found, and that may be packed. The methods of this type read the packed
 /// block directly. The methods of [`Collection`], reached through `Deref`, open (unpack) the block first.
@@ -22,7 +22,7 @@ impl Deref for Found<'_> {
         match self {
             Self::Open(collection) => collection,
             Self::Packed { packed, seed, opened } => opened.get_or_init(|| {
-                self.pay_to_open();
+                self.charge_to_open();
                 packed.open(*seed)
             }),
         }
@@ -36,9 +36,9 @@ impl<'a> Found<'a> {
 
     /// Charges for opening a packed collection. Some commands read the block directly, but opened it when
     /// their costs were fixed, and those costs must not change.
-    pub(crate) fn pay_to_open(&self) {
+    pub(crate) fn charge_to_open(&self) {
         if let Self::Packed { packed, .. } = self {
-            pay_ns(packed.opening_ns());
+            charge_ns(packed.opening_ns());
         }
     }
 
@@ -47,7 +47,7 @@ impl<'a> Found<'a> {
         match self {
             Self::Open(hash) => hash.names(0..hash.len()),
             Self::Packed { packed, .. } => {
-                pay_ns(FOUND_NS);
+                charge_ns(FOUND_NS);
                 Names::Packed(packed.fields(), packed.len())
             }
         }
@@ -77,7 +77,7 @@ impl<'a> Found<'a> {
         match self {
             Self::Open(collection) => collection.value(field),
             Self::Packed { packed, .. } => {
-                pay_for(FOUND_NS, field.len()).then_some(())?;
+                charge_for(FOUND_NS, field.len()).then_some(())?;
                 packed.fields().find(|(other, _)| *other == field).map(|(_, value)| value)
             }
         }
@@ -88,7 +88,7 @@ impl<'a> Found<'a> {
         match self {
             Self::Open(collection) => collection.score(member),
             Self::Packed { packed, .. } => {
-                if pay_for(FOUND_NS, member.len()) {
+                if charge_for(FOUND_NS, member.len()) {
                     packed.score(member)
                 } else {
                     None

@@ -10,7 +10,7 @@
 
 use super::Collection;
 use super::streams::{Bytes, Id, State, decode_numbers, encode_numbers};
-use crate::costs::{FOUND_NS, pay_for};
+use crate::costs::{FOUND_NS, charge_for};
 use crate::tree::take_length;
 
 const CONSUMER: u8 = b'c';
@@ -166,7 +166,7 @@ impl Collection {
     }
 
     pub(crate) fn count_consumers(&self, group: &Group) -> usize {
-        pay_for(2 * FOUND_NS, 0);
+        charge_for(2 * FOUND_NS, 0);
         self.places_of(&of_group(CONSUMER, group, &[])).len()
     }
 
@@ -212,7 +212,7 @@ impl Collection {
     ) -> impl ExactSizeIterator<Item = (Id, Pending)> + use<'_> {
         let prefix = of_group(PENDING, group, &[]);
         let mut places = self.places_of(&prefix);
-        pay_for(3 * FOUND_NS, 0);
+        charge_for(3 * FOUND_NS, 0);
         let (Ok(start) | Err(start)) = self.more().find(&of_group(PENDING, group, &from.encode()));
         places.start = start;
         let pending = self.more_between(places);

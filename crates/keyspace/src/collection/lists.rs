@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::{Collection, Kind, digest_of};
-use crate::costs::{CHANGED_ITEM_NS, FOUND_NS, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, FOUND_NS, charge_for};
 use crate::tree::Tree;
 
 /// The digest of an element is multiplied by this number once for each element before it, so that the digest
@@ -63,7 +63,7 @@ impl Collection {
     }
 
     pub(crate) fn element(&self, place: usize) -> Option<&[u8]> {
-        pay_for(FOUND_NS, 0);
+        charge_for(FOUND_NS, 0);
         self.pairs.get(place).map(|(_, element)| element)
     }
 
@@ -76,7 +76,7 @@ impl Collection {
     fn digest_before(&self, place: usize) -> u64 {
         if place == 0 || place == self.len() {
             // Nearly all changes are at an end. The cost equals that of an empty `sum` below.
-            pay_for(FOUND_NS, 0);
+            charge_for(FOUND_NS, 0);
             return if place == 0 { 0 } else { self.digest };
         }
         let sum = |places: Range<usize>| {
@@ -95,7 +95,7 @@ impl Collection {
 
     /// Inserts an element before the one at this place.
     pub(crate) fn insert_element(&mut self, at: usize, element: &[u8]) {
-        if !pay_for(CHANGED_ITEM_NS, element.len()) {
+        if !charge_for(CHANGED_ITEM_NS, element.len()) {
             return;
         }
         let before = self.digest_before(at);
@@ -106,7 +106,7 @@ impl Collection {
     }
 
     pub(crate) fn replace_element(&mut self, at: usize, element: &[u8]) {
-        if !pay_for(CHANGED_ITEM_NS, element.len()) {
+        if !charge_for(CHANGED_ITEM_NS, element.len()) {
             return;
         }
         let old = self.element(at).map_or(0, |old| digest_of(&[], old));
@@ -116,7 +116,7 @@ impl Collection {
     }
 
     pub(crate) fn remove_element(&mut self, at: usize) {
-        if !pay_for(CHANGED_ITEM_NS, 0) {
+        if !charge_for(CHANGED_ITEM_NS, 0) {
             return;
         }
         let before = self.digest_before(at);

@@ -24,8 +24,8 @@ use smallvec::SmallVec;
 
 use super::compact::{put_text, take_text};
 use super::{Collection, Kind, digest_of};
-use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, FIELD_NS, FOUND_NS, Paid, pay_for};
-use crate::data_budget::pay_ns;
+use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, Charged, FIELD_NS, FOUND_NS, charge_for};
+use crate::data_budget::charge_ns;
 use crate::tree::{Pairs, Tree, put_length, take_length};
 
 /// The most shapes of one stream. An entry without a shape contains its own field names.
@@ -188,7 +188,7 @@ impl Collection {
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        if !pay_for(CHANGED_SCORE_NS, key.len() + value.len()) {
+        if !charge_for(CHANGED_SCORE_NS, key.len() + value.len()) {
             return;
         }
         let Some(more) = &mut self.more else { return };
@@ -204,7 +204,7 @@ impl Collection {
     }
 
     pub(super) fn take(&mut self, key: &[u8]) {
-        if !pay_for(CHANGED_SCORE_NS, key.len()) {
+        if !charge_for(CHANGED_SCORE_NS, key.len()) {
             return;
         }
         let Some(more) = &mut self.more else { return };
@@ -216,12 +216,12 @@ impl Collection {
 
     /// The value of this key in the second tree.
     pub(super) fn known(&self, key: &[u8]) -> Option<&[u8]> {
-        if pay_for(FOUND_NS, key.len()) { self.more().value(key) } else { None }
+        if charge_for(FOUND_NS, key.len()) { self.more().value(key) } else { None }
     }
 
     /// The pairs of the second tree at these places. Each pair that is read is charged.
-    pub(super) fn more_between(&self, places: Range<usize>) -> Paid<'_> {
-        Paid::new(self.more().between(places))
+    pub(super) fn more_between(&self, places: Range<usize>) -> Charged<'_> {
+        Charged::new(self.more().between(places))
     }
 
     /// The places of the keys in the second tree that begin with this prefix.
@@ -269,7 +269,7 @@ impl Collection {
 
     /// The place of an entry: `Ok` if it exists, otherwise `Err` with the place where it belongs.
     fn find_entry(&self, id: Id) -> Result<usize, usize> {
-        pay_for(2 * FOUND_NS, 0);
+        charge_for(2 * FOUND_NS, 0);
         let ms = id.ms.checked_sub(self.state().origin_ms).ok_or(0usize)?;
         self.pairs.find(&Id { ms, ..id }.encode())
     }
@@ -287,14 +287,14 @@ impl Collection {
 
     /// The id of the entry at this place.
     pub(crate) fn id_at(&self, place: usize) -> Option<Id> {
-        pay_for(2 * FOUND_NS, 0);
+        charge_for(2 * FOUND_NS, 0);
         self.pairs.get(place).map(|(key, _)| id_from(key, self.state().origin_ms))
     }
 
     /// The entries at these places, each with its fields and values alternating.
     pub(crate) fn entries(&self, places: Range<usize>) -> impl Iterator<Item = (Id, Vec<Cow<'_, [u8]>>)> {
         let (entries, origin_ms) = (self.between(places), self.state().origin_ms);
-        let entries = entries.take_while(|(_, value)| pay_for(FOUND_NS, value.len()));
+        let entries = entries.take_while(|(_, value)| charge_for(FOUND_NS, value.len()));
         entries.map(move |(key, value)| (id_from(key, origin_ms), self.fields(value)))
     }
 
@@ -304,7 +304,7 @@ impl Collection {
         let mut fields = Vec::new();
         entry = rest;
         let mut names = self.more().value(&[SHAPE, shape]).unwrap_or_default();
-        while !entry.is_empty() && pay_ns(FIELD_NS) {
+        while !entry.is_empty() && charge_ns(FIELD_NS) {
             let name = match shape {
                 NO_SHAPE => take_text(&mut entry),
                 _ => take_bytes(&mut names).map(Cow::Borrowed),
@@ -346,7 +346,7 @@ impl Collection {
     /// Appends an entry without updating the [`State`]. `origin_ms` must be that of the state.
     pub(crate) fn push_entry(&mut self, id: Id, fields: &[&[u8]], origin_ms: u64) {
         let bytes = fields.iter().map(|field| field.len()).sum();
-        if !pay_for(CHANGED_ITEM_NS + fields.len() as u64 * FIELD_NS, bytes) {
+        if !charge_for(CHANGED_ITEM_NS + fields.len() as u64 * FIELD_NS, bytes) {
             return;
         }
         let shape = self.shape(fields);
@@ -363,7 +363,7 @@ impl Collection {
     }
 
     pub(crate) fn remove_entry(&mut self, place: usize) {
-        if !pay_for(CHANGED_ITEM_NS, 0) {
+        if !charge_for(CHANGED_ITEM_NS, 0) {
             return;
         }
         let Some((key, value)) = self.pairs.get(place) else { return };

@@ -5,7 +5,7 @@ use super::sorted_sets::{Scored, number, store};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind, score_from_bytes};
 use crate::costs::{SORTED_KEY_NS, paid};
-use crate::data_budget::is_blown;
+use crate::data_budget::is_exceeded;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
@@ -217,7 +217,7 @@ fn combine(
         is_same
     });
     for (set, weight) in sets.iter().zip(&options.weights).skip(first) {
-        paid(!is_blown())?;
+        paid(!is_exceeded())?;
         scores.retain_mut(|(member, sum)| {
             let other = set.and_then(|set| score(set, member));
             match other {

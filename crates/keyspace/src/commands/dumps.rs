@@ -2,7 +2,7 @@
 
 use super::{integer, is_word, syntax};
 use crate::categories::Categories;
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::dump::{self, Content, Fault};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
@@ -36,7 +36,7 @@ fn dump(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     view.context.charge(value.items() as u64)?;
     view.context.charge_bytes(value.len())?;
     // Charges for the copy and the checksum of the payload. The reply charges for its own copy.
-    pay_ns(value.len() as u64 / 4);
+    charge_ns(value.len() as u64 / 4);
     Ok(Reply::bytes(&dump::dump(value, view.state()?.seed())))
 }
 

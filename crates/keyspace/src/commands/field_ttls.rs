@@ -12,7 +12,7 @@ use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::LEVEL_OF_FUSES;
+use crate::view::LEVEL_OF_DATA_BUDGETS;
 
 // The numbers of commands whose errors contain their name.
 const HSETEX: u16 = 294;
@@ -24,7 +24,7 @@ const fn write(number: u16, name: &'static str, arity: i32, run: Write) -> Spec 
     Spec::write(number, name, arity, Keys::FIRST, run)
         .group("hash")
         .since("8.0.0")
-        .level(LEVEL_OF_FUSES)
+        .level(LEVEL_OF_DATA_BUDGETS)
         .fast()
 }
 

@@ -7,7 +7,7 @@ use super::scripting::{RUNS, split};
 use super::{FCALL_RO, is_word, syntax};
 use crate::categories::Categories;
 use crate::costs::{FOUND_NS, ITEM_NS};
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText, shown};
 use crate::glob::{matches, steps_per_byte};
@@ -37,7 +37,7 @@ pub(super) static COMMANDS: &[Spec] = &[
             let given = split_arguments(edit.context, args)?;
             let state = edit.view().state()?;
             let scripts = Arc::clone(state.scripts());
-            edit.context.pay_ns(FOUND_NS + args[0].len() as u64)?;
+            edit.context.charge_ns(FOUND_NS + args[0].len() as u64)?;
             let Some((library, function)) = scripts.function(args[0]) else {
                 return other("Function not found");
             };
@@ -53,7 +53,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     row(
         Spec::read(FCALL_RO, "fcall_ro", -3, Keys::NONE.counted_by(2), |view, args| {
             let given = split_arguments(view.context, args)?;
-            view.context.pay_ns(FOUND_NS + args[0].len() as u64)?;
+            view.context.charge_ns(FOUND_NS + args[0].len() as u64)?;
             let found = view.state()?.scripts().function(args[0]);
             let Some((library, function)) = found else { return other("Function not found") };
             run(Start::Function(library, function), Data::View(view), given)
@@ -97,7 +97,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     row(
         Spec::read(244, "function|dump", 2, Keys::NONE, |view, _| {
             let scripts = view.state()?.scripts();
-            pay_for_texts(view.context, scripts.libraries().map(|library| library.text.len()).sum())?;
+            charge_for_texts(view.context, scripts.libraries().map(|library| library.text.len()).sum())?;
             Ok(Reply::bytes(&dump::pack(scripts.libraries().map(|library| &library.text[..]))))
         }),
         "",
@@ -111,7 +111,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 ];
 
 /// Charges for texts that become part of a reply, including their checksum.
-fn pay_for_texts(context: &Context, bytes: usize) -> Result<(), CommandError> {
+fn charge_for_texts(context: &Context, bytes: usize) -> Result<(), CommandError> {
     const BYTES_PER_WORK: usize = 25;
     let work = 1 + (bytes / BYTES_PER_WORK) as u64;
     if context.data_budget().pay(work, 2 * bytes as u64) {
@@ -145,7 +145,7 @@ fn library(context: &Context, text: &[u8]) -> Result<Result<Library, String>, Co
     match Library::new(text, edition_of(context), before) {
         Ok((library, left)) => {
             context.charge((before.steps - left.steps) / STEPS_PER_WORK)?;
-            if run::pay_for(context, before, left) {
+            if run::charge_for(context, before, left) {
                 Ok(Ok(library))
             } else {
                 Err(ErrorText::TooMuchWork.into())
@@ -231,17 +231,17 @@ fn list(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let text = |text: &str| Reply::bytes(text.as_bytes());
     let scripts = view.state()?.scripts();
     let has_prices = view.context.has_level(LEVEL_OF_REAL_WORK);
-    view.context.pay_ns(scripts.library_counts()[0] as u64 * LIBRARY_NS)?;
+    view.context.charge_ns(scripts.library_counts()[0] as u64 * LIBRARY_NS)?;
     let steps = pattern.filter(|_| has_prices).map_or(0, |pattern| steps_per_byte(pattern) + 1);
     let found = scripts.libraries().filter(|library| {
         let name = library.name.as_bytes();
-        pay_ns((name.len() * steps) as u64) && pattern.is_none_or(|pattern| matches(pattern, name))
+        charge_ns((name.len() * steps) as u64) && pattern.is_none_or(|pattern| matches(pattern, name))
     });
     let found: Vec<&Arc<Library>> = found.collect();
     let code = |library: &&Arc<Library>| if has_code { library.text.len() } else { 0 };
     // Each function has about ten replies.
     let functions = |library: &&Arc<Library>| 2_000 + 1_000 * library.functions.len();
-    pay_for_texts(view.context, found.iter().map(|library| code(library) + functions(library)).sum())?;
+    charge_for_texts(view.context, found.iter().map(|library| code(library) + functions(library)).sum())?;
     let describe = |library: &Arc<Library>| {
         let functions = library.functions.iter().map(|function| {
             let flags = function.flags.iter().map(|flag| Reply::other_status(*flag)).collect();
@@ -268,7 +268,7 @@ fn list(view: &View<'_>, args: &Args<'_>) -> CommandResult {
 
 fn stats(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     let [libraries, functions] = view.state()?.scripts().library_counts();
-    view.context.pay_ns(STATS_NS)?;
+    view.context.charge_ns(STATS_NS)?;
     let text = |text: &str| Reply::bytes(text.as_bytes());
     let counts = vec![
         text("libraries_count"),

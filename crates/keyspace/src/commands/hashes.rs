@@ -161,7 +161,7 @@ enum Parts {
 fn all(view: &View<'_>, args: &Args<'_>, parts: Parts) -> CommandResult {
     let mut items = Vec::new();
     if let Some(hash) = find(view, args)? {
-        hash.pay_to_open();
+        hash.charge_to_open();
         view.context.charge(hash.len() as u64)?;
         view.context.charge_bytes(hash.field_bytes())?;
         for (field, value) in hash.fields() {
@@ -178,7 +178,7 @@ fn hdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let has_any = |hash: Found<'_>| fields.iter().any(|field| hash.contains(field));
     let view = edit.view();
     // The fields may have expired. Every format level charges for both lookups of the key.
-    let is_alive = view.hash(args[0])?.inspect(Found::pay_to_open).is_some_and(has_any);
+    let is_alive = view.hash(args[0])?.inspect(Found::charge_to_open).is_some_and(has_any);
     if !is_alive || !view.collection(args[0], Kind::Hash)?.is_some_and(has_any) {
         return Ok(Reply::Integer(0));
     }

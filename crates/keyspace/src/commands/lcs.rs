@@ -2,7 +2,7 @@
 
 use super::{integer, is_word, syntax};
 use crate::costs::paid;
-use crate::data_budget::pay_bytes;
+use crate::data_budget::charge_bytes;
 use crate::error::{CommandError, ErrorText};
 use crate::record::Record;
 use crate::reply::Reply;
@@ -96,7 +96,7 @@ fn lcs(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let cells = length(first).saturating_mul(length(second));
     view.context.compute(cells.saturating_mul(CELL_NS), cells / CELLS_PER_WORK)?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
-        paid(pay_bytes(cells as usize * size_of::<u32>()))?;
+        paid(charge_bytes(cells as usize * size_of::<u32>()))?;
     }
     let text =
         |value: Option<Record<'_>>| value.map(|value| value.to_bytes().into_owned()).unwrap_or_default();

@@ -8,7 +8,7 @@ use super::{integer, is_word, syntax};
 use crate::categories::Categories;
 use crate::collection::{Collection, Kind};
 use crate::costs::{ITEM_NS, paid};
-use crate::data_budget::{pay_bytes, pay_ns};
+use crate::data_budget::{charge_bytes, charge_ns};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::record::Record;
@@ -216,7 +216,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
     view.context.compute(comparisons * COMPARED_NS, length * SORTED_WORK)?;
     view.context.charge_bytes(collection.bytes())?;
     if view.context.has_level(LEVEL_OF_REAL_WORK) {
-        paid(pay_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
+        paid(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
     }
     let mut elements = elements(&collection);
     // A set has no order of its own, so a command in the log sorts it anyway.
@@ -234,7 +234,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         }
         for pattern in &gets {
             // Charges for the item here, because nothing else charges for a missing value.
-            paid(pay_ns(ITEM_NS) && pay_bytes(size_of::<Reply>()))?;
+            paid(charge_ns(ITEM_NS) && charge_bytes(size_of::<Reply>()))?;
             found.push(resolve(view, *pattern, element)?.map_or(Reply::Nil, |value| Reply::bytes(&value)));
         }
     }

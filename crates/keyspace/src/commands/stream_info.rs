@@ -5,7 +5,7 @@ use super::streams::{entries, find, id_reply, read};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Consumer, Group, Id};
 use crate::costs::ITEM_NS;
-use crate::data_budget::pay_ns;
+use crate::data_budget::charge_ns;
 use crate::edit::ITEM_WORK;
 use crate::error::ErrorText;
 use crate::reply::Reply;
@@ -25,7 +25,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 ];
 
 fn facts<const N: usize>(facts: [(&str, Reply); N]) -> Vec<Reply> {
-    pay_ns(N as u64 * ITEM_NS);
+    charge_ns(N as u64 * ITEM_NS);
     facts.into_iter().flat_map(|(name, value)| [Reply::bytes(name.as_bytes()), value]).collect()
 }
 

@@ -8,7 +8,7 @@ use crate::flags::Flags;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::{LEVEL_OF_FUSES, View};
+use crate::view::{LEVEL_OF_DATA_BUDGETS, View};
 
 // The numbers of commands whose errors contain their name.
 const SET: u16 = 2;
@@ -71,7 +71,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .grows()
         .with(Flags::SHORT)
         .since("8.4.0")
-        .level(LEVEL_OF_FUSES)
+        .level(LEVEL_OF_DATA_BUDGETS)
         .group("string")
         .access(WRITES)
         .event("set")

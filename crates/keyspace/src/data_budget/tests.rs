@@ -3,7 +3,7 @@ use std::cell::Cell;
 use super::*;
 use crate::edit::{Deadline, Edit};
 use crate::spec::{Args, CommandResult, Keys, Spec};
-use crate::view::{LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK, View};
+use crate::view::{LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, View};
 use crate::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply};
 
 const LIMITS: Limits =
@@ -15,10 +15,10 @@ mod limits;
 fn a_blown_fuse_stays_blown() {
     let data_budget = DataBudget::of_old_write();
     let lit = data_budget.light();
-    assert!(data_budget.pay(WORK_MAX, BYTES_MAX) && !data_budget.is_blown());
-    assert!(!data_budget.pay(WORK_MAX, 0) && data_budget.is_blown() && !pay_ns(0) && !pay_bytes(0));
+    assert!(data_budget.pay(WORK_MAX, BYTES_MAX) && !data_budget.is_exceeded());
+    assert!(!data_budget.pay(WORK_MAX, 0) && data_budget.is_exceeded() && !charge_ns(0) && !charge_bytes(0));
     drop(lit);
-    assert!(data_budget.is_blown() && pay_ns(u64::MAX), "nothing is paid between two commands");
+    assert!(data_budget.is_exceeded() && charge_ns(u64::MAX), "nothing is paid between two commands");
     assert_eq!(data_budget.paid(), (2 * WORK_MAX, BYTES_MAX));
 }
 
@@ -30,7 +30,7 @@ fn an_endless_or_sealed_fuse_only_counts() {
         if is_sealed {
             seal();
         }
-        assert!(data_budget.pay(9 * WORK_MAX, 9 * BYTES_MAX) && !data_budget.is_blown());
+        assert!(data_budget.pay(9 * WORK_MAX, 9 * BYTES_MAX) && !data_budget.is_exceeded());
         drop(lit);
         assert_eq!(data_budget.paid(), (9 * WORK_MAX, 9 * BYTES_MAX));
     }
@@ -106,7 +106,7 @@ fn a_write_that_forgets_to_count_changes_nothing() {
     let before = content(&keyspace);
     let transaction =
         crate::Transaction { commands: vec![Call::new(0, &FORGETFUL[1], &["a"])], ..Default::default() };
-    let context = Context::new(LIMITS, 0, 1).at_level(LEVEL_OF_FUSES);
+    let context = Context::new(LIMITS, 0, 1).at_level(LEVEL_OF_DATA_BUDGETS);
     let reply = keyspace.write(&Command::Transaction(Box::new(transaction)), &context);
     assert_eq!(reply, Reply::Error(ErrorText::TooMuchWork.into()));
     assert_eq!(content(&keyspace), before);

@@ -3,8 +3,8 @@
 use super::packed::{decompress, intset, listpack, ziplist, zipmap};
 use super::{EXPIRING_HASH, FOOTER_BYTES, HASH, LIST, SET, SORTED_SET, STREAM, STRING, checksum, streams};
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind};
-use crate::costs::{TEXT_NS, pay_for};
-use crate::data_budget::pay_bytes;
+use crate::costs::{TEXT_NS, charge_for};
+use crate::data_budget::charge_bytes;
 
 /// The newest version of Redis' format that is completely supported, that of Redis 7.4. Newer versions have
 /// the same types, and more.
@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
 
     pub(super) fn text(&mut self) -> Option<Vec<u8>> {
         const COMPRESSED: u8 = 3;
-        pay_for_text(0)?;
+        charge_for_text(0)?;
         let number = |number: i64| itoa::Buffer::new().format(number).as_bytes().to_vec();
         match self.length_or_kind()? {
             Ok(length) => self.take(usize::try_from(length).ok()?).map(<[u8]>::to_vec),
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
             Err(COMPRESSED) => {
                 let (compressed, length) = (self.length()?, usize::try_from(self.length()?).ok()?);
                 self.room = self.room.checked_sub(length)?;
-                pay_for_text(length)?;
+                charge_for_text(length)?;
                 decompress(self.take(usize::try_from(compressed).ok()?)?, length)
             }
             Err(_) => None,
@@ -159,8 +159,8 @@ impl<'a> Reader<'a> {
 }
 
 /// Charges for decoding a text of this length. `None` if the budget is exhausted.
-pub(super) fn pay_for_text(bytes: usize) -> Option<()> {
-    (pay_for(TEXT_NS, bytes) && pay_bytes(TEXT_BYTES + bytes)).then_some(())
+pub(super) fn charge_for_text(bytes: usize) -> Option<()> {
+    (charge_for(TEXT_NS, bytes) && charge_bytes(TEXT_BYTES + bytes)).then_some(())
 }
 
 fn score(text: &[u8]) -> Option<f64> {

@@ -1,6 +1,6 @@
 //! The compact forms of Redis: several short texts or numbers in one piece of memory. All readers return `None` if something is malformed.
 
-use super::load::{Reader, pay_for_text};
+use super::load::{Reader, charge_for_text};
 
 /// The elements of a listpack. Numbers become texts.
 pub(super) fn listpack(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -11,7 +11,7 @@ pub(super) fn listpack(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
     let mut elements = Vec::new();
     loop {
-        pay_for_text(0)?;
+        charge_for_text(0)?;
         let before = reader.left();
         let first = reader.byte()?;
         let element = match first {
@@ -125,7 +125,7 @@ pub(super) fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     reader.take(4 + 4 + 2)?;
     let mut elements = Vec::new();
     loop {
-        pay_for_text(0)?;
+        charge_for_text(0)?;
         match reader.byte()? {
             0xff => return (reader.left() == 0).then_some(elements),
             // The length of the element before.
@@ -160,7 +160,7 @@ pub(super) fn zipmap(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let _count = reader.byte()?;
     let mut elements = Vec::new();
     loop {
-        pay_for_text(0)?;
+        charge_for_text(0)?;
         let length = match reader.byte()? {
             0xff => return (reader.left() == 0).then_some(elements),
             0xfe => reader.u32()?,
@@ -179,7 +179,7 @@ pub(super) fn intset(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (width, count) = (reader.u32()? as usize, reader.u32()? as usize);
     let is_valid = matches!(width, 2 | 4 | 8) && reader.left() == width.checked_mul(count)?;
     is_valid.then_some(())?;
-    (0..count).map(|_| pay_for_text(0).and_then(|()| reader.signed(width)).map(text)).collect()
+    (0..count).map(|_| charge_for_text(0).and_then(|()| reader.signed(width)).map(text)).collect()
 }
 
 /// Decompresses LZF. `length` is the length of the result.

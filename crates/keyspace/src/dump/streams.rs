@@ -11,7 +11,7 @@ use super::load::{Format, Reader};
 use super::packed::{Listpack, listpack};
 use super::{put_length, put_text};
 use crate::collection::{Collection, Group, Id, Pending};
-use crate::costs::{CHANGED_ITEM_NS, pay_for};
+use crate::costs::{CHANGED_ITEM_NS, charge_for};
 
 /// Flags of an entry: it was deleted, or its fields have the names that stand at the beginning.
 const IS_DELETED: i64 = 1;
@@ -218,7 +218,7 @@ fn load_producers(stream: &mut Collection, reader: &mut Reader<'_>) -> Option<()
         let producer = reader.text()?;
         for _ in 0..reader.count()? {
             let given = reader.text()?;
-            pay_for(CHANGED_ITEM_NS, producer.len()).then_some(())?;
+            charge_for(CHANGED_ITEM_NS, producer.len()).then_some(())?;
             sent.insert((id(reader)?, producer.clone()), given);
         }
     }
@@ -228,7 +228,7 @@ fn load_producers(stream: &mut Collection, reader: &mut Reader<'_>) -> Option<()
     }
     for ((id, producer), given) in &sent {
         // Without this check, a command whose budget is exhausted would continue to the end of the loop.
-        pay_for(4 * CHANGED_ITEM_NS, producer.len() + given.len()).then_some(())?;
+        charge_for(4 * CHANGED_ITEM_NS, producer.len() + given.len()).then_some(())?;
         // Only an entry whose id was generated from the time can have a producer, so `id.ms` is its time of
         // arrival.
         stream.remember(producer, given, *id, id.ms);

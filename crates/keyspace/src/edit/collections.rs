@@ -2,8 +2,8 @@
 
 use super::Edit;
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed};
-use crate::costs::{KEY_NS, paid, pay_for};
-use crate::data_budget::pay_ns;
+use crate::costs::{KEY_NS, charge_for, paid};
+use crate::data_budget::charge_ns;
 use crate::database::Hashed;
 use crate::error::CommandError;
 use crate::record::{Held, Record};
@@ -38,14 +38,14 @@ impl Edit<'_> {
     ) -> Result<Opened<'k>, CommandError> {
         let (key, found) = self.admitted(key, kind, added)?;
         // Every format level charges for two lookups of the key.
-        paid(pay_for(KEY_NS, key.bytes.len()))?;
-        self.pay_to_open(found).map(|()| Opened { key, kind })
+        paid(charge_for(KEY_NS, key.bytes.len()))?;
+        self.charge_to_open(found).map(|()| Opened { key, kind })
     }
 
     /// Prepares a change of a key that must have this type.
     pub(crate) fn open<'k>(&self, key: &'k [u8], kind: Kind) -> Result<Opened<'k>, CommandError> {
         let (key, found) = self.view().hashed_of_kind(key, kind)?;
-        self.pay_to_open(found).map(|()| Opened { key, kind })
+        self.charge_to_open(found).map(|()| Opened { key, kind })
     }
 
     #[inline]
@@ -70,9 +70,9 @@ impl Edit<'_> {
     }
 
     #[inline]
-    fn pay_to_open(&self, found: Option<Record<'_>>) -> Result<(), CommandError> {
+    fn charge_to_open(&self, found: Option<Record<'_>>) -> Result<(), CommandError> {
         let now_ms = self.view().state()?.now_ms();
-        paid(pay_ns(found.map_or(0, Record::opening_ns)))?;
+        paid(charge_ns(found.map_or(0, Record::opening_ns)))?;
         let due = found.and_then(Record::unpacked).map_or(0, |found| found.due(now_ms));
         self.context.charge(due as u64 * EXPIRED_WORK)
     }

@@ -51,7 +51,7 @@ impl Edit<'_> {
         change: impl FnOnce(&mut Scripts) -> Result<(), String>,
     ) -> CommandResult {
         let old = self.view().state()?.scripts();
-        old.pay_for_copy();
+        old.charge_for_copy();
         let mut scripts = Scripts::clone(old);
         match change(&mut scripts) {
             Ok(()) => {
@@ -69,7 +69,7 @@ impl Edit<'_> {
         // copy would make the next change copy all scripts again.
         if self.undo.is_some() && !std::mem::replace(&mut self.has_old_scripts, true) {
             let old = Arc::clone(self.state()?.scripts_mut());
-            old.pay_for_copy();
+            old.charge_for_copy();
             self.undo.iter_mut().for_each(|undo| undo.push(Undo::Scripts(Arc::clone(&old))));
         }
         Ok(Arc::make_mut(self.state()?.scripts_mut()))

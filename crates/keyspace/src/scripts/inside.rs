@@ -9,7 +9,7 @@ use super::scope::{LEVEL_OF_SCRIPT_SCOPES, Scope};
 use super::trace;
 use crate::DATABASES;
 use crate::commands::{self, is_word};
-use crate::costs::{paid, pay_for};
+use crate::costs::{charge_for, paid};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -143,15 +143,15 @@ impl Inside<'_, '_> {
     pub(super) fn count(&mut self, left: Left) -> Result<(), CommandError> {
         let before = std::mem::replace(&mut self.left, left);
         self.context.charge((before.steps - left.steps).div_ceil(STEPS_PER_WORK))?;
-        paid(run::pay_for(self.context, before, left))
+        paid(run::charge_for(self.context, before, left))
     }
 
     /// Charges for the words of a command by their length, because permissions are patterns that are compared
     /// with whole keys.
-    fn pay_for_words(&self, words: &Args<'_>) -> Result<(), CommandError> {
+    fn charge_for_words(&self, words: &Args<'_>) -> Result<(), CommandError> {
         let bytes: usize = words.iter().map(|word| word.len()).sum();
         paid(if self.context.has_level(LEVEL_OF_REAL_WORK) {
-            pay_for(CALL_NS + words.len() as u64 * WORD_NS, bytes)
+            charge_for(CALL_NS + words.len() as u64 * WORD_NS, bytes)
         } else {
             self.context.data_budget().pay(1 + (bytes / BYTES_PER_WORK) as u64, 0)
         })
@@ -162,14 +162,14 @@ impl Inside<'_, '_> {
         if error.undoes() {
             return Err(error);
         }
-        self.context.pay_ns(ERROR_NS)?;
+        self.context.charge_ns(ERROR_NS)?;
         Ok(quorate_lua::Reply::Error(error.to_string().into_bytes()))
     }
 
     fn run(&mut self, words: &Args<'_>, protocol: u8) -> Result<quorate_lua::Reply, CommandError> {
         let error = |text: &str| Ok(quorate_lua::Reply::Error(text.as_bytes().to_vec()));
         // Even a command that is refused is charged, because permissions are checked first.
-        self.pay_for_words(words)?;
+        self.charge_for_words(words)?;
         let Some(spec) = find(words).filter(|spec| self.context.knows(spec)) else {
             let also = if self.context.is_corrected() { ALSO_NOT_FOR_SCRIPTS } else { &[] };
             let newest =
@@ -203,7 +203,7 @@ impl Inside<'_, '_> {
         self.context.charge_bytes(COPIES * bytes)?;
         let reply = self.run_command(spec, arguments)?;
         self.context.charge_bytes(COPIES * reply.value_bytes())?;
-        self.context.pay_ns(cost_ns(&reply))?;
+        self.context.charge_ns(cost_ns(&reply))?;
         Ok(reply_for_script(reply, protocol))
     }
 
@@ -268,7 +268,7 @@ impl Host for Inside<'_, '_> {
     }
 
     fn is_allowed(&mut self, words: &[&[u8]]) -> Option<bool> {
-        if self.pay_for_words(words).is_err() {
+        if self.charge_for_words(words).is_err() {
             // The budget is exhausted, so the script ends when its work is next charged.
             return Some(false);
         }

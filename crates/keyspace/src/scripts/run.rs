@@ -13,7 +13,7 @@ use super::{Flags, Script, edition_of, name_text};
 use crate::error::ErrorText;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
-use crate::view::{Context, LEVEL_OF_FUSES, LEVEL_OF_REAL_WORK, WORK_MAX};
+use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, WORK_MAX};
 
 /// Steps of a script that count as one unit of work.
 pub(crate) const STEPS_PER_WORK: u64 = 8;
@@ -85,7 +85,7 @@ impl<'a> Given<'a> {
 /// budget. Below format level 10, the data budget has no limit.
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
-    if !context.has_level(LEVEL_OF_FUSES) {
+    if !context.has_level(LEVEL_OF_DATA_BUDGETS) {
         return Left { steps, data_budget: u64::MAX };
     }
     let all = context.data_budget().work_left().saturating_mul(STEPS_PER_WORK);
@@ -95,7 +95,7 @@ pub(crate) fn left_of(context: &Context) -> Left {
 }
 
 /// Charges the command for what a script has used. Returns whether the budget sufficed.
-pub(crate) fn pay_for(context: &Context, before: Left, after: Left) -> bool {
+pub(crate) fn charge_for(context: &Context, before: Left, after: Left) -> bool {
     let used =
         (before.steps - after.steps).saturating_add(before.data_budget.saturating_sub(after.data_budget));
     context.data_budget().pay(used.div_ceil(STEPS_PER_WORK), 0)

@@ -1,6 +1,6 @@
 //! Runs lines of commands, and checks their replies.
 
-use quorate_keyspace::view::LEVEL_OF_FUSES;
+use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Reply};
 
 use crate::common::text;
@@ -21,7 +21,7 @@ pub(crate) fn run_command(keyspace: &mut Keyspace, command: &Command, limits: Li
 /// Runs a command at format level 10, whose limits never change.
 #[allow(dead_code, reason = "not every test needs it")]
 pub(crate) fn run_old(keyspace: &mut Keyspace, command: &Command) -> Reply {
-    let context = Context::new(LIMITS, keyspace.now_ms(), 1).at_level(LEVEL_OF_FUSES);
+    let context = Context::new(LIMITS, keyspace.now_ms(), 1).at_level(LEVEL_OF_DATA_BUDGETS);
     if command.is_write() { keyspace.write(command, &context) } else { keyspace.read(command, &context) }
 }
 

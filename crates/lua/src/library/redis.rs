@@ -3,7 +3,7 @@
 use sha1::{Digest, Sha1};
 
 use super::Row;
-use crate::data_budget::Paid;
+use crate::data_budget::Charged;
 use crate::machine::{Arguments, Fail, Host, Machine, Reply, Result};
 use crate::number;
 use crate::value::{Text, Value};
@@ -82,7 +82,7 @@ fn call(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments, raises
             let mut left = machine.left();
             // The host charges for the arguments of a command.
             let words: Vec<&[u8]> =
-                words.iter().map(|word| machine.strings.copied(*word)).collect::<Paid<_>>()?;
+                words.iter().map(|word| machine.strings.copied(*word)).collect::<Charged<_>>()?;
             let result = host.call(&words, protocol, &mut left);
             machine.set_left(left);
             result.map_err(Fail::Stopped)?
@@ -98,7 +98,7 @@ fn is_allowed(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) 
         Err(text) => text,
         Ok(words) => {
             let words: Vec<&[u8]> =
-                words.iter().map(|word| machine.strings.get(*word)).collect::<Paid<_>>()?;
+                words.iter().map(|word| machine.strings.get(*word)).collect::<Charged<_>>()?;
             match host.is_allowed(&words) {
                 Some(is_allowed) => return machine.give(arguments, &[Value::Bool(is_allowed)]),
                 None => "ERR Invalid command passed to redis.acl_check_cmd()",

@@ -44,7 +44,7 @@ impl Machine {
     /// Returns these values from a library function.
     pub(crate) fn give(&mut self, arguments: Arguments, values: &[Value]) -> Result<usize> {
         self.reserve(arguments.at + values.len() + MARGIN)?;
-        self.pay_for_values(values.len())?;
+        self.charge_for_values(values.len())?;
         self.stack[arguments.at..arguments.at + values.len()].copy_from_slice(values);
         Ok(values.len())
     }
@@ -268,7 +268,7 @@ impl Machine {
             self.is_direct = true;
             self.execute(host)?
         };
-        self.pay_for_values(results)?;
+        self.charge_for_values(results)?;
         self.transfer = self.stack[..results].to_vec();
         Ok(())
     }
@@ -278,7 +278,7 @@ impl Machine {
         if self.running.is_none() || self.depth != self.thread_depth || !self.is_direct {
             return self.raise("attempt to yield across metamethod/C-call boundary");
         }
-        self.pay_for_values(arguments.count)?;
+        self.charge_for_values(arguments.count)?;
         self.transfer = self.stack[arguments.at + 1..=arguments.at + arguments.count].to_vec();
         Err(Fail::Yielded)
     }

@@ -9,11 +9,11 @@ use quorate_rdb::Item;
 
 use super::compare::{Comparison, only_in_cluster};
 use super::events::{Events, HISTORY};
-use super::executor::Sides;
+use super::executor::Executor;
 use super::follow::{Follower, bit, databases_in};
 use super::load::{self, Items};
 use super::record::{PART, Record};
-use super::replication_spool::{Begins, Inflow, Snapshot};
+use super::replication_spool::{Begins, ReplicationSpool, Snapshot};
 use super::scan::all_keys;
 use super::source::Questions;
 use super::users::{SourceUsers, copy_users};
@@ -21,13 +21,13 @@ use crate::{complain, print};
 
 /// A replication stream whose full copy is not loaded yet. Its changes are already being spooled.
 pub(super) struct Stream {
-    inflow: Arc<Inflow>,
+    inflow: Arc<ReplicationSpool>,
     events: Option<Events>,
     history: String,
     offset: u64,
 }
 
-impl<'a> Sides<'a> {
+impl<'a> Executor<'a> {
     /// Asks the source for all its data before the migration begins. So if the source refuses, no database of
     /// the cluster has been closed or emptied.
     pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
@@ -39,7 +39,7 @@ impl<'a> Sides<'a> {
             let (events, inflow) = Events::begin(&live.source, &live.spool)?;
             return Ok(Stream { inflow, events: Some(events), history: HISTORY.to_owned(), offset: 0 });
         }
-        match Inflow::begin(&live.source, None, &live.spool)? {
+        match ReplicationSpool::begin(&live.source, None, &live.spool)? {
             (inflow, Begins::Anew { id, offset }) => Ok(Stream { inflow, events: None, history: id, offset }),
             (_, Begins::GoesOn { .. }) => bail!("{} goes on with a stream that has not begun", live.source),
         }
@@ -61,7 +61,7 @@ impl<'a> Sides<'a> {
         let mut known = record;
         loop {
             let after = known.as_ref().map(|record: &Record| (&*record.id, record.from));
-            let (inflow, begins) = Inflow::begin(&live.source, after, &live.spool)?;
+            let (inflow, begins) = ReplicationSpool::begin(&live.source, after, &live.spool)?;
             let record = match (begins, known.take()) {
                 (Begins::Anew { id, offset }, _) => {
                     self.stream = Some(Stream { inflow, events: None, history: id, offset });

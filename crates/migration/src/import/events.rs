@@ -11,7 +11,7 @@ use anyhow::bail;
 use bytes::BytesMut;
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 
-use super::replication_spool::{Inflow, ReplicationConnection};
+use super::replication_spool::{ReplicationConnection, ReplicationSpool};
 use super::source::{Questions, Source, text};
 use crate::feed::{self, Change, Position};
 use crate::server_connection::Info;
@@ -41,7 +41,7 @@ const SILENT: [&str; 7] = [
 /// The subscription to the changes of the source. A thread receives them.
 #[derive(Clone)]
 pub(super) struct Events {
-    inflow: Arc<Inflow>,
+    inflow: Arc<ReplicationSpool>,
     state: Arc<State>,
 }
 
@@ -64,8 +64,8 @@ struct Counts {
 }
 
 impl Events {
-    /// Subscribes. Every later change appears in the stream of the returned [`Inflow`].
-    pub(super) fn begin(source: &Source, folder: &Path) -> anyhow::Result<(Self, Arc<Inflow>)> {
+    /// Subscribes. Every later change appears in the stream of the returned [`ReplicationSpool`].
+    pub(super) fn begin(source: &Source, folder: &Path) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
         let mut questions = Questions::open(source)?;
         if questions.is_quorate {
             let position = feed::end(questions.ask(&feed::question_for_end())?)?;
@@ -82,9 +82,9 @@ impl Events {
 
     fn receiving(
         folder: &Path,
-        receive: impl FnOnce(&State, &Arc<Inflow>) -> io::Result<()> + Send + 'static,
-    ) -> anyhow::Result<(Self, Arc<Inflow>)> {
-        let inflow = Inflow::at(0, true, folder)?;
+        receive: impl FnOnce(&State, &Arc<ReplicationSpool>) -> io::Result<()> + Send + 'static,
+    ) -> anyhow::Result<(Self, Arc<ReplicationSpool>)> {
+        let inflow = ReplicationSpool::at(0, true, folder)?;
         let events = Self { inflow: Arc::clone(&inflow), state: Arc::default() };
         let state = Arc::clone(&events.state);
         inflow.receive_with(move |inflow| {
@@ -143,7 +143,12 @@ impl State {
 
     /// Follows the change feed of a source that is a Quorate cluster, from this position on. The feed also
     /// reports emptied databases.
-    fn follow(&self, inflow: &Arc<Inflow>, mut old: Questions, mut position: Position) -> anyhow::Result<()> {
+    fn follow(
+        &self,
+        inflow: &Arc<ReplicationSpool>,
+        mut old: Questions,
+        mut position: Position,
+    ) -> anyhow::Result<()> {
         // The number of the last call of `arrived`, and the end of the feed after that call.
         let mut awaited = (0, position);
         while Arc::strong_count(inflow) > 1 {
@@ -183,7 +188,7 @@ impl State {
     }
 
     /// Receives notifications until nothing else uses the stream.
-    fn receive(&self, inflow: &Arc<Inflow>, mut link: ReplicationConnection) -> io::Result<()> {
+    fn receive(&self, inflow: &Arc<ReplicationSpool>, mut link: ReplicationConnection) -> io::Result<()> {
         link.set_patience(WAIT)?;
         let mut decoder = ReplyDecoder::new(ReplyLimits::default());
         // `sent` is the number of the call of `arrived` whose `PING` has no reply yet.

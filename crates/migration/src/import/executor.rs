@@ -12,7 +12,7 @@ use super::copying::Stream;
 use super::events::silent_changes;
 use super::follow::{Follower, bit, databases_in};
 use super::groups::Runner;
-use super::live_migration::{Live, sizes};
+use super::live_migration::{LiveMigration, sizes};
 use super::record::{RECORD, settings_of_older};
 use super::scan::copy_libraries;
 use super::sentinels::{Sentinels, refuse_without};
@@ -38,8 +38,8 @@ const LOST: &str = "If the old server does not come back, add --source-lost to -
 const QUIET: Duration = Duration::from_secs(5);
 
 /// The connections to the source and to the cluster, and the state that the acts of one run share.
-pub(super) struct Sides<'a> {
-    pub(super) live: &'a Live<'a>,
+pub(super) struct Executor<'a> {
+    pub(super) live: &'a LiveMigration<'a>,
     pub(super) writer: &'a Writer,
     command: Command,
     by: String,
@@ -70,8 +70,8 @@ pub(super) struct Sides<'a> {
     pub(super) unled: anyhow::Result<()>,
 }
 
-impl<'a> Sides<'a> {
-    pub(super) fn new(live: &'a Live<'a>, writer: &'a Writer, command: Command) -> Self {
+impl<'a> Executor<'a> {
+    pub(super) fn new(live: &'a LiveMigration<'a>, writer: &'a Writer, command: Command) -> Self {
         let by = name_of_run(match command {
             Command::Import => "import",
             Command::Switch { .. } => "switch",

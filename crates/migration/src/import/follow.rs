@@ -12,7 +12,7 @@ use quorate_resp::Frame;
 use super::compare::Changed;
 use super::events::Events;
 use super::record::{RECORD, Record};
-use super::replication_spool::Inflow;
+use super::replication_spool::ReplicationSpool;
 use super::route::Route;
 use super::source::{Found, Questions, Source, text};
 use super::stream::{Stream, Unit, names_of, swapped, with_deadline};
@@ -43,7 +43,7 @@ pub(super) fn databases_in(set: u16) -> impl Iterator<Item = u8> {
 pub(super) struct Follower<'a> {
     pub(super) source: &'a Source,
     pub(super) writer: &'a Writer,
-    pub(super) inflow: Arc<Inflow>,
+    pub(super) inflow: Arc<ReplicationSpool>,
     /// With `--scan`: the stream only names the keys that have changed.
     pub(super) events: Option<Events>,
     pub(super) stream: Stream,
@@ -78,7 +78,7 @@ impl<'a> Follower<'a> {
     pub(super) fn new(
         source: &'a Source,
         writer: &'a Writer,
-        (inflow, events): (Arc<Inflow>, Option<Events>),
+        (inflow, events): (Arc<ReplicationSpool>, Option<Events>),
         record: Record,
     ) -> Self {
         let (stream, selected) = (Stream::new(record.from, record.database), record.database);

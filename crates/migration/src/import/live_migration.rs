@@ -12,7 +12,7 @@ use quorate_basis::wording::utc;
 use quorate_cutover::{Command, Ending, Migration, Phase, Run};
 
 use super::compare::Comparison;
-use super::executor::Sides;
+use super::executor::Executor;
 use super::follow::{bit, databases_in};
 use super::migrate_back::Exporter;
 use super::record::RECORD;
@@ -26,7 +26,7 @@ use crate::server_connection::{Info, ServerConnection};
 use crate::{Failed, Target, ask_info, complain, print};
 
 /// The source, the cluster and the options of a live migration.
-pub(super) struct Live<'a> {
+pub(super) struct LiveMigration<'a> {
     pub(super) source: Source,
     /// Each group of the cluster.
     pub(super) groups: &'a [Target],
@@ -49,7 +49,7 @@ pub(super) struct Live<'a> {
     pub(super) exporter: Option<Exporter>,
 }
 
-impl Live<'_> {
+impl LiveMigration<'_> {
     /// The group whose log decides the phase of the migration.
     pub(super) fn first(&self) -> &Target {
         &self.groups[0]
@@ -68,7 +68,7 @@ impl Live<'_> {
             Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.timeout(),
         };
         let writer = Writer::open(self.groups, patience)?;
-        let mut sides = Sides::new(self, &writer, command);
+        let mut sides = Executor::new(self, &writer, command);
         if let Some(one) = &self.sentinel {
             let found = match command {
                 Command::GiveBack => Sentinels::find_back(one, &self.source, self.first()),
@@ -101,7 +101,7 @@ impl Live<'_> {
         command: Command,
         ending: &Ending,
         now: Option<&Migration>,
-        sides: &mut Sides<'_>,
+        sides: &mut Executor<'_>,
     ) -> Result<(), Failed> {
         let source = &self.source;
         let no = |text: String| Err(Failed::not_executed(text));

@@ -8,8 +8,8 @@ use quorate_basis::address::Address;
 use quorate_basis::progress::Progress;
 use quorate_resp::Frame;
 
-use super::executor::Sides;
-use super::live_migration::Live;
+use super::executor::Executor;
+use super::live_migration::LiveMigration;
 use super::source::{Questions, Source, text};
 use crate::{LOGIN, TLS, complain, pause};
 
@@ -27,10 +27,10 @@ pub(crate) struct Exporter {
     pub(crate) password: Option<String>,
 }
 
-impl Sides<'_> {
+impl Executor<'_> {
     /// Makes the source a replica of the cluster, unless it already is one. Waits for its full copy.
     pub(super) fn obey(&mut self) -> anyhow::Result<()> {
-        let Live { source, exporter, .. } = self.live;
+        let LiveMigration { source, exporter, .. } = self.live;
         if self.old()?.info("replication")?.text("role") != "slave" {
             let Some(Exporter { address, password }) = exporter else {
                 bail!(

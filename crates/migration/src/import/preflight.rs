@@ -14,7 +14,7 @@ use quorate_resp::Frame;
 
 use super::events::PROBE;
 use super::file_summary::{Found, plural};
-use super::live_migration::{Live, sizes};
+use super::live_migration::{LiveMigration, sizes};
 use super::source::{Questions, text, time_ms};
 use super::source_control::counted_as_replica;
 use crate::keys::{self, Name, Scan};
@@ -70,7 +70,7 @@ pub struct KnownCommands {
 }
 
 struct Examination<'a> {
-    live: &'a Live<'a>,
+    live: &'a LiveMigration<'a>,
     old: Questions,
     info: Info,
     /// `None` if there is no cluster yet.
@@ -81,7 +81,7 @@ struct Examination<'a> {
 type Check = fn(&mut Examination<'_>) -> anyhow::Result<String>;
 
 /// Prints a line for each check. Fails if a check fails.
-pub(super) fn examine(live: &Live<'_>, known: &KnownCommands) -> Result<(), Failed> {
+pub(super) fn examine(live: &LiveMigration<'_>, known: &KnownCommands) -> Result<(), Failed> {
     let mut old = Questions::open_to_any(&live.source)?;
     let info = old.info("all")?;
     let mut examination = Examination { live, old, info, cluster: live.info().ok(), commands: known };

@@ -44,7 +44,7 @@ pub(super) enum Begins {
 }
 
 /// The spool files for the snapshot and the stream. One thread writes them while the import reads.
-pub(super) struct Inflow {
+pub(super) struct ReplicationSpool {
     received: Mutex<Received>,
     changed: Condvar,
     snapshot: File,
@@ -73,7 +73,7 @@ enum Ends {
     HasEnded,
 }
 
-impl Inflow {
+impl ReplicationSpool {
     /// Asks the source for the stream after a replication id and position (`after`), or for a snapshot.
     pub(super) fn begin(
         source: &Source,
@@ -271,7 +271,7 @@ impl Inflow {
 
 /// Reads the snapshot while it arrives.
 pub(super) struct Snapshot {
-    pub(super) inflow: Arc<Inflow>,
+    pub(super) inflow: Arc<ReplicationSpool>,
     pub(super) position: u64,
 }
 

@@ -5,13 +5,13 @@ use quorate_cutover::Phase;
 use quorate_replica::machine::migrations::RUN_IDLE_MS_MAX;
 
 use super::follow::databases_in;
-use super::live_migration::Live;
+use super::live_migration::LiveMigration;
 use super::source_control::SourceControl;
 use super::steps::Known;
 use super::writer::Writer;
 use crate::{Failed, print, table};
 
-impl Live<'_> {
+impl LiveMigration<'_> {
     pub(super) fn status(&self) -> Result<(), Failed> {
         let writer = Writer::open(self.groups, self.timeout())?;
         let source = self.names();

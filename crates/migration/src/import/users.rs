@@ -10,7 +10,7 @@ use quorate_replica::cluster::versions::LEVEL_OF_COPIED_USERS;
 use quorate_resp::Frame;
 
 use super::file_summary::plural;
-use super::live_migration::Live;
+use super::live_migration::LiveMigration;
 use super::source::{Questions, Source, text};
 use super::transaction::OVERTAKEN;
 use super::writer::Writer;
@@ -61,7 +61,7 @@ fn own_user() -> &'static str {
 /// the migration includes no users.
 ///
 /// Without `--users`, a run only follows the changes to those users that an earlier run has copied.
-pub(super) fn copy_users(live: &Live<'_>, writer: &Writer) -> anyhow::Result<Option<UserScope>> {
+pub(super) fn copy_users(live: &LiveMigration<'_>, writer: &Writer) -> anyhow::Result<Option<UserScope>> {
     let copied = copied_users(writer)?;
     if !live.copies_users {
         let has_users = copied.iter().any(|users| !users.is_empty());

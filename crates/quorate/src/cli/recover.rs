@@ -70,7 +70,7 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
         return Ok(());
     }
     confirm(args, &survivor).with_context(folder)?;
-    match survivor.found_anew(Incarnation(random()?), &mut |_| {}) {
+    match survivor.found_again(Incarnation(random()?), &mut |_| {}) {
         Ok(recovered) => print_recovered(args, &recovered),
         // The recovery is decided, but a power failure may undo what follows.
         Err(error) if !matches!(disk.exists(RECOVERING_FILE), Ok(false)) => {

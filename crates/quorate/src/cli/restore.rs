@@ -17,11 +17,11 @@ use quorate_replica::Machine;
 use quorate_storage::restore::{self as storage, RestoreFolderError};
 use quorate_storage::{Disk, Incarnation, WritePlace};
 
-use super::archive::replay::{Moment, Replay};
+use super::archive::replay::{PointInTime, Replay};
 use super::archive::{Archive, time_of};
 use super::groups::for_each;
 use super::history::{LatestWrite, first_write, parse_position, parse_time};
-use super::restore_keys::PutBack;
+use super::restore_keys::RestoreKeys;
 use super::{
     EXIT_NOT_EXECUTED, EXIT_UNKNOWN, Failed, Target, archive, backup_file, complain, old_backup, print,
 };
@@ -139,7 +139,7 @@ impl Part<'_> {
             (_, _, None, Some(pattern)) => {
                 let (target, replaces, deletes, is_confirmed) =
                     (&self.target, !args.missing, args.delete, args.yes);
-                PutBack { target, pattern, replaces, deletes, is_confirmed }.run(&go_back(self)?)
+                RestoreKeys { target, pattern, replaces, deletes, is_confirmed }.run(&go_back(self)?)
             }
             (_, _, None, None) => Err(Failed::not_executed("--data and --id say which folder to create")),
         }
@@ -154,7 +154,8 @@ impl Part<'_> {
 fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     let (args, from) = (part.args, part.args.from.to_string_lossy());
     let from = part.group.map_or_else(|| from.to_string(), |(group, _)| groups::place_of(group, &from));
-    let moment = args.at.map(Moment::At).or(args.before.map(Moment::Before)).unwrap_or(Moment::Latest);
+    let moment =
+        args.at.map(PointInTime::At).or(args.before.map(PointInTime::Before)).unwrap_or(PointInTime::Latest);
     let place = Archive::open(&from, args.decrypt.as_ref())?;
     let mut replay = Replay::begin(&place, moment)?;
     let mut latest = LatestWrite::default();

@@ -1,6 +1,6 @@
 //! `quorate status`: whether the cluster serves, in one sentence, then one line for each server.
 
-mod several;
+mod sharded;
 mod users;
 
 use std::collections::BTreeMap;
@@ -160,7 +160,7 @@ fn look(args: &StatusArgs, wait: Duration) -> (String, bool) {
             wait,
             args.json,
         ),
-        count => several::look(&args.target, count, wait, args.json),
+        count => sharded::look(&args.target, count, wait, args.json),
     }
 }
 

@@ -110,7 +110,7 @@ impl Survivor {
     ///
     /// # Errors
     /// See [`force_recover::MemberFolder::found_new_cluster`].
-    pub fn found_anew(
+    pub fn found_again(
         self,
         incarnation: Incarnation,
         progress: &mut dyn FnMut(u64),

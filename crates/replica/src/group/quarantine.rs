@@ -24,7 +24,7 @@
 use std::collections::BTreeMap;
 
 use quorate_raft::{Body, Entry, Fetch, Index, Input, LogSlice, Message, NodeId};
-use quorate_storage::quarantine::HELD_WRITES_MAX;
+use quorate_storage::quarantine::QUARANTINED_WRITES_MAX;
 use quorate_storage::{QuarantinedWrites, WritePlace};
 
 use super::Group;
@@ -226,7 +226,8 @@ impl Group {
         } else if self.held.writes.promised.get(&place) == Some(&true) {
             // The promise is not durable yet. The other server will ask again.
             return;
-        } else if self.held.is_unseen(place.index) && self.held.writes.promised.len() < HELD_WRITES_MAX {
+        } else if self.held.is_unseen(place.index) && self.held.writes.promised.len() < QUARANTINED_WRITES_MAX
+        {
             self.held.writes.promised.insert(place, true);
             return self.hold(out);
         } else {
@@ -243,7 +244,8 @@ impl Group {
         out: &mut Outbox,
     ) {
         let is_news = self.machine.applied() < place.index && !self.held.writes.skipped.contains(&place);
-        if answer == HeldAnswer::Skipped && is_news && self.held.writes.skipped.len() < HELD_WRITES_MAX {
+        if answer == HeldAnswer::Skipped && is_news && self.held.writes.skipped.len() < QUARANTINED_WRITES_MAX
+        {
             self.skip(place, out);
         }
         if !self.held.writes.promised.contains_key(&place) {

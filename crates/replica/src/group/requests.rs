@@ -48,7 +48,7 @@ impl Group {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
             }
-            LoggedWrite::Migration(_) if !self.machine.knows_moves() => {
+            LoggedWrite::Migration(_) if !self.machine.knows_migrations() => {
                 let is_new = self.machine.limits().is_none();
                 Err(Reply::Error(ReplyError::NeedsUpgrade { command: "import", is_new }))
             }

@@ -76,7 +76,7 @@ impl Machine {
     /// Lets this session write for the import with this number. Any other import ends, and this import takes
     /// over its databases.
     pub(super) fn join_import(&mut self, session: SessionKey, number: u64, databases: u16) -> Reply {
-        if self.knows_moves() {
+        if self.knows_migrations() {
             return Reply::Error(ReplyError::ImportRefused(OLD_PROGRAM.to_owned()));
         }
         if self.sessions.ttl_ms(session).is_none() {

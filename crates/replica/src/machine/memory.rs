@@ -1,6 +1,6 @@
 //! Accounted memory: the size of the state, by a formula that gives the same result on all servers.
 
-use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_FUSES};
+use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_DATA_BUDGETS};
 use quorate_keyspace::{CommandError, Reply};
 
 use crate::command::{Seq, SessionKey};
@@ -62,7 +62,7 @@ impl Machine {
         acknowledged: Seq,
         memory_bytes_max: u64,
     ) -> Result<Option<u64>, Reply> {
-        if [0, FULL_DISK].contains(&memory_bytes_max) || self.level < LEVEL_OF_FUSES {
+        if [0, FULL_DISK].contains(&memory_bytes_max) || self.level < LEVEL_OF_DATA_BUDGETS {
             return Ok(None);
         }
         let used = self.memory().total();

@@ -22,7 +22,7 @@ use crate::cluster::versions::LEVEL_OF_UNIQUE_MIGRATIONS;
 use crate::command::{Reply, ReplyError, SessionKey};
 use crate::machine::entry::StateLimits;
 use crate::machine::users::Caller;
-pub(crate) use encoding::MOVES_BYTES_MAX;
+pub(crate) use encoding::MIGRATIONS_BYTES_MAX;
 use exit::Exit;
 pub use users::UserCopy;
 
@@ -209,8 +209,8 @@ impl Machine {
         self.moves.all()
     }
 
-    pub(crate) fn set_moves(&mut self, moves: Migrations) {
-        sabotage!(set_moves(self, &moves));
+    pub(crate) fn set_migrations(&mut self, moves: Migrations) {
+        sabotage!(set_migrations(self, &moves));
         self.moves = moves;
         self.close_databases();
     }
@@ -225,7 +225,7 @@ impl Machine {
     /// Converts the state when it reaches the format level of migrations. An import that an older version has
     /// begun becomes a migration whose source still has all data, because only the import could write into
     /// the copy. All other keys may be in use.
-    pub(super) fn begin_moves(&mut self) {
+    pub(super) fn begin_migrations(&mut self) {
         let import = self.import.take();
         let databases = import.as_ref().map_or(0, |import| import.databases().0);
         self.close_writers(import);
@@ -247,14 +247,14 @@ impl Machine {
             };
             moves.all.push(Known { it, writers: BTreeSet::new(), users: UserVersions::new() });
         }
-        self.set_moves(moves);
+        self.set_migrations(moves);
     }
 
     /// Forgets all migrations, because the state becomes that of a new cluster. That cluster has no runs, and
     /// all its keys may be in use.
-    pub(super) fn forget_moves(&mut self) {
-        if self.knows_moves() {
-            self.set_moves(Migrations {
+    pub(super) fn forget_migrations(&mut self) {
+        if self.knows_migrations() {
+            self.set_migrations(Migrations {
                 used: Imported(self.databases_with_keys()),
                 ..Migrations::default()
             });
@@ -277,7 +277,7 @@ impl Machine {
         for known in moves.all.iter_mut().filter(|known| is_late(&known.it)) {
             (known.it.phase, known.it.since_ms) = (Phase::TakenOver, now_ms);
         }
-        self.set_moves(moves);
+        self.set_migrations(moves);
     }
 
     /// Takes a step if it is legal, and returns the resulting state of all migrations. So a duplicate of a
@@ -300,14 +300,14 @@ impl Machine {
             MigrationStep::Begin { run, .. } if self.moves.all().any(|it| it.run == run.number) => Ok(()),
             MigrationStep::Begin { session, run, databases, replaces } => {
                 self.check_free(*databases, *replaces).map(|full| {
-                    if !self.has_move_of(&run.source) {
+                    if !self.has_migration_of(&run.source) {
                         self.flush(batch, caller, full, limits);
-                        self.begin_move(*session, run, *databases);
+                        self.begin_migration(*session, run, *databases);
                     }
                 })
             }
             MigrationStep::Join { session, number, after, run } => {
-                self.join_move(*session, *number, *after, run);
+                self.join_migration(*session, *number, *after, run);
                 Ok(())
             }
             MigrationStep::Change { number, run, from, next, databases, note } => {
@@ -319,7 +319,7 @@ impl Machine {
                     None => Ok(()),
                     Some(_) if *databases != 0 => self.add_databases(*number, *databases),
                     Some(place) => {
-                        self.change_move(batch, caller, (place, *next, note.as_ref()), limits);
+                        self.change_migration(batch, caller, (place, *next, note.as_ref()), limits);
                         Ok(())
                     }
                 }
@@ -339,8 +339,8 @@ impl Machine {
     /// Whether this source already has a migration. A run can be suspended between its `Look` and its first
     /// step, while other runs finish the whole migration. If the databases are empty when that run wakes up,
     /// a second migration would close them, and bring back keys that applications have deleted.
-    fn has_move_of(&self, source: &[u8]) -> bool {
-        sabotage!(has_move_of());
+    fn has_migration_of(&self, source: &[u8]) -> bool {
+        sabotage!(has_migration_of());
         let source = String::from_utf8_lossy(source);
         self.level >= LEVEL_OF_UNIQUE_MIGRATIONS && self.moves.all().any(|it| it.is_from(&source))
     }
@@ -394,7 +394,7 @@ impl Machine {
         }
     }
 
-    fn begin_move(&mut self, session: SessionKey, run: &RunName, databases: u16) {
+    fn begin_migration(&mut self, session: SessionKey, run: &RunName, databases: u16) {
         let mut moves = self.moves.clone();
         moves.release(databases, self.moves_without_databases_max());
         moves.used.0 &= !databases;
@@ -413,10 +413,10 @@ impl Machine {
             note: String::new(),
         };
         moves.all.push(Known { it, writers: [session].into(), users: UserVersions::new() });
-        self.set_moves(moves);
+        self.set_migrations(moves);
     }
 
-    fn join_move(&mut self, session: SessionKey, number: u64, after: u64, run: &RunName) {
+    fn join_migration(&mut self, session: SessionKey, number: u64, after: u64, run: &RunName) {
         let now_ms = self.now_ms();
         let Some(place) = self.moves.position(number) else { return };
         let known = &mut self.moves.all[place];
@@ -456,11 +456,11 @@ impl Machine {
         if let Some(place) = moves.position(number) {
             moves.all[place].it.databases |= databases;
         }
-        self.set_moves(moves);
+        self.set_migrations(moves);
         Ok(())
     }
 
-    fn change_move(
+    fn change_migration(
         &mut self,
         batch: &mut Batch,
         caller: &Caller,
@@ -474,7 +474,7 @@ impl Machine {
         }
         // If the migration has no database, a record in its former home belongs to another migration.
         if next == Some(Phase::TakenOver) && before.databases != 0 {
-            self.run_for_moves(batch, caller, (before.home, &["del", RECORD]), limits);
+            self.run_for_migrations(batch, caller, (before.home, &["del", RECORD]), limits);
         }
         let (mut moves, now_ms) = (self.moves.clone(), self.now_ms());
         let ended = match next {
@@ -500,17 +500,17 @@ impl Machine {
         for writer in ended {
             self.sessions.close_client(writer);
         }
-        self.set_moves(moves);
+        self.set_migrations(moves);
     }
 
     fn flush(&mut self, batch: &mut Batch, caller: &Caller, databases: u16, limits: &StateLimits) {
         for database in Imported(databases).numbers() {
-            self.run_for_moves(batch, caller, (database, &["flushdb"]), limits);
+            self.run_for_migrations(batch, caller, (database, &["flushdb"]), limits);
         }
     }
 
     /// Runs a command as a run would.
-    fn run_for_moves(
+    fn run_for_migrations(
         &mut self,
         batch: &mut Batch,
         caller: &Caller,

@@ -103,7 +103,7 @@ mod tests {
     use crate::machine::Batch;
     use crate::machine::entry::{LoggedWrite, UserWrite};
     use crate::machine::users::Caller;
-    use quorate_keyspace::view::LEVEL_OF_FUSES;
+    use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
     use quorate_keyspace::{Call, Transaction, commands};
     use quorate_raft::Index;
     use quorate_storage::ClusterId;
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn stored_replies_are_part_of_the_limited_memory() {
         let read = command("getrange big 0 7000000");
-        let mut log = Log::new(LEVEL_OF_FUSES);
+        let mut log = Log::new(LEVEL_OF_DATA_BUDGETS);
         let sessions: Vec<SessionKey> = (0..100).map(|_| log.open()).collect();
         let mut refused = Vec::new();
         for (session, seq) in sessions.iter().flat_map(|session| [(*session, 1), (*session, 2)]) {
@@ -213,7 +213,7 @@ mod tests {
         log.run(LoggedWrite::CloseSession { session: sessions[1] });
         assert!(!lacks_memory(&log.once(session, seq, &read)));
         // Older servers store all of them.
-        let mut log = Log::new(LEVEL_OF_FUSES - 1);
+        let mut log = Log::new(LEVEL_OF_DATA_BUDGETS - 1);
         let sessions: Vec<SessionKey> = (0..20).map(|_| log.open()).collect();
         assert!(!sessions.iter().any(|session| lacks_memory(&log.once(*session, 1, &read))));
     }
@@ -233,7 +233,7 @@ mod tests {
             command("getex big px 100000"),
             command("lmove list other left right"),
         ] {
-            let mut log = Log::new(LEVEL_OF_FUSES);
+            let mut log = Log::new(LEVEL_OF_DATA_BUDGETS);
             log.plain(&[b"rpush", b"list", &list, &list[1..]]);
             log.plain(&[b"rpush", b"queue", b"1", b"2", b"3"]);
             let sessions = log.fill();
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn clients_can_free_memory_when_it_is_full() {
-        let mut log = Log::new(LEVEL_OF_FUSES);
+        let mut log = Log::new(LEVEL_OF_DATA_BUDGETS);
         log.plain(&[b"rpush", b"queue", &[b'y'; 50_000], b"2"]);
         log.plain(&[b"set", b"lock", b"me"]);
         log.fill();
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_client_that_acknowledges_its_replies_goes_on_when_memory_is_full() {
-        let mut log = Log::new(LEVEL_OF_FUSES);
+        let mut log = Log::new(LEVEL_OF_DATA_BUDGETS);
         let session = log.fill()[0];
         let read = command("getrange big 0 -1");
         assert!(lacks_memory(&log.once(session, 2, &read)));
@@ -325,7 +325,7 @@ mod tests {
     /// Small replies need memory too.
     #[test]
     fn small_replies_have_a_limit_when_memory_is_full() {
-        let mut log = Log::new(LEVEL_OF_FUSES);
+        let mut log = Log::new(LEVEL_OF_DATA_BUDGETS);
         log.plain(&[b"set", b"small", &[b'x'; 900]]);
         log.fill();
         let full = log.machine.memory().total();

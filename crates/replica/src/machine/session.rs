@@ -166,10 +166,10 @@ impl Sessions {
     pub(crate) fn close_of_users(&mut self, users: &BTreeSet<&[u8]>) {
         let belongs =
             |client: &Client| client.owner.as_ref().is_some_and(|owner| users.contains(&owner.0[..]));
-        let key_tables = self.clients.clone().into_tables();
-        let all = key_tables.iter().flat_map(|key_table| key_table.iter());
+        let tables = self.clients.clone().into_tables();
+        let all = tables.iter().flat_map(|table| table.iter());
         let keys: Vec<SessionKey> = all.filter(|(_, client)| belongs(client)).map(|(key, _)| *key).collect();
-        drop(key_tables);
+        drop(tables);
         for key in keys {
             self.close_client(key);
         }

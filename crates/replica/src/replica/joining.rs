@@ -274,7 +274,7 @@ impl Replica {
         if let Stage::Refused { fresh, .. } = &mut self.stage {
             if *fresh == Some(incarnation) {
                 *fresh = None;
-                self.outbox.actions.begin_anew = Some(Identity::new(self.config.id, incarnation));
+                self.outbox.actions.begin_again = Some(Identity::new(self.config.id, incarnation));
                 self.outbox.inform(format!(
                     "the cluster accepts server {} with a new data folder: its old files are renamed to 'before-…'",
                     self.config.id.get()

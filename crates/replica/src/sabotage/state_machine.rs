@@ -56,7 +56,7 @@ pub(crate) fn set_import(machine: &mut Machine, import: &Option<Import>) -> Opti
 }
 
 /// Keys expire although a migration may still extend their TTL.
-pub(crate) fn set_moves(machine: &mut Machine, moves: &Migrations) -> Option<()> {
+pub(crate) fn set_migrations(machine: &mut Machine, moves: &Migrations) -> Option<()> {
     is_on("expiry-during-import").then(|| machine.moves.clone_from(moves))
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn may_copy_user() -> Option<bool> {
 }
 
 /// A late first step begins a second migration of the same source.
-pub(crate) fn has_move_of() -> Option<bool> {
+pub(crate) fn has_migration_of() -> Option<bool> {
     is_on("begun-twice").then_some(false)
 }
 

@@ -183,7 +183,7 @@ impl<'a> ReplicaLoop<'a> {
         if let Some(held) = actions.store_held {
             self.disk.submit(DiskJob::StoreHeld(held));
         }
-        if let Some(identity) = actions.begin_anew {
+        if let Some(identity) = actions.begin_again {
             self.disk.submit(DiskJob::BeginAnew(identity));
         }
         for write in actions.persist {

@@ -27,5 +27,5 @@ pub(crate) fn trace(out: &mut impl io::Write, seed: u64) -> io::Result<bool> {
 
 /// Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
-    super::moves::hunt_all(out, &BUGS.map(|(bug, about, _)| (bug, about)), |bug| groups::hunt(bug, from))
+    super::migrations::hunt_all(out, &BUGS.map(|(bug, about, _)| (bug, about)), |bug| groups::hunt(bug, from))
 }

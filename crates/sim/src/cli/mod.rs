@@ -3,7 +3,7 @@
 
 pub(crate) mod determinism;
 pub(crate) mod groups;
-pub(crate) mod moves;
+pub(crate) mod migrations;
 pub(crate) mod report;
 pub(crate) mod show;
 pub(crate) mod shrink;

@@ -11,9 +11,9 @@ use quorate_client::relay::Answer;
 use quorate_raft::sabotage::is_on;
 use quorate_resp::Frame;
 
-use super::line::Line;
 use super::messages::Messages;
 use super::regulars::job_of;
+use super::relayed_connection::RelayedConnection;
 use super::transactions::SUMS;
 use super::visitors::number;
 use crate::invariants::{Violation, violation};
@@ -33,9 +33,9 @@ pub struct Relayed {
     client: ClientIndex,
     hosts: u64,
     prng: Prng,
-    line: Line,
+    line: RelayedConnection,
     /// A second connection, which adds the entries that the first connection waits for.
-    other: Line,
+    other: RelayedConnection,
     role: Role,
     /// What the next answers must be.
     expected: VecDeque<Expected>,
@@ -92,8 +92,8 @@ impl Relayed {
         Self {
             client,
             hosts,
-            line: Line::new(client, hosts, prng.fork()),
-            other: Line::new(client, hosts, prng.fork()),
+            line: RelayedConnection::new(client, hosts, prng.fork()),
+            other: RelayedConnection::new(client, hosts, prng.fork()),
             role: match prng.below(5) {
                 0 => Role::Listens(Messages::None),
                 1 => Role::Keeps(None),
@@ -125,7 +125,7 @@ impl Relayed {
         self.other.tend(world, true);
         if self.line.relay().is_over() && matches!(self.role, Role::Listens(_)) {
             // The application was disconnected, because it has missed messages.
-            self.line = Line::new(self.client, self.hosts, self.prng.fork());
+            self.line = RelayedConnection::new(self.client, self.hosts, self.prng.fork());
             self.expected.clear();
             if is_on("missed-messages-forgiven") {
                 self.say(world, &["subscribe", NEWS]);

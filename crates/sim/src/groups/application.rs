@@ -7,7 +7,7 @@ use quorate_client::relay::UNSENT;
 use quorate_resp::Frame;
 use quorate_routing::{GroupSet, Output, Router};
 
-use super::group::{Group, Line};
+use super::group::{Group, GroupConnection};
 use crate::world::prng::Prng;
 
 /// Writes a second key that the command does not name as one.
@@ -38,7 +38,7 @@ enum Expected {
 pub(super) struct Application {
     pub(super) router: Router,
     pub(super) out: Output,
-    pub(super) lines: Vec<Line>,
+    pub(super) lines: Vec<GroupConnection>,
     is_subscriber: bool,
     expected: VecDeque<Expected>,
     /// As far as it has answers.
@@ -60,7 +60,7 @@ impl Application {
         Self {
             router: Router::new(groups, serving, "", None),
             out: Output::default(),
-            lines: (0..groups).map(|_| Line::default()).collect(),
+            lines: (0..groups).map(|_| GroupConnection::default()).collect(),
             is_subscriber,
             expected: VecDeque::new(),
             database: 0,

@@ -23,7 +23,7 @@ pub(super) struct Group {
 
 /// A connection with its relay.
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
     /// `None` is the end of the line.
     pub(super) replies: VecDeque<Option<Bytes>>,
@@ -39,7 +39,7 @@ fn confirmation(kind: &str, count: u8) -> Bytes {
     format!("*3\r\n${}\r\n{kind}\r\n$4\r\nnews\r\n:{count}\r\n", kind.len()).into()
 }
 
-impl Line {
+impl GroupConnection {
     /// The relay gives up a command, because the group is down. Like the real one, it then answers the rest of a transaction itself.
     pub(super) fn give_up(&mut self, name: &str) -> Bytes {
         self.is_aborted =
@@ -69,7 +69,12 @@ impl Group {
     }
 
     /// Returns the answer, and the calls that have run. `refuses` concerns the commands that describe a connection.
-    pub(super) fn run(&mut self, line: &mut Line, words: &[String], refuses: bool) -> (Bytes, Vec<Call>) {
+    pub(super) fn run(
+        &mut self,
+        line: &mut GroupConnection,
+        words: &[String],
+        refuses: bool,
+    ) -> (Bytes, Vec<Call>) {
         let answer = |text: &'static str| (text.into(), Vec::new());
         match words[0].as_str() {
             "auth" | "select" | "multi" if refuses => return answer("-NOPERM not now\r\n"),

@@ -15,7 +15,7 @@ use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, ToGroups};
 
 use super::commands_in;
 use crate::world::prng::Prng;
-use line::{Group, Line, Ran};
+use line::{Group, GroupConnection, Ran};
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
 /// Together, they last several times as long as a session lives.
@@ -34,7 +34,7 @@ struct Connection {
     router: Router,
     out: Output,
     commands: VecDeque<Vec<String>>,
-    lines: [Line; 2],
+    lines: [GroupConnection; 2],
     extended_ms: u64,
 }
 
@@ -62,7 +62,7 @@ struct Scene {
     serving: GroupSet,
     application: Application,
     /// Lines of proxies that have died, with their groups. Their commands can still arrive.
-    orphans: Vec<(usize, Line)>,
+    orphans: Vec<(usize, GroupConnection)>,
     /// Groups die and lose sessions, too.
     is_rough: bool,
     /// Proxies do not wait until a group is back. Nothing is watched then: as in Redis, a transaction behind a refused `WATCH` would run.
@@ -209,7 +209,7 @@ impl Scene {
                 ToGroups::Send(group, command) => {
                     lines[usize::from(group - 1)].commands.extend(commands_in(&mut command.into()));
                 }
-                ToGroups::Close(group) => lines[usize::from(group - 1)] = Line::default(),
+                ToGroups::Close(group) => lines[usize::from(group - 1)] = GroupConnection::default(),
             }
         }
         if leaves {

@@ -6,7 +6,7 @@ use quorate_resp::{ReplyDecoder, ReplyLimits};
 use quorate_routing::{GroupSet, ToGroups};
 
 use super::application::{Application, OF_TRANSACTIONS};
-use super::group::{Group, Line};
+use super::group::{Group, GroupConnection};
 use super::{commands_in, text};
 use crate::world::prng::Prng;
 
@@ -171,7 +171,9 @@ impl Scene {
                 ToGroups::Send(group, command) => application.lines[usize::from(group - 1)]
                     .commands
                     .extend(commands_in(&mut command.into())),
-                ToGroups::Close(group) => application.lines[usize::from(group - 1)] = Line::default(),
+                ToGroups::Close(group) => {
+                    application.lines[usize::from(group - 1)] = GroupConnection::default()
+                }
             }
         }
         let (mut bytes, mut decoder) =

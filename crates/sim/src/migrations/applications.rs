@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::cluster::Cluster;
-use super::old::Pair;
+use super::source::Pair;
 
 #[derive(Debug, Default)]
 pub(super) struct Applications {

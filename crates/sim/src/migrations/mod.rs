@@ -10,10 +10,10 @@
 
 mod applications;
 pub(crate) mod cluster;
-mod old;
 mod runs;
 mod scene;
 mod shared;
+mod source;
 
 use std::fmt;
 

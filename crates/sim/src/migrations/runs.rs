@@ -6,7 +6,7 @@ use quorate_replica::command::{Reply, SessionKey};
 use quorate_replica::machine::migrations::{MigrationStep, RUN_IDLE_MS_MAX, RunName};
 
 use super::cluster::Cluster;
-use super::old::{ConnectionId, Pair};
+use super::source::{ConnectionId, Pair};
 
 /// All runs copy the same server.
 const SOURCE: &str = "old:6379";

@@ -7,8 +7,8 @@ use quorate_cutover::{Act, Answer, Command, Ending, Phase};
 
 use super::applications::Applications;
 use super::cluster::Cluster;
-use super::old::{ConnectionId, Pair};
 use super::runs::{Actor, Failure, Sent, Sides};
+use super::source::{ConnectionId, Pair};
 use super::{Summary, Violation};
 use crate::world::prng::Prng;
 
@@ -216,7 +216,7 @@ impl Scene {
     }
 
     fn fail(&mut self) {
-        let is_closed = self.old.servers.iter().any(super::old::Server::is_closed);
+        let is_closed = self.old.servers.iter().any(super::source::Server::is_closed);
         match self.prng.below(60) {
             0 | 1 => {
                 self.outage_until_ms = self.now_ms + self.prng.between(1_000, 90_000);

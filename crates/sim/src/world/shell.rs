@@ -406,7 +406,7 @@ impl World {
             store_identity,
             store_boots,
             store_held,
-            begin_anew,
+            begin_again,
             answers,
             long_reads,
             published,
@@ -434,7 +434,7 @@ impl World {
         }
         self.check(host, &persist)?;
         self.hear(host, &published)?;
-        self.store_soon(host, store_identity, (store_boots, store_held), begin_anew);
+        self.store_soon(host, store_identity, (store_boots, store_held), begin_again);
         // In the simulation every server can reach every other by its id.
         for envelope in announce {
             if let PeerMessage::Identity(IdentityMessage::Announce { incarnation, .. }) = &envelope.message {

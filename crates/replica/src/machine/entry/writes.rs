@@ -29,7 +29,7 @@ const WRITE_COUNTED: u8 = 27;
 const WRITE_DISCARD_COUNTED: u8 = 28;
 const WRITE_JOIN_IMPORT: u8 = 29;
 const WRITE_END_IMPORT: u8 = 30;
-const WRITE_MOVE: u8 = 31;
+const WRITE_MIGRATION: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
 /// Tags of a refused write: outside a client's session, numbered by the client, or numbered by a server.
@@ -149,7 +149,7 @@ fn put_write(out: &mut BytesMut, write: &LoggedWrite) {
             out.put_u64_le(*number);
         }
         LoggedWrite::Migration(step) => {
-            out.put_u8(WRITE_MOVE);
+            out.put_u8(WRITE_MIGRATION);
             migrations::put(out, step);
         }
         LoggedWrite::NoteArchive { stored_ms } => {
@@ -265,7 +265,7 @@ fn parse_write(kind: u8, reader: &mut Reader) -> Result<LoggedWrite, Malformed> 
             Ok(LoggedWrite::JoinImport { session, number, databases: reader.u16()? })
         }
         WRITE_END_IMPORT => Ok(LoggedWrite::EndImport { number: reader.u64()? }),
-        WRITE_MOVE => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
+        WRITE_MIGRATION => Ok(LoggedWrite::Migration(Box::new(migrations::parse(reader)?))),
         WRITE_NOTE_ARCHIVE => Ok(LoggedWrite::NoteArchive { stored_ms: reader.u64()? }),
         WRITE_FORGET_ARCHIVE => Ok(LoggedWrite::ForgetArchive),
         WRITE_KEEP_ALIVE => Ok(LoggedWrite::KeepAlive),

@@ -22,9 +22,9 @@ use crate::command::SessionKey;
 use crate::machine::users::USER_NAME_BYTES_MAX;
 
 /// The largest encoding of one migration, without its users.
-const MOVE_BYTES_MAX: usize = 64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12;
+const MIGRATION_BYTES_MAX: usize = 64 + 3 * (4 + TEXT_BYTES_MAX) + WRITERS_MAX * 12;
 /// The largest encoding of all migrations. Each database belongs to at most one migration.
-pub(crate) const MOVES_BYTES_MAX: u64 = ((DATABASES + MOVES_WITHOUT_DATABASES_MAX) * MOVE_BYTES_MAX
+pub(crate) const MIGRATIONS_BYTES_MAX: u64 = ((DATABASES + MOVES_WITHOUT_DATABASES_MAX) * MIGRATION_BYTES_MAX
     + COPIED_USERS_MAX * (8 + USER_NAME_BYTES_MAX)
     + 32) as u64;
 

@@ -53,7 +53,7 @@ impl Machine {
                 return Reply::Error(ReplyError::ImportRefused(why));
             }
             moves.exit = Exit { run, is_closed: closes.unwrap_or(moves.exit.is_closed) };
-            self.set_moves(moves);
+            self.set_migrations(moves);
         }
         let Exit { run, is_closed } = self.moves.exit;
         Data::Array(vec![Data::Integer(run.cast_signed()), Data::Integer(is_closed.into())]).into()

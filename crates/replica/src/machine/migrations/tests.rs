@@ -204,7 +204,7 @@ fn an_import_of_an_older_program_is_given_back() {
     cluster.run(LoggedWrite::JoinImport { session, number: 9, databases: 1 });
     assert_eq!(cluster.copy(session, 1, "a"), Reply::OK);
     cluster.machine.level = LEVEL_OF_MIGRATIONS;
-    cluster.machine.begin_moves();
+    cluster.machine.begin_migrations();
     assert!(matches!(cluster.copy(session, 2, "b"), Reply::Error(ReplyError::SessionExpired)));
     assert!(!cluster.set(0, "intruder"));
     assert_eq!(cluster.phase(0), Some(Phase::GivenBack));

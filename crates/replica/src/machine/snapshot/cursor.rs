@@ -16,7 +16,7 @@ use crate::machine::archive::ArchiveMark;
 use crate::machine::clients::{Client, Owner};
 use crate::machine::entry::StateLimits;
 use crate::machine::import::{IMPORT_BYTES_MAX, Import};
-use crate::machine::migrations::{MOVES_BYTES_MAX, Migrations};
+use crate::machine::migrations::{MIGRATIONS_BYTES_MAX, Migrations};
 use crate::machine::replies::{Recorded, Replies};
 use crate::machine::session::GatewaySession;
 use crate::machine::users::{USER_NAME_BYTES_MAX, USERS_BYTES_MAX, Users};
@@ -225,7 +225,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn moves(&mut self) -> Result<Migrations, Stop> {
-        let bytes = self.bytes(MOVES_BYTES_MAX, "the moves are too large")?;
+        let bytes = self.bytes(MIGRATIONS_BYTES_MAX, "the moves are too large")?;
         Migrations::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))
     }
 

@@ -257,7 +257,7 @@ impl Splitter {
         machine.level = head.level;
         machine.keyspace.set_placement(head.placement);
         machine.set_import(head.import);
-        machine.set_moves(head.moves);
+        machine.set_migrations(head.moves);
         machine.archive = head.archive;
         machine.remember(self.history);
         let (recorded, computed) = (head.digest, machine.digest());

@@ -11,7 +11,7 @@ use super::network::{Network, Process};
 use super::uplink::{End, Reading, Uplink};
 use crate::world::schedule::MS;
 
-pub(super) struct Line {
+pub(super) struct GroupConnection {
     uplink: Uplink,
     has_several_groups: bool,
     /// Commands that the proxy has not read, because it is connecting for the earlier ones.
@@ -20,7 +20,7 @@ pub(super) struct Line {
     is_down: bool,
 }
 
-impl Line {
+impl GroupConnection {
     pub(super) fn new(proxy: Process, settings: Settings, network: &mut Network) -> Self {
         let has_several_groups = settings.groups > 1;
         let mut uplink = Uplink::new(proxy, settings.wait, network);

@@ -8,7 +8,7 @@ use quorate_routing::{EXTEND_EVERY_MS, GroupSet, Output, Router, SharedScripts, 
 use super::Settings;
 use super::dispatch::SESSION_FACTOR;
 use super::health::Health;
-use super::line::Line;
+use super::line::GroupConnection;
 use super::network::{Network, Process, Socket};
 use crate::world::schedule::{MS, Micros};
 
@@ -31,7 +31,7 @@ struct Client {
     /// `None` if there is only one group.
     router: Option<Router>,
     out: Output,
-    lines: Vec<Option<Line>>,
+    lines: Vec<Option<GroupConnection>>,
     extended_at: Micros,
     /// Its only line has ended.
     is_over: bool,
@@ -166,7 +166,7 @@ impl Client {
             match order {
                 ToGroups::Send(group, command) => {
                     self.lines[usize::from(group - 1)]
-                        .get_or_insert_with(|| Line::new(proxy, settings, network))
+                        .get_or_insert_with(|| GroupConnection::new(proxy, settings, network))
                         .command(command);
                 }
                 ToGroups::Close(group) => {

@@ -184,7 +184,7 @@ impl Server {
         if let Some(why) = actions.halt {
             return Err(format!("server {} stops: {why}", self.place));
         }
-        if actions.begin_anew.is_some() || !actions.snapshot_jobs.is_empty() {
+        if actions.begin_again.is_some() || !actions.snapshot_jobs.is_empty() {
             return Err(format!(
                 "server {} wants a new folder or a snapshot, although its log is short and intact",
                 self.place

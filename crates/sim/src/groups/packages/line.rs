@@ -32,7 +32,7 @@ pub(super) struct Ran {
 }
 
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
     pub(super) replies: VecDeque<Bytes>,
     /// The session, the number before the first one, and the next one.
@@ -44,7 +44,7 @@ pub(super) struct Line {
     has_login: bool,
 }
 
-impl Line {
+impl GroupConnection {
     pub(super) fn is_numbered(&self) -> bool {
         self.numbering.is_some()
     }
@@ -76,7 +76,7 @@ impl Group {
     }
 
     /// Runs the next command of this line, if the group is up.
-    pub(super) fn run_next(&mut self, line: &mut Line, now_ms: u64) -> Option<Ran> {
+    pub(super) fn run_next(&mut self, line: &mut GroupConnection, now_ms: u64) -> Option<Ran> {
         let words = line.commands.pop_front_if(|_| self.is_up)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let (before, was_watched, mut written) = (self.length, line.watches, None);
@@ -141,7 +141,7 @@ impl Group {
     }
 
     /// Runs a command under its number, or makes sure that none with this number does. Returns the reply.
-    fn write(&mut self, line: &Line, command: Option<Command>, now_ms: u64) -> String {
+    fn write(&mut self, line: &GroupConnection, command: Option<Command>, now_ms: u64) -> String {
         let Some((session, acknowledged, seq)) = line.numbering else {
             return "-ERR a write without a number\r\n".to_owned();
         };

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use quorate_keyspace::view::{LEVEL_OF_FUSES, WORK_MAX};
+use quorate_keyspace::view::{LEVEL_OF_DATA_BUDGETS, WORK_MAX};
 use quorate_keyspace::{Call, Command, Context, ErrorText, Keyspace, Limits, Reply, Transaction, commands};
 
 const LIMITS: Limits =
@@ -83,7 +83,7 @@ impl Data {
 
 #[test]
 fn expensive_commands_end_and_change_nothing() {
-    let mut data = Data::new(LEVEL_OF_FUSES);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     data.fill("rpush l", 2_000, |item| vec![number(item)]);
     data.must(&vec![b"sadd".to_vec(), b"k".to_vec(), vec![b'x'; 4 << 20]]);
     data.must(&words("pfadd m a b c"));
@@ -134,7 +134,7 @@ fn packed_numbers(count: usize) -> Vec<u8> {
 
 #[test]
 fn a_packed_value_counts_as_what_it_becomes() {
-    let mut data = Data::new(LEVEL_OF_FUSES);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     let restore = |count: usize| {
         let mut command = words("restore l 0");
         command.push(packed_numbers(count));
@@ -150,7 +150,7 @@ fn a_packed_value_counts_as_what_it_becomes() {
 
 #[test]
 fn zeros_that_fill_a_gap_count() {
-    let mut data = Data::new(LEVEL_OF_FUSES);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     data.must(&words("setrange k 8000000 x"));
     let commands = (0..1_000).map(|key| call(&words(&format!("setrange {key} 8000000 x")))).collect();
     let transaction = Transaction { commands, ..Transaction::default() };
@@ -161,7 +161,7 @@ fn zeros_that_fill_a_gap_count() {
 /// must be small.
 #[test]
 fn no_command_does_much_more_than_it_can_pay_for() {
-    let mut data = Data::new(LEVEL_OF_FUSES);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     let pair = |item: usize| vec![number(item), number(item)];
     let commands = [
         ("lpop c 9000", "rpush c"),
@@ -197,7 +197,7 @@ fn no_command_does_much_more_than_it_can_pay_for() {
 /// A server of an older version, which may run in the same cluster, has no data budget.
 #[test]
 fn in_an_older_log_every_command_runs_to_its_end() {
-    let mut data = Data::new(LEVEL_OF_FUSES - 1);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS - 1);
     let mut many = words("mset");
     many.extend((0..200_000).flat_map(|key| [number(key), b"value".to_vec()]));
     let (reply, paid) = data.run(&Command::Single(call(&many)));
@@ -208,7 +208,7 @@ fn in_an_older_log_every_command_runs_to_its_end() {
 /// The reply would need as much memory as all values together.
 #[test]
 fn long_replies_count_although_they_share_their_values() {
-    let mut data = Data::new(LEVEL_OF_FUSES);
+    let mut data = Data::new(LEVEL_OF_DATA_BUDGETS);
     data.must(&vec![b"set".to_vec(), b"k".to_vec(), vec![b'x'; 8 << 20]]);
     let mut all = words("mget");
     all.extend(vec![b"k".to_vec(); 200]);

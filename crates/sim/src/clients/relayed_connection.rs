@@ -21,7 +21,7 @@ const PATIENCE: Micros = 5 * SECOND;
 
 /// An application's connection, with its relay and the relay's current connection to a server.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct RelayedConnection {
     client: ClientIndex,
     hosts: u64,
     prng: Prng,
@@ -45,7 +45,7 @@ struct Bugs {
     session: Option<(String, u64)>,
 }
 
-impl Line {
+impl RelayedConnection {
     pub(super) fn new(client: ClientIndex, hosts: u64, mut prng: Prng) -> Self {
         Self {
             client,

@@ -1,4 +1,4 @@
-//! `quorate-sim moves`: runs seeds of migrations.
+//! `quorate-sim migrations`: runs seeds of migrations.
 
 use std::io;
 
