@@ -24,15 +24,15 @@ const CONNECTIONS: usize = 3;
 
 /// Commands whose answers may differ, and why. `docs/reference/commands.md` lists them for users.
 const DIFFERENCES: [(&str, &str); 9] = [
-    ("exec", "can also fail if a watched key was missing and other keys were deleted"),
-    ("object|encoding", "depends on the value alone, not on how it was made"),
-    ("incrbyfloat", "exact decimals, where Redis shows the errors of binary ones"),
-    ("object|refcount", "values are never shared between keys"),
-    ("object|idletime", "access times are not tracked"),
-    ("xinfo|consumers", "also contains `inactive`, as in Redis 7.2"),
-    ("xinfo|groups", "`lag` and `entries-read` are those of Redis 7.4"),
-    ("xsetid", "refuses an id below the highest deleted one, as in Redis 7.4"),
-    ("xread", "`+` stands for the last entry, as in Redis 7.4"),
+    ("exec", "A transaction can also fail if a watched key was missing and other keys were deleted."),
+    ("object|encoding", "The encoding depends only on the value, not on the commands that built the value."),
+    ("incrbyfloat", "Computes exact decimals. Redis shows the rounding errors of binary numbers."),
+    ("object|refcount", "Keys never share a value."),
+    ("object|idletime", "Access times are not tracked."),
+    ("xinfo|consumers", "The reply also contains `inactive`, as in Redis 7.2."),
+    ("xinfo|groups", "`lag` and `entries-read` have the values of Redis 7.4."),
+    ("xsetid", "Refuses an id below the highest deleted id, as in Redis 7.4."),
+    ("xread", "The id `+` stands for the last entry, as in Redis 7.4."),
 ];
 
 /// One command of one connection.
