@@ -26,17 +26,21 @@ impl Metrics {
     /// The figures as Prometheus reads them. `serving` says for each group whether it serves.
     pub(crate) fn text(&self, serving: &[bool]) -> String {
         let mut registry = Registry::with_prefix("quorate_proxy");
-        registry.register("clients", "Clients that are connected", self.clients.clone());
-        registry.register("commands", "Commands of clients", self.commands.clone());
+        registry.register("clients", "Connected clients", self.clients.clone());
+        registry.register("commands", "Commands received from clients", self.commands.clone());
         registry.register(
             "lost_connections",
-            "Connections to servers that have ended while a command was in progress",
+            "Connections to servers that ended while a command was in progress",
             self.lost_connections.clone(),
         );
-        registry.register("server_changes", "Changes to another server", self.server_changes.clone());
+        registry.register(
+            "server_changes",
+            "Times that the proxy gave up a server and chose another server",
+            self.server_changes.clone(),
+        );
         registry.register(
             "unanswered_commands",
-            "Commands that no server has answered in time",
+            "Commands that no server answered within --wait",
             self.unanswered.clone(),
         );
         registry.register(
@@ -49,7 +53,11 @@ impl Metrics {
             for (group, is_serving) in (1..).zip(serving) {
                 serves.get_or_create(&[("group", group)]).set(i64::from(*is_serving));
             }
-            registry.register("group_serves", "Whether a server of this group answers", serves);
+            registry.register(
+                "group_serves",
+                "1 if a server of the group answers, otherwise 0. Exists only in a sharded cluster",
+                serves,
+            );
         }
         let mut text = String::new();
         // Writing to a string cannot fail.

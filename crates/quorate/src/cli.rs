@@ -19,6 +19,8 @@ mod upgrade;
 mod users;
 
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod suggestions;
 
 use quorate_backup::{archive, backup_file, history, old_backup};

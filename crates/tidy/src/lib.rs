@@ -51,6 +51,9 @@ fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
 }
 
 #[cfg(test)]
+mod reference;
+
+#[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 

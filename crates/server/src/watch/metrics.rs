@@ -94,17 +94,17 @@ fn histograms(server: &Server) -> Vec<Histogram> {
     vec![
         Histogram {
             name: "command_seconds",
-            help: "Time from the arrival of a command until its answer, replication included",
+            help: "Time from the arrival of a command until its reply, including replication",
             values: by_command.map(|(name, took)| (vec![("command", name.to_owned())], took)).collect(),
         },
         Histogram {
             name: "sync_seconds",
-            help: "Time that the disk needs to sync the log",
+            help: "Time that the disk needs for one sync of the log",
             values: vec![(Vec::new(), server.figures.disk.all())],
         },
         Histogram {
             name: "commit_seconds",
-            help: "Time on the leader from writing an entry to the log until a majority has it; a sample",
+            help: "Time on the leader from appending an entry until its commit, for a sample of the entries",
             values: vec![(Vec::new(), server.figures.log_times.commits())],
         },
     ]
@@ -119,20 +119,16 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
     vec![
         gauge(
             "problem",
-            "1 for each problem that docs/guides/repair.md explains",
+            "1 while this server has the problem, otherwise 0. docs/guides/repair.md explains each kind",
             Kind::ALL.iter().map(problem).collect(),
         ),
-        one("leader", "1 if this server leads", u64::from(status.role == Role::Leader)),
-        one("term", "The term; it grows with each election", status.term.0),
-        one(
-            "commit_index",
-            "The last entry of the log that is committed, as this server knows",
-            status.commit,
-        ),
-        one("applied_index", "The last entry of the log that this server has applied", status.applied),
+        one("leader", "1 if this server is the leader, otherwise 0", u64::from(status.role == Role::Leader)),
+        one("term", "The Raft term of this server. The term grows with each election", status.term.0),
+        one("commit_index", "Index of the last entry that this server knows to be committed", status.commit),
+        one("applied_index", "Index of the last entry that this server has applied", status.applied),
         gauge(
             "follower_lag_entries",
-            "Committed entries that a follower lacks; only on the leader",
+            "Committed entries that a follower lacks. Only the leader has samples",
             server
                 .replica
                 .lags()
@@ -142,21 +138,25 @@ fn state(server: &Server, status: &Status) -> Vec<Metric> {
         ),
         one(
             "certificate_expires_seconds",
-            "When the first certificate of this server expires, in seconds since 1970",
+            "Earliest expiry among the certificates of this server, in seconds since 1970",
             server.tls.expires_s().unwrap_or(0),
         ),
         one(
             "archive_expected",
-            "1 if the cluster expects that an archive follows it",
+            "1 if the cluster expects a running archiver, otherwise 0",
             status.archive.is_some().into(),
         ),
         one(
             "archive_age_seconds",
-            "Age of the newest moment in the archive; 0 without one",
+            "Age of the newest point in time that the archive can restore; 0 without an archive",
             status.archive_age_ms() / 1_000,
         ),
-        one("peers_connected", "Other servers with a connection", server.peers.connected() as u64),
-        one("keys", "Keys in all databases", status.keys),
+        one(
+            "peers_connected",
+            "Other servers to which this server is connected",
+            server.peers.connected() as u64,
+        ),
+        one("keys", "Keys in all databases of this group", status.keys),
         one("sessions", "Open sessions of clients", status.sessions),
         one("clients", "Connected clients", server.clients.connections.count() as u64),
         one(
@@ -176,7 +176,7 @@ fn moves(status: &Status) -> Metric {
     let values = status.moves.iter().map(silence).collect();
     gauge(
         "move_silence_ms",
-        "Time since the last command of each move from another server has written",
+        "Milliseconds since the import or export of a migration last wrote. Exists only while the cluster knows a migration",
         values,
     )
 }
@@ -191,24 +191,32 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
         of("use", "clients", server.clients.connections.memory_bytes(&server.clients.states()) as u64),
     ];
     let mut metrics = vec![
-        gauge("memory_bytes", "Memory by use", uses),
+        gauge("memory_bytes", "Memory of this server, by use", uses),
         one(
             "memory_max_bytes",
-            "The limit for data, overhead and sessions; 0 = none",
+            "Limit for the accounted memory: data, overhead and sessions (--memory-max); 0 means no limit",
             status.memory_bytes_max,
         ),
         one("log_bytes", "Bytes of the log after the latest snapshot", status.snapshots.log_bytes),
-        one("log_max_bytes", "Bytes of the log at which a snapshot replaces it", server.config.log_max()),
-        one("snapshot_index", "The last entry that the latest snapshot contains", status.snapshot),
+        one(
+            "log_max_bytes",
+            "Size of the log at which the server takes a snapshot (--log-max)",
+            server.config.log_max(),
+        ),
+        one("snapshot_index", "Index of the last entry that the latest snapshot contains", status.snapshot),
     ];
     if !status.moves.is_empty() {
         metrics.push(moves(status));
     }
     if let Some(disk) = &status.disk {
-        metrics.push(one("disk_free_bytes", "Free space on the disk of the data folder", disk.free_bytes));
+        metrics.push(one(
+            "disk_free_bytes",
+            "Free space on the disk of the data directory. Exists only while the server is a member",
+            disk.free_bytes,
+        ));
         metrics.push(one(
             "disk_reserve_bytes",
-            "Below this, commands that add data fail",
+            "Free disk space below which commands that add data fail. Exists only while the server is a member",
             disk.reserve_bytes,
         ));
     }
@@ -232,17 +240,17 @@ fn counters(server: &Server, status: &Status) -> Vec<Metric> {
     let removed = vec![of("reason", "expired", expired), of("reason", "memory", evicted)];
     let metrics = [
         one("connections", "Accepted connections of clients", counters.connections.get()),
-        one("commands", "Commands from clients", counters.commands.get()),
+        one("commands", "Commands received from clients", counters.commands.get()),
         one(
             "leader_changes",
             "Changes of the leader that this server has noticed",
             counters.leader_changes.get(),
         ),
         one("errors", "Commands that were answered with an error", counters.errors.get()),
-        one("keyspace_hits", "Reads that have found a key", counters.hits.get()),
-        one("keyspace_misses", "Reads that have found no key", counters.misses.get()),
+        one("keyspace_hits", "Read commands that found a key", counters.hits.get()),
+        one("keyspace_misses", "Read commands that found no key", counters.misses.get()),
         gauge("refusals", "Logins, commands and connections that were refused", refusals),
-        gauge("removed_keys", "Keys that were removed without a command", removed),
+        gauge("removed_keys", "Keys that expired or were evicted", removed),
         one("snapshots", "Snapshots that this server has taken", status.snapshots.taken),
         one("snapshots_failed", "Snapshots that could not be taken or downloaded", status.snapshots.failed),
     ];

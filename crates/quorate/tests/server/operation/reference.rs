@@ -1,0 +1,114 @@
+//! Generates `docs/reference/metrics.md` from a real server and a real proxy, and compares `info.md` with a
+//! real reply. A test in `crates/tidy` finds the metrics and fields that these states do not show.
+
+#[path = "../../../src/cli/reference/page.rs"]
+mod page;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpStream;
+
+use quorate_resp::Frame;
+use tempfile::TempDir;
+
+use crate::clients::proxy;
+use crate::operation::http::ask;
+use crate::support::ports::{free_port, free_ports};
+use crate::support::{Cluster, Plan, ok, text, wait_for};
+use page::{assert_current, sentence, table};
+
+/// The labels that always have the same values. The page lists these values.
+const FIXED_LABELS: [&str; 3] = ["kind", "reason", "use"];
+
+/// The labels in the samples of a metric, without the bucket limits of a histogram.
+fn labels(samples: &str) -> String {
+    let lists = samples.lines().filter_map(|line| Some(line.split_once('{')?.1.rsplit_once('}')?.0));
+    let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for (name, value) in lists.flat_map(|list| list.split(',')).filter_map(|label| label.split_once('=')) {
+        all.entry(name).or_default().insert(value.replace('"', "`"));
+    }
+    all.remove("le");
+    let describe = |(name, values): (&str, BTreeSet<String>)| match FIXED_LABELS.contains(&name) {
+        true => format!("`{name}`: {}", Vec::from_iter(values).join(", ")),
+        false => format!("`{name}`"),
+    };
+    all.into_iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
+/// A table of the metrics that this HTTP port serves, sorted by name.
+fn metrics(port: u16) -> String {
+    wait_for("the HTTP port", || TcpStream::connect(("127.0.0.1", port)).ok());
+    let (status, text) = ask(port, "/metrics");
+    assert_eq!(status, 200, "{text}");
+    let row = |metric: &str| {
+        let (description, rest) = metric.split_once('\n').unwrap();
+        let (name, help) = description.split_once(' ').unwrap();
+        let (kind, samples) = rest.split_once('\n').unwrap();
+        let kind = kind.rsplit(' ').next().unwrap();
+        // In the OpenMetrics format, only the samples of a counter have this ending.
+        let ending = if kind == "counter" && !name.ends_with("_total") { "_total" } else { "" };
+        vec![format!("`{name}{ending}`"), kind.to_owned(), labels(samples), sentence(help)]
+    };
+    let rows: BTreeSet<Vec<String>> = text.split("# HELP ").skip(1).map(row).collect();
+    table(&["metric", "type", "labels", "meaning"], rows)
+}
+
+/// The metrics of a leader during a migration, because that state has samples of every metric.
+fn metrics_of_a_server() -> String {
+    let mut cluster = Cluster::plan(2, &[]);
+    let ports = [free_port(), free_port()];
+    for (at, port) in ports.iter().enumerate() {
+        cluster.plans[at].flags = vec!["--http-listen".to_owned(), format!("127.0.0.1:{port}")];
+        cluster.restart(at);
+    }
+    let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
+    let leader = cluster.server(cluster.leader());
+    wait_for("the newest format level", || (leader.info("quorate_level") == level).then_some(()));
+    let mut client = leader.client();
+    let session = text(&client.call(&["SESSION", "OPEN"]));
+    assert_eq!(client.call(&["SESSION", "USE", &session, "1", "0"]), ok());
+    let begun = client.call(&["IMPORT", "MOVE", "BEGIN", "7", "test", "source", "2"]);
+    assert!(matches!(begun, Frame::Array(_)), "{begun:?}");
+    // A follower has no samples with the label `server`, and a failover can come at any time.
+    wait_for("the metrics of a leader", || {
+        let is_complete = |table: &String| {
+            ["`server`", "`source`", "`command`"].iter().all(|label| table.contains(&format!("{label} |")))
+        };
+        Some(metrics(ports[cluster.leader()])).filter(is_complete)
+    })
+}
+
+/// The metrics of a proxy for a sharded cluster, which has one metric more. No server needs to run.
+fn metrics_of_a_proxy() -> String {
+    let (servers, http) = (format!("127.0.0.1:{}", free_ports([10, 20])), free_port());
+    let _proxy = proxy::start(&servers, &["--groups", "2", "--http-listen", &format!("127.0.0.1:{http}")]);
+    metrics(http)
+}
+
+#[test]
+fn the_page_of_metrics_is_current() {
+    let text = format!("## Server\n\n{}\n## Proxy\n\n{}", metrics_of_a_server(), metrics_of_a_proxy());
+    assert_current("metrics.md", &text);
+}
+
+#[test]
+fn the_page_of_info_has_each_field_in_its_section() {
+    let page = include_str!("../../../../../docs/reference/info.md");
+    let directory = TempDir::new().unwrap();
+    let server = Plan::alone(directory.path()).start();
+    server.serving();
+    let mut client = server.client();
+    assert_eq!(client.call(&["SET", "k", "v"]), ok());
+    for section in text(&client.call(&["INFO", "all"])).split("\r\n\r\n") {
+        let mut lines = section.lines();
+        let heading = format!("\n#{}\n", lines.next().unwrap());
+        let (_, rest) = page.split_once(&heading).unwrap_or_else(|| panic!("info.md lacks{heading}"));
+        let rows = rest.split("\n## ").next().unwrap().lines();
+        let names: Vec<&str> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+        for field in lines.map(|line| line.split(':').next().unwrap()) {
+            // A name such as `db<number>` stands for all fields with its beginning.
+            let covers =
+                |name: &&str| name.split_once('<').map_or(*name == field, |it| field.starts_with(it.0));
+            assert!(names.iter().any(covers), "info.md lacks {field} under{heading}");
+        }
+    }
+}
