@@ -228,7 +228,8 @@ mod tests {
         for ahead in [0, -10_000] {
             let (_folder, place) = month(ahead);
             prune(&place, 10 * DAY, now_ms()).unwrap();
-            // The snapshot of the last day before that, and everything since. With a wrong clock, it may be the next one.
+            // The snapshot of the last day before that, and everything since. With a wrong clock, it may be
+            // the next one.
             let (snapshots, logs) = left(&place);
             assert!((9..=12).contains(&snapshots) && logs >= snapshots, "{ahead}: {snapshots}, {logs}");
         }

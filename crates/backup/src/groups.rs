@@ -15,7 +15,8 @@ use quorate_replica::Machine;
 use crate::archive::{end_s, time_of};
 use crate::s3::Location;
 
-/// The archives of two groups may end this many seconds apart. An archiver stores something for each group at least once a minute.
+/// The archives of two groups may end this many seconds apart. An archiver stores something for each group at
+/// least once a minute.
 const ENDS_APART_S_MAX: i64 = 3 * 60;
 
 /// The directory of this group in a directory or a bucket.

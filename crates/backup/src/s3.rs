@@ -36,7 +36,8 @@ const ATTEMPTS_MAX: u32 = 9;
 const FIRST_ATTEMPTS_MAX: u32 = 4;
 /// The pause after the first failure. It doubles after each failure, so all pauses together take a minute.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// Errors after which the same request can succeed. A store may name them in an answer with the status 200 or 400.
+/// Errors after which the same request can succeed. A store may name them in an answer with the status 200
+/// or 400.
 const TEMPORARY: [&str; 4] = ["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"];
 /// The variable that selects the URL style: `virtual` puts the bucket into the host name, and `path` into the
 /// path.
@@ -84,7 +85,8 @@ impl Location {
         text.starts_with(SCHEME)
     }
 
-    /// Takes the credentials, the region and the address of the store from where the tools of AWS look for them.
+    /// Takes the credentials, the region and the address of the store from where the tools of AWS look for
+    /// them.
     pub(crate) fn open(text: &str) -> anyhow::Result<Self> {
         let path = text.strip_prefix(SCHEME).unwrap_or(text);
         let path = path.strip_suffix('/').unwrap_or(path);
@@ -319,8 +321,8 @@ impl Location {
     }
 }
 
-/// A request without its body. Its signature covers all of its headers, because Amazon refuses a request with a `Content-MD5`,
-/// `Content-Type` or `x-amz-…` that is not signed.
+/// A request without its body. Its signature covers all of its headers, because Amazon refuses a request with
+/// a `Content-MD5`, `Content-Type` or `x-amz-…` that is not signed.
 struct SignedRequest {
     method: Method,
     url: String,
@@ -360,7 +362,8 @@ fn advice(code: &str, message: &str) -> &'static str {
         "ExpiredToken" | "TokenRefreshRequired" => EXPIRED,
         "InvalidAccessKeyId" | "InvalidToken" => CREDENTIALS,
         "RequestTimeTooSkewed" | "RequestExpired" => CLOCK,
-        // Signatures contain the time: "Request has expired", "Request is not yet valid", "Signature not yet current".
+        // Signatures contain the time: "Request has expired", "Request is not yet valid", "Signature not yet
+        // current".
         _ if message.contains("expired") || message.contains(" yet") => CLOCK,
         "SignatureDoesNotMatch" => CREDENTIALS,
         "NoSuchBucket" => "; create the bucket, or check AWS_REGION and AWS_ENDPOINT_URL",

@@ -111,8 +111,9 @@ impl Address {
     }
 }
 
-/// Warns about each port whose host name stands for a loopback address, although one of `servers` is on another machine. Debian's line
-/// `127.0.1.1 NAME` in `/etc/hosts` has this effect. Each port comes with the name of its flag. Resolves names, so it can take seconds.
+/// Warns about each port whose host name stands for a loopback address, although one of `servers` is on
+/// another machine. Debian's line `127.0.1.1 NAME` in `/etc/hosts` has this effect. Each port comes with the
+/// name of its flag. Resolves names, so it can take seconds.
 pub fn unreachable_ports<'a>(
     ports: impl Iterator<Item = (&'a str, &'a Address)>,
     mut servers: impl Iterator<Item = &'a Address>,

@@ -1,5 +1,5 @@
-//! The key file of a cluster: the certificate and the private key of an authority that signs the certificates of its
-//! servers. Anyone who has this file can run a server of the cluster.
+//! The key file of a cluster: the certificate and the private key of an authority that signs the certificates
+//! of its servers. Anyone who has this file can run a server of the cluster.
 
 use std::time::{Duration, SystemTime};
 

@@ -11,8 +11,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// always get in.
 pub const HTTP_CONNECTIONS_MAX: u64 = 128;
 /// Open files of a server besides its clients: 64 unidentified connections to the peer port; 4 for each of 14
-/// members and 16 other servers; 30 to those servers; 3 for each connection over HTTP, and two ports for them; and 64 for the log,
-/// snapshots, backups and the runtime.
+/// members and 16 other servers; 30 to those servers; 3 for each connection over HTTP, and two ports for
+/// them; and 64 for the log, snapshots, backups and the runtime.
 const RESERVED: u64 = 64 + 4 * (14 + 16) + 30 + 2 * (3 * HTTP_CONNECTIONS_MAX + 1) + 64;
 /// This fraction (1/n) of the limit is never given to clients, however low the limit is.
 const KEPT_PART: u64 = 4;

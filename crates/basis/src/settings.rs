@@ -5,8 +5,8 @@
 //! module. The name of a setting's value in the help, such as `DURATION` or `DIR`, decides how the value is
 //! read (`values.rs`).
 //!
-//! Settings that work must keep their meaning in later versions. So a value that is valid, but probably a mistake, causes a warning and
-//! no error.
+//! Settings that work must keep their meaning in later versions. So a value that is valid, but probably a
+//! mistake, causes a warning and no error.
 
 mod file;
 mod redis_names;
@@ -87,7 +87,8 @@ impl Notes {
         unknown.chain(&self.doubts).map(String::as_str)
     }
 
-    /// Messages name settings by their flags. This adds the variable, or the file and line, of each flag in such a message.
+    /// Messages name settings by their flags. This adds the variable, or the file and line, of each flag in
+    /// such a message.
     pub fn locate(&self, message: &str) -> String {
         let words = || message.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
         let named = self.origins.iter().filter(|(flag, _)| words().any(|word| word == flag));
@@ -166,7 +167,8 @@ fn change_all(command: Command, change: &dyn Fn(Arg) -> Arg) -> Command {
     command.mut_args(change).mut_subcommands(|command| change_all(command, change))
 }
 
-/// Prepares the command line that clap finally parses. Values from the file, and variables that needed cleaning, become flags in it.
+/// Prepares the command line that clap finally parses. Values from the file, and variables that needed
+/// cleaning, become flags in it.
 struct Reader {
     arguments: Vec<OsString>,
     /// The variables that clap must not read itself.
@@ -268,7 +270,8 @@ fn invalid(given: &Given<'_>, error: &Error) -> Error {
     Error::raw(error.kind(), format!("{}: {problem}\n", given.origin))
 }
 
-/// Adds to an error of clap what only this module knows: our name for a flag of Redis, and the origins of settings that conflict.
+/// Adds to an error of clap what only this module knows: our name for a flag of Redis, and the origins of
+/// settings that conflict.
 fn explain(error: Error, settings: &[&Arg], notes: &Notes) -> Error {
     let text = message(&error);
     let Some((first, rest)) = text.split_once('\n') else { return error };

@@ -1,4 +1,5 @@
-//! Files that people write: settings, passwords and certificates. Editors on Windows add a byte order mark, or write UTF-16.
+//! Files that people write: settings, passwords and certificates. Editors on Windows add a byte order mark,
+//! or write UTF-16.
 
 use std::io;
 use std::path::Path;

@@ -18,8 +18,8 @@ const PLAIN_BYTES_MIN: u64 = 1 << 10;
 /// Bytes from which a size without a unit causes no warning.
 const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 
-/// `16MiB`, `1.5gb`, `512Mi`, or a plain number of bytes. The units are those of `redis.conf`, where `1k` is 1000 and `1kb` is 1024, and
-/// those with an `i`.
+/// `16MiB`, `1.5gb`, `512Mi`, or a plain number of bytes. The units are those of `redis.conf`, where `1k` is
+/// 1000 and `1kb` is 1024, and those with an `i`.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());

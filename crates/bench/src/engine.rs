@@ -1,5 +1,5 @@
-//! Sends a workload over many connections from one thread, which uses little CPU time because it usually shares the
-//! machine with the servers.
+//! Sends a workload over many connections from one thread, which uses little CPU time because it usually
+//! shares the machine with the servers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};

@@ -55,8 +55,8 @@ const EXIT_INTERRUPTED: i32 = 130;
 #[derive(Parser)]
 #[command(version, max_term_width = 100)]
 struct Args {
-    /// What to measure, one after another: fill (sets each key once), set, get, append, incr, mset (ten keys),
-    /// transaction (three commands), or a mix such as set=1,get=9
+    /// What to measure, one after another: fill (sets each key once), set, get, append, incr, mset (ten
+    /// keys), transaction (three commands), or a mix such as set=1,get=9
     #[arg(value_name = "WORKLOAD", default_values = ["fill", "set", "get"])]
     workloads: Vec<Workload>,
     /// Servers to measure; the connections are spread over them
@@ -88,8 +88,8 @@ struct Load {
     /// Commands that a connection sends at once, before it waits for all their answers
     #[arg(short = 'P', long, value_name = "N", default_value = "1", value_parser = count(10_000))]
     pipeline: usize,
-    /// Requests per second, sent on time even if earlier answers are late (open loop). Without it, each connection sends
-    /// its next request when the last one is answered (closed loop)
+    /// Requests per second, sent on time even if earlier answers are late (open loop). Without it, each
+    /// connection sends its next request when the last one is answered (closed loop)
     #[arg(long, value_name = "N", conflicts_with = "pipeline", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
     /// Number of distinct keys

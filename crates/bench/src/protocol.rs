@@ -34,7 +34,8 @@ pub(crate) enum Reply {
     Error(String),
 }
 
-/// The protocol state of one connection. Commands are sent in batches, and each command gets one reply, in order.
+/// The protocol state of one connection. Commands are sent in batches, and each command gets one reply, in
+/// order.
 pub(crate) trait Codec {
     /// Adds a command to the batch.
     fn add(&mut self, command: &Command<'_>, out: &mut BytesMut);

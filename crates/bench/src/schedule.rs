@@ -1,8 +1,9 @@
 //! When requests begin. Times are nanoseconds since the start of the run.
 //!
-//! In a **closed loop** a request begins when it is sent, and a client that waits for an answer sends nothing. In an
-//! **open loop** (`--rate`) a request begins when it is due, even if no connection is free then: a server that stalls for
-//! a second delays all requests of that second, and their latencies include the delay.
+//! In a **closed loop** a request begins when it is sent, and a client that waits for an answer sends
+//! nothing. In an **open loop** (`--rate`) a request begins when it is due, even if no connection is free
+//! then: a server that stalls for a second delays all requests of that second, and their latencies include
+//! the delay.
 
 pub(crate) const SECOND: u64 = 1_000_000_000;
 

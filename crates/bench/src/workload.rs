@@ -6,7 +6,8 @@ use anyhow::{Context, Error, Result, ensure};
 
 /// Random bytes that values are cut from, so that they differ and do not compress.
 const POOL_BYTES: usize = 1 << 16;
-/// Every key is this prefix and ten digits. The keys stay on the server, and the prefix says where they came from.
+/// Every key is this prefix and ten digits. The keys stay on the server, and the prefix says where they came
+/// from.
 const KEY_PREFIX: &[u8] = b"bench:";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! 10,000 payments in the cluster that `quorate demo` starts. Kill servers meanwhile: each payment counts once.
+//! 10,000 payments in the cluster that `quorate demo` starts. Kill servers meanwhile: each payment counts
+//! once.
 //!
 //! ```text
 //! cargo run -p quorate-client --features redis --example payments

@@ -153,7 +153,8 @@ async fn log_in(
     }
 }
 
-/// Writes some of the output, and returns how many bytes. Without output, sends what the writer still holds, and returns 0.
+/// Writes some of the output, and returns how many bytes. Without output, sends what the writer still holds,
+/// and returns 0.
 pub(crate) async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &mut BytesMut) -> io::Result<usize> {
     if output.is_empty() {
         return writer.flush().await.map(|()| 0);

@@ -1,5 +1,5 @@
-//! The commands of several callers on one connection that never ends. A [`Relay`] sends them again if necessary; this puts the answers
-//! together again for each caller. It uses no clock and no sockets.
+//! The commands of several callers on one connection that never ends. A [`Relay`] sends them again if
+//! necessary; this puts the answers together again for each caller. It uses no clock and no sockets.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,8 +107,8 @@ impl Conversation {
         self.with_relay(&mut BytesMut::new(), |relay, output| relay.crashed(is_soon, output));
     }
 
-    /// Gives up all commands without an answer. Returns their batches, and whether they were sent: then they may have run, or may
-    /// still run.
+    /// Gives up all commands without an answer. Returns their batches, and whether they were sent: then they
+    /// may have run, or may still run.
     pub fn give_up(&mut self) -> Vec<(u64, bool)> {
         let mut output = Output::<Frame>::default();
         self.relay.give_up(&mut output);
@@ -129,7 +129,8 @@ impl Conversation {
         }
     }
 
-    /// How long the next answer may take, if no command waits for something. `None` if there is none to wait for.
+    /// How long the next answer may take, if no command waits for something. `None` if there is none to wait
+    /// for.
     #[must_use]
     pub fn patience(&self) -> Option<Duration> {
         self.relay.is_waiting().then_some(ANSWER_TIMEOUT)
@@ -155,7 +156,8 @@ impl Conversation {
         self.relay.is_blocked()
     }
 
-    /// The connection was idle for a while, so the server must confirm the session before the next command is sent.
+    /// The connection was idle for a while, so the server must confirm the session before the next command is
+    /// sent.
     pub(crate) fn was_idle(&mut self) {
         self.relay.was_idle();
     }

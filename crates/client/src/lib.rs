@@ -1,4 +1,5 @@
-//! A client library for Quorate clusters. Every write runs exactly once, or ends with an error that says whether it may have run.
+//! A client library for Quorate clusters. Every write runs exactly once, or ends with an error that says
+//! whether it may have run.
 //!
 //! | interface | commands | with tokio | without |
 //! |---|---|---|---|

@@ -103,8 +103,8 @@ impl Pipeline {
         self
     }
 
-    /// If its session has expired or was closed, all requests fail, and no other session is opened. So a client that closes it knows that nothing of
-    /// this connection runs any more.
+    /// If its session has expired or was closed, all requests fail, and no other session is opened. So a
+    /// client that closes it knows that nothing of this connection runs any more.
     #[must_use]
     pub fn in_one_session(self) -> Self {
         // If this fails, the next command does, too.
@@ -131,7 +131,8 @@ impl Pipeline {
 enum Ended {
     /// The server cannot be reached, has crashed, or is not well. Another one may answer.
     Failed(String),
-    /// The server runs, but has answered with a temporary error or closed the connection. Another one may answer.
+    /// The server runs, but has answered with a temporary error or closed the connection. Another one may
+    /// answer.
     Unavailable(String),
     /// Every server would refuse the commands.
     Refused(Bytes),
@@ -390,7 +391,8 @@ impl Driver {
             Finding::Better(None) if self.limit.is_over(self.now_ms()) => return Err(silent()),
             Finding::Better(None) => return Ok(None),
         };
-        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an
+        // error after its own limit.
         if condition == Condition::Well
             || condition == Condition::LacksGroups && self.conversation.is_blocked()
         {

@@ -11,8 +11,8 @@ use redis::{Cmd, ErrorKind, RedisError, RedisFuture, RedisResult, Value};
 use crate::event::Config;
 use crate::pipeline::{Pipeline, Unanswered};
 
-/// A connection for the crate [`redis`] whose writes run exactly once, also if servers die. That includes pipelines,
-/// transactions and scripts.
+/// A connection for the crate [`redis`] whose writes run exactly once, also if servers die. That includes
+/// pipelines, transactions and scripts.
 ///
 /// ```no_run
 /// use quorate_client::tcp::Redis;
@@ -27,10 +27,11 @@ use crate::pipeline::{Pipeline, Unanswered};
 /// # }
 /// ```
 ///
-/// Clones share one connection and one session. A task that watches keys, or waits for an element, needs a `Redis` of its own.
+/// Clones share one connection and one session. A task that watches keys, or waits for an element, needs a
+/// `Redis` of its own.
 ///
-/// If no server answers for 30 seconds ([`Self::retry_for`]), a command fails, and [`RedisError::is_timeout`] is true. It may have
-/// run, or may still run. `SESSIONEXPIRED` means the same.
+/// If no server answers for 30 seconds ([`Self::retry_for`]), a command fails, and [`RedisError::is_timeout`]
+/// is true. It may have run, or may still run. `SESSIONEXPIRED` means the same.
 ///
 /// A background task on the current runtime does the work. It ends with the last clone.
 #[derive(Debug, Clone)]

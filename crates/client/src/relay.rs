@@ -1,12 +1,15 @@
-//! Stands between a client of Redis and the cluster. The client sees one server that is always there: when a connection ends, the
-//! relay continues on another one, and sends the commands that have no answer again, as they are. Each write runs once.
+//! Stands between a client of Redis and the cluster. The client sees one server that is always there: when a
+//! connection ends, the relay continues on another one, and sends the commands that have no answer again, as
+//! they are. Each write runs once.
 //!
-//! The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows which commands write.
-//! The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and how long to try. The scripts in
-//! `clients/rules` say what it does; the packages for other languages follow them, too.
+//! The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows
+//! which commands write. The relay uses no clock and no sockets. Its caller connects, decides when a server
+//! is silent, and how long to try. The scripts in `clients/rules` say what it does; the packages for other
+//! languages follow them, too.
 //!
 //! Invariants:
-//! - A number belongs to one command. It is sent again only with that command, and used for another one only in another session.
+//! - A number belongs to one command. It is sent again only with that command, and used for another one only
+//!   in another session.
 //! - Each command gets one answer, in the order in which the client has sent them.
 
 mod crashes;
@@ -72,7 +75,8 @@ impl<R> Default for Output<R> {
     }
 }
 
-/// This server cannot go on, for this reason. The caller closes the connection, reports that ([`Relay::lost`]), and tries another server.
+/// This server cannot go on, for this reason. The caller closes the connection, reports that
+/// ([`Relay::lost`]), and tries another server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Leave(pub Bytes);
@@ -96,8 +100,8 @@ enum ConnectionState {
     Settling(Question),
     /// The oldest command without an answer.
     Talking,
-    /// None: the server sends messages, and commands pass as they are. Whether the first message has come, and whether the last
-    /// command ends a subscription.
+    /// None: the server sends messages, and commands pass as they are. Whether the first message has come,
+    /// and whether the last command ends a subscription.
     Listening { has_begun: bool, is_ending: bool },
     /// The last subscription has ended. Messages can follow until the relay's own question is answered.
     Ending,
@@ -248,8 +252,8 @@ impl Relay {
         }
     }
 
-    /// Says whether its client is the router of several groups. A router checks the answer to each setting, so it is not disconnected
-    /// when one is given up.
+    /// Says whether its client is the router of several groups. A router checks the answer to each setting,
+    /// so it is not disconnected when one is given up.
     #[must_use]
     pub fn behind_router(self, is_behind_router: bool) -> Self {
         Self { is_behind_router, ..self }
@@ -320,7 +324,8 @@ impl Relay {
         self.state == ConnectionState::Closed && !self.is_over && (!self.is_idle() || self.caches())
     }
 
-    /// Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent.
+    /// Whether an answer to something that was sent is missing. The server may need time for it, but must not
+    /// be silent.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         match self.state {
@@ -361,8 +366,9 @@ impl Relay {
         !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
     }
 
-    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs those after it has answered
-    /// with [`UNSENT`], so sending the write again would change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more.
+    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs
+    /// those after it has answered with [`UNSENT`], so sending the write again would change the order. Later
+    /// proxies answer with `CLUSTERDOWN`, and run nothing more.
     fn may_be_overtaken(&self) -> bool {
         // A transaction is always sent again, because its other commands must not run without this one.
         let is_write = |request: &Request| {
@@ -384,7 +390,8 @@ impl Relay {
         self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
     }
 
-    // ---- the client -------------------------------------------------------------------------------------------
+    // ---- the
+    // client -------------------------------------------------------------------------------------------
 
     /// The client has sent a command, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
@@ -428,8 +435,8 @@ impl Relay {
     /// Gives up all commands without an answer, and the connection if there is one.
     pub fn give_up<R>(&mut self, out: &mut Output<R>) {
         self.lost(false, out);
-        // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or as
-        // another user.
+        // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in
+        // another database, or as another user.
         self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
         // For the client, nothing is watched after these, whatever has become of them.
         let is_end =
@@ -444,7 +451,8 @@ impl Relay {
         self.is_aborted = self.is_in_transaction;
     }
 
-    // ---- the connection ---------------------------------------------------------------------------------------
+    // ---- the
+    // connection ---------------------------------------------------------------------------------------
 
     /// A new connection. It begins with these commands: each of them gets an answer.
     pub fn connected<R: Reply>(&mut self, first: &[Bytes], out: &mut Output<R>) {
@@ -455,7 +463,8 @@ impl Relay {
         self.send(out);
     }
 
-    /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a reason.
+    /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a
+    /// reason.
     pub fn lost<R>(&mut self, is_alive: bool, out: &mut Output<R>) {
         if is_alive && self.state == ConnectionState::Talking && self.answered < self.sent {
             let command = &mut self.commands[self.answered];

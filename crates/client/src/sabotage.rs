@@ -29,7 +29,8 @@ pub(crate) fn changes_settings() -> Option<bool> {
     is_on("given-up-setting-forgotten").then_some(false)
 }
 
-/// The first write after a long pause is sent at once, so it counts as an attempt even if the connection has ended long ago.
+/// The first write after a long pause is sent at once, so it counts as an attempt even if the connection has
+/// ended long ago.
 pub(crate) fn was_idle() -> Option<()> {
     is_on("idle-connection-trusted").then_some(())
 }

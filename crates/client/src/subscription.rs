@@ -19,7 +19,8 @@ use crate::servers::Servers;
 use crate::tcp::{now, seed};
 use crate::upstream::Socket;
 
-/// After this time without a message, the server is asked whether it is still there, and after the same time again, it is given up.
+/// After this time without a message, the server is asked whether it is still there, and after the same time
+/// again, it is given up.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// What a subscriber hears.
@@ -31,7 +32,8 @@ pub enum Notice {
     Gap,
 }
 
-/// Receives the messages of channels. If its server dies, it subscribes on another one, and reports a [`Notice::Gap`].
+/// Receives the messages of channels. If its server dies, it subscribes on another one, and reports a
+/// [`Notice::Gap`].
 ///
 /// ```no_run
 /// use quorate_client::{Config, tcp::{Notice, Subscription}};
@@ -76,7 +78,8 @@ impl std::fmt::Debug for SubscriberConnection {
 }
 
 impl Subscription {
-    /// A subscription to nothing yet. Only the servers, the encryption and the user of the configuration count.
+    /// A subscription to nothing yet. Only the servers, the encryption and the user of the configuration
+    /// count.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -88,7 +91,8 @@ impl Subscription {
         Ok(Self { config, servers, pauses, channels, patterns, link: None, had_link: false })
     }
 
-    /// Adds a channel. Takes effect with the next connection, so name all channels before the first [`Self::receive`].
+    /// Adds a channel. Takes effect with the next connection, so name all channels before the first
+    /// [`Self::receive`].
     #[must_use]
     pub fn channel(mut self, name: impl Into<Bytes>) -> Self {
         self.channels.push(name.into());

@@ -1,13 +1,15 @@
-//! Decides when commands without an answer are given up: `--wait` of the proxy, and `retry_for` of the Rust client. It uses no clock and no
-//! sockets, so the simulator runs it, too. The packages for Python and JavaScript follow the same rule.
+//! Decides when commands without an answer are given up: `--wait` of the proxy, and `retry_for` of the Rust
+//! client. It uses no clock and no sockets, so the simulator runs it, too. The packages for Python and
+//! JavaScript follow the same rule.
 //!
-//! A command may take as long as it needs while its server is well, because it may wait for an element. So the limit is not the age of a
-//! command. It is the time since the first failure that no answer has followed. A server that fails its health check is such a failure,
-//! even if the connection to it stays open.
+//! A command may take as long as it needs while its server is well, because it may wait for an element. So
+//! the limit is not the age of a command. It is the time since the first failure that no answer has followed.
+//! A server that fails its health check is such a failure, even if the connection to it stays open.
 
 use std::time::Duration;
 
-/// A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer has accepted it.
+/// A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer
+/// has accepted it.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
 /// A duration in the unit of [`TimeLimit`]. One that is too long for it never ends.
@@ -27,10 +29,12 @@ enum Prospect {
     Well,
 }
 
-/// The time limit of the commands of one connection. All times are milliseconds of any clock that does not go back.
+/// The time limit of the commands of one connection. All times are milliseconds of any clock that does not go
+/// back.
 ///
-/// The caller reports what happens while a command waits. When [`Self::is_over`] is true, it closes the connection, gives up the commands
-/// ([`Relay::give_up`](crate::relay::Relay::give_up)) and calls [`Self::restart`].
+/// The caller reports what happens while a command waits. When [`Self::is_over`] is true, it closes the
+/// connection, gives up the commands ([`Relay::give_up`](crate::relay::Relay::give_up)) and calls
+/// [`Self::restart`].
 #[derive(Debug, Clone)]
 pub struct TimeLimit {
     limit_ms: u64,
@@ -66,8 +70,8 @@ impl TimeLimit {
         self.prospect = Prospect::Well;
     }
 
-    /// The server cannot be reached, has crashed, or has failed a health check. `since_ms` is the current time, or an earlier one if the
-    /// caller knows that no server has served since then.
+    /// The server cannot be reached, has crashed, or has failed a health check. `since_ms` is the current
+    /// time, or an earlier one if the caller knows that no server has served since then.
     pub fn server_failed(&mut self, since_ms: u64) {
         sabotage!(server_failed());
         let earlier_ms = self.failing_since_ms.filter(|_| self.prospect != Prospect::Well);
@@ -77,7 +81,8 @@ impl TimeLimit {
 
     /// The server runs, but has answered with a temporary error or closed the connection.
     pub fn server_refused(&mut self, now_ms: u64) {
-        // A server can pass every health check and still refuse every write. Its health must not extend the time again and again.
+        // A server can pass every health check and still refuse every write. Its health must not extend the
+        // time again and again.
         if now_ms.saturating_sub(self.connected_at_ms) <= ACCEPTED_AFTER_MS {
             self.prospect = Prospect::Failing;
         }

@@ -17,10 +17,11 @@ use tokio_rustls::client::TlsStream;
 pub struct Tls(Arc<ClientConfig>);
 
 impl Tls {
-    /// Trusts servers whose certificate one of these authorities has signed. `authorities` is the content of a PEM
-    /// file, such as `quorate certs ca` prints it.
+    /// Trusts servers whose certificate one of these authorities has signed. `authorities` is the content of
+    /// a PEM file, such as `quorate certs ca` prints it.
     ///
-    /// `identity` is the certificate of this client and its private key, also in PEM, if the servers ask for one.
+    /// `identity` is the certificate of this client and its private key, also in PEM, if the servers ask for
+    /// one.
     ///
     /// # Errors
     /// If a certificate or the key is invalid.

@@ -1,7 +1,9 @@
-//! Connections to a server for those that speak the protocol of Redis themselves, and the question whether a server is well.
+//! Connections to a server for those that speak the protocol of Redis themselves, and the question whether a
+//! server is well.
 //!
-//! A command may take as long as it needs: it may wait for an element. So a server is given up not because a command has no answer, but
-//! because the server does not answer an easy question on a connection of its own, while another server does.
+//! A command may take as long as it needs: it may wait for an element. So a server is given up not because a
+//! command has no answer, but because the server does not answer an easy question on a connection of its own,
+//! while another server does.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +22,8 @@ use crate::message::Refusal;
 use crate::relay::Relay;
 use crate::tls::Tls;
 
-/// How long a server may be silent before it is asked whether it is well, and how long it may take to answer that.
+/// How long a server may be silent before it is asked whether it is well, and how long it may take to answer
+/// that.
 pub const SILENCE: Duration = Duration::from_secs(1);
 
 /// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
@@ -72,7 +75,8 @@ impl Upstream {
         }))
     }
 
-    /// Whether the process of this server has ended, although its machine answers. After a crash, this is so at once, before it starts again.
+    /// Whether the process of this server has ended, although its machine answers. After a crash, this is so
+    /// at once, before it starts again.
     pub async fn has_ended(&self, server: &Arc<str>) -> bool {
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         matches!(timeout(SILENCE, TcpStream::connect(&**server)).await, Ok(Err(error)) if refused(&error))
@@ -120,7 +124,8 @@ impl Upstream {
         }
     }
 
-    /// Asks the other servers at once, and returns the first one whose condition is better than that of this server.
+    /// Asks the other servers at once, and returns the first one whose condition is better than that of this
+    /// server.
     pub(crate) async fn better_than(&self, server: &Arc<str>, condition: Condition) -> Option<Arc<str>> {
         if condition == Condition::Well {
             return None;
@@ -138,7 +143,8 @@ impl Upstream {
         None
     }
 
-    /// Reads something, for which a server needs a majority. The question names no key, because a proxy would only ask the group of that key.
+    /// Reads something, for which a server needs a majority. The question names no key, because a proxy would
+    /// only ask the group of that key.
     async fn ask(&self, server: &Arc<str>) -> io::Result<Result<Frame, Refusal>> {
         let mut socket = match self.connect(server).await? {
             Ok(socket) => socket,
@@ -148,8 +154,9 @@ impl Upstream {
         if !matches!(&answer, Frame::Error(text) if !Relay::is_temporary(text)) {
             return Ok(Ok(answer));
         }
-        // The user has no permission for it, and a server says that with or without a majority. The next question needs no permission.
-        // An old server does not know it, and then counts as well because it answers.
+        // The user has no permission for it, and a server says that with or without a majority. The next
+        // question needs no permission. An old server does not know it, and then counts as well because it
+        // answers.
         loop {
             let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
             if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {

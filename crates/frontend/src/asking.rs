@@ -94,7 +94,8 @@ impl Client {
         let is_known = watched.is_some();
         let transaction = Transaction { watched: watched.unwrap_or_default(), commands };
         let command = keyspace::Command::Transaction(Box::new(transaction));
-        // The reply to `ONCE … EXEC` is stored under the number that it names, even if the connection continues another session.
+        // The reply to `ONCE … EXEC` is stored under the number that it names, even if the connection
+        // continues another session.
         let once = once.or(self.once(&command));
         let operation = match once {
             _ if is_known => transaction::operation(command, once),

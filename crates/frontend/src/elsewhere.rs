@@ -27,7 +27,8 @@ use crate::patterns::Patterns;
 
 /// After this time without a confirmation, a message is sent again.
 const RESEND_AFTER: Duration = Duration::from_millis(200);
-/// After this many messages without a confirmation, a server no longer delays new subscriptions, and its clients are not counted.
+/// After this many messages without a confirmation, a server no longer delays new subscriptions, and its
+/// clients are not counted.
 const TRIES_MAX: u32 = 5;
 
 /// A message with a higher number is invalid.

@@ -22,7 +22,8 @@ pub(crate) struct Notices<'a> {
     pub(crate) channels: &'a Channels,
     /// Keys that clients have changed themselves, each with the tag after that of the write.
     pub(crate) written: BTreeMap<(ConnectionId, Bytes), u64>,
-    /// Keys for single clients, each with the tag of the first command whose answer comes later. `None`: any key may have changed.
+    /// Keys for single clients, each with the tag of the first command whose answer comes later. `None`: any
+    /// key may have changed.
     pub(crate) single: BTreeMap<(ConnectionId, u64), Option<BTreeSet<Bytes>>>,
     /// The memory that messages may still use in this step, see
     /// [`Clients::limit_messages`](crate::Clients::limit_messages).

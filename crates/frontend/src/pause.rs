@@ -74,7 +74,8 @@ impl Pause {
             _ if is_not_paused(request) => holds_reads,
             Operation::Write(_) => true,
             Operation::InSession(_, write) => !matches!(write, LoggedWrite::ExtendSession { .. }),
-            // Before a login, the server asks whether it is up to date. An administrator must be able to end the pause.
+            // Before a login, the server asks whether it is up to date. An administrator must be able to end
+            // the pause.
             Operation::Read(keyspace::Command::Transaction(it)) if it.commands.is_empty() => false,
             Operation::Read(_) => holds_reads,
             Operation::Backup(_) | Operation::Members(_) => false,

@@ -1,5 +1,5 @@
-//! `MULTI` and `WATCH`. The commands of a transaction are collected here and go to the replica together, with the keys that `WATCH`
-//! has observed.
+//! `MULTI` and `WATCH`. The commands of a transaction are collected here and go to the replica together, with
+//! the keys that `WATCH` has observed.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -160,7 +160,8 @@ impl Watched {
         Ok(())
     }
 
-    /// `answer` contains the number of the last write command, and the version of each key. Returns the answer for the client.
+    /// `answer` contains the number of the last write command, and the version of each key. Returns the
+    /// answer for the client.
     pub(crate) fn add(&mut self, keys: Vec<Key>, answer: Reply) -> Reply {
         let number = |answer: &Data| {
             if let Data::Integer(number) = answer { u64::try_from(*number).ok() } else { None }

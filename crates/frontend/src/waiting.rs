@@ -34,7 +34,8 @@ use sessions::Extended;
 const KEYS_MAX: usize = 100_000;
 /// Memory of a key for each client that waits for it, besides its name.
 const KEY_BYTES: usize = 400;
-/// After the last client has stopped waiting, the replica reports changed keys for this long. Workers come back soon.
+/// After the last client has stopped waiting, the replica reports changed keys for this long. Workers come
+/// back soon.
 const REPORTS_FOR: Duration = Duration::from_secs(10);
 /// How often some waiting clients are checked for a closed connection.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
@@ -424,8 +425,8 @@ impl Waiting {
             || found.any(|value| value.kind() != Some(kind))
             || !keyspace.placement().allows(waiter.block.keys.iter().map(|(database, key)| (*database, &key[..])))
         {
-            // The command may have run already. Or a key has another type, as far as this server knows, or belongs to
-            // another group: probably the command gets an error.
+            // The command may have run already. Or a key has another type, as far as this server knows, or
+            // belongs to another group: probably the command gets an error.
             waiter.block.entries.iter_mut().for_each(|entries| entries.asks(keyspace));
             waiter.take(Stage::TakesLast, out);
         } else {

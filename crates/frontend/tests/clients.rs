@@ -203,7 +203,8 @@ fn a_subscription_is_answered_when_the_other_server_knows_of_it() {
     let requests = servers[0].send(1, "subscribe news");
     servers[0].run(requests);
     assert_eq!(servers[0].reads(1), "");
-    // The messages were lost. They are sent again after some time, until both sides have confirmed everything.
+    // The messages were lost. They are sent again after some time, until both sides have confirmed
+    // everything.
     for _ in 0..3 {
         for from in [0, 1] {
             servers[from].now += Duration::from_secs(1);

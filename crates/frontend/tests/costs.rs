@@ -19,7 +19,8 @@ fn cpu() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap(), u32::try_from(time.tv_nsec).unwrap())
 }
 
-/// Runs something that may take this long. Test builds are several times slower than the server, and other tests run at the same time.
+/// Runs something that may take this long. Test builds are several times slower than the server, and other
+/// tests run at the same time.
 fn within(limit_ms: u64, what: &str, run: impl FnOnce()) {
     let begun = cpu();
     run();

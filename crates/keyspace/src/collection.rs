@@ -279,7 +279,8 @@ impl Collection {
         Some(loaded)
     }
 
-    /// The scores (as bytes) and members of a sorted set that has no second tree, in the order of the scores. Nothing for other types.
+    /// The scores (as bytes) and members of a sorted set that has no second tree, in the order of the scores.
+    /// Nothing for other types.
     fn small_set(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let is_small = self.kind == Kind::SortedSet && self.scores.is_none();
         let places = 0..if is_small { self.len() } else { 0 };
@@ -537,8 +538,8 @@ impl Collection {
         self.place_of(self.score(member)?, member).ok()
     }
 
-    /// The place of a member with this score: `Ok` if it exists, otherwise `Err` with the place where it belongs. An empty member
-    /// comes before all others with the same score.
+    /// The place of a member with this score: `Ok` if it exists, otherwise `Err` with the place where it
+    /// belongs. An empty member comes before all others with the same score.
     pub(crate) fn place_of(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
         charge_for(FOUND_NS, member.len());
         self.pairs.find(&[&score_to_bytes(score), member].concat())

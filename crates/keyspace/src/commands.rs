@@ -89,7 +89,8 @@ pub(crate) const FCALL_RO: u16 = 238;
 /// No command has a longer name.
 const NAME_BYTES_MAX: usize = 32;
 
-/// Finds commands by their names in upper or lower case. It has a fixed seed, and nothing depends on its order.
+/// Finds commands by their names in upper or lower case. It has a fixed seed, and nothing depends on its
+/// order.
 #[derive(Debug)]
 pub struct ByName<T>(HashMap<&'static [u8], T, FixedState>);
 

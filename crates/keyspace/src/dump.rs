@@ -373,7 +373,8 @@ mod tests {
         let mut payload = vec![27, 1];
         put_text(&mut payload, &id);
         put_text(&mut payload, &packed.finish());
-        // Length; last, first and last deleted id; number of entries. A group with its last id and one pending entry.
+        // Length; last, first and last deleted id; number of entries. A group with its last id and one
+        // pending entry.
         payload.extend([1, 5, 1, 5, 1, 0, 0, 1, 1, 1, b'g', 5, 1, 1, 1]);
         payload.extend([&id[..], &1_234u64.to_le_bytes(), &[2, 0, 1], &id].concat());
         payload.extend([0; 5]);

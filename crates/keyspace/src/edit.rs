@@ -441,7 +441,8 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Ends a command or transaction. Unless it was successful, all its changes are reversed, as far as they can be.
+    /// Ends a command or transaction. Unless it was successful, all its changes are reversed, as far as they
+    /// can be.
     #[inline]
     pub(crate) fn end(&mut self, is_successful: bool) {
         match self.undo {

@@ -1,5 +1,5 @@
-//! Feeds: the changes of a key, of all keys with a prefix, or of a database, in the order of the log. Clients read them with `XREAD`, as
-//! streams whose names begin with `__changes@`.
+//! Feeds: the changes of a key, of all keys with a prefix, or of a database, in the order of the log. Clients
+//! read them with `XREAD`, as streams whose names begin with `__changes@`.
 
 use std::collections::BTreeMap;
 

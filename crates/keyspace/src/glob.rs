@@ -46,13 +46,15 @@ pub fn steps_max(pattern: &[u8], length: usize) -> usize {
     star + after * length + 1
 }
 
-/// The characters at the beginning of a pattern that stand for themselves. Every text that matches begins with them.
+/// The characters at the beginning of a pattern that stand for themselves. Every text that matches begins
+/// with them.
 pub fn beginning(pattern: &[u8]) -> &[u8] {
     let special = pattern.iter().position(|byte| SPECIAL.contains(byte));
     &pattern[..special.unwrap_or(pattern.len())]
 }
 
-/// About how many steps [`matches()`] needs for each byte of a text. 0 if it looks only at the beginning and the end.
+/// About how many steps [`matches()`] needs for each byte of a text. 0 if it looks only at the beginning and
+/// the end.
 pub fn steps_per_byte(pattern: &[u8]) -> usize {
     let mut rest = pattern.iter().position(|byte| *byte == b'*').map_or(&[][..], |star| &pattern[star + 1..]);
     let mut steps = 0;

@@ -167,7 +167,8 @@ impl History {
         }
     }
 
-    /// The history that a snapshot contains, at the end of this log entry. Empty if it belongs to another cluster.
+    /// The history that a snapshot contains, at the end of this log entry. Empty if it belongs to another
+    /// cluster.
     #[must_use]
     pub fn loaded(cluster: u32, entry: u64, chunks: Vec<Chunk>) -> Self {
         let mut loaded = Self::new(cluster, entry);

@@ -1,8 +1,9 @@
 //! Estimates the number of distinct elements (`HyperLogLog`), in the format of Redis: a string with a head
 //! and 16,384 registers.
 //!
-//! The head has `HYLL`, the encoding, and 11 more bytes for an estimate that is not stored here: a read may change nothing. The dense
-//! encoding has 6 bits for each register. The sparse one has runs of equal registers, which begin with
+//! The head has `HYLL`, the encoding, and 11 more bytes for an estimate that is not stored here: a read may
+//! change nothing. The dense encoding has 6 bits for each register. The sparse one has runs of equal
+//! registers, which begin with
 //!
 //! | bits | run |
 //! |---|---|

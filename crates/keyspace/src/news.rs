@@ -12,7 +12,8 @@ const CHANGED_BYTES_MAX: usize = 16 << 20;
 const EVENTS_BYTES_MAX: usize = 64 << 20;
 /// Memory of an event besides its texts.
 const EVENT_BYTES: usize = 100;
-/// The letters of `notify-keyspace-events`, one for each bit of [`Events`], in the order in which Redis returns them.
+/// The letters of `notify-keyspace-events`, one for each bit of [`Events`], in the order in which Redis
+/// returns them.
 const LETTERS: &[u8] = b"g$lshzxetdnKE";
 /// The events that the letter `A` stands for.
 const ALL: Events = Events((1 << 10) - 1);

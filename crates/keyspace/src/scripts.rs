@@ -53,7 +53,8 @@ const TEXT_MARK: u64 = u64::MAX;
 const LIBRARY_MARK: u64 = u64::MAX - 1;
 /// Bytes before a text in a snapshot.
 const HEAD_BYTES: u64 = 12;
-/// Nanoseconds for copying one script or library when all are copied, and for asking one library for a function.
+/// Nanoseconds for copying one script or library when all are copied, and for asking one library for a
+/// function.
 const COPIED_NS: u64 = 40;
 
 /// SHA-1 of the text, which is the name of the script.
@@ -155,7 +156,8 @@ fn words_of(line: &[u8], edition: Edition) -> Option<Vec<String>> {
     }
 }
 
-/// Reads the line `#!lua flags=…`. The body begins with the end of that line, so that errors name the right lines.
+/// Reads the line `#!lua flags=…`. The body begins with the end of that line, so that errors name the right
+/// lines.
 pub(crate) fn split_head(text: &[u8], edition: Edition) -> Result<(Option<Flags>, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Ok((None, text));
@@ -207,7 +209,8 @@ impl Scripts {
         self.by_name.get(name).map(|known| &known.script)
     }
 
-    /// Whether this script is known and changes nothing. Such a script runs as a read, which always has the exact edition.
+    /// Whether this script is known and changes nothing. Such a script runs as a read, which always has the
+    /// exact edition.
     pub(crate) fn has_no_writes(&self, name: &Name) -> bool {
         let compiled = self.get(name).and_then(|script| script.compiled(Edition::Exact).ok());
         compiled.and_then(|compiled| compiled.flags).is_some_and(|flags| flags.no_writes)

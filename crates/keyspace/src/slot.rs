@@ -96,7 +96,8 @@ impl<'a> Slot<'a> {
         self.page.change_more(self.place?, change)
     }
 
-    /// Overwrites the bytes of a string from `offset` on, and extends it if necessary. Fills a gap with zeros. A missing key counts as empty.
+    /// Overwrites the bytes of a string from `offset` on, and extends it if necessary. Fills a gap with
+    /// zeros. A missing key counts as empty.
     pub(crate) fn write(&mut self, offset: usize, bytes: &[u8], version: u64) {
         let old = self.get();
         let meta = Meta { version, ..old.map(Record::meta).unwrap_or_default() };

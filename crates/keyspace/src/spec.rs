@@ -73,8 +73,8 @@ impl Keys {
     pub const ALL: Self = Self::range(1, -1, 1);
 }
 
-/// The permissions that a command needs for a key. If it needs neither, any permission for the key is enough: `EXISTS`
-/// says little about a value.
+/// The permissions that a command needs for a key. If it needs neither, any permission for the key is enough:
+/// `EXISTS` says little about a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     /// The reply depends on the value.

@@ -79,8 +79,8 @@ struct Edges {
     is_last: bool,
 }
 
-/// Appends a pair: the lengths of key and value (seven bits in each byte, lowest first, the eighth bit says that more follow), the
-/// key, the value.
+/// Appends a pair: the lengths of key and value (seven bits in each byte, lowest first, the eighth bit says
+/// that more follow), the key, the value.
 pub(crate) fn put(out: &mut Vec<u8>, (key, value): Pair<'_>) {
     put_length(out, key.len());
     put_length(out, value.len());
@@ -463,7 +463,8 @@ impl Tree {
         }
     }
 
-    /// The place of a key among sorted keys: `Ok` if it exists, otherwise `Err` with the place where it belongs.
+    /// The place of a key among sorted keys: `Ok` if it exists, otherwise `Err` with the place where it
+    /// belongs.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         self.search(key).map(|(place, _)| place)
     }

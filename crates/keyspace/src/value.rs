@@ -1,5 +1,5 @@
-//! A value that does not lie in a page of the keyspace: because it is long, or because a reply or a transaction keeps it. Cloning shares
-//! the bytes.
+//! A value that does not lie in a page of the keyspace: because it is long, or because a reply or a
+//! transaction keeps it. Cloning shares the bytes.
 
 pub(crate) mod large;
 
@@ -85,7 +85,8 @@ impl Value {
         Self { body, kind, is_of_key: false }
     }
 
-    /// A value from a snapshot; `kind` is `None` for a string, `seed` is that of the keyspace. `None` if the bytes are malformed.
+    /// A value from a snapshot; `kind` is `None` for a string, `seed` is that of the keyspace. `None` if the
+    /// bytes are malformed.
     pub fn load(kind: Option<Kind>, seed: u64, bytes: &[u8]) -> Option<Self> {
         let Some(kind) = kind else { return Some(Self::copy_from(bytes)) };
         let collection = Collection::load(kind, seed, bytes)?;

@@ -68,7 +68,8 @@ pub(crate) const EXPIRED_WORK: u64 = 2;
 
 /// Decides which commands the user of a script may run inside it.
 pub trait Permissions: std::fmt::Debug + Send + Sync {
-    /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the command is allowed.
+    /// Returns the missing permission as the end of a sentence that begins with "The user"; `None` if the
+    /// command is allowed.
     fn missing(&self, spec: &Spec, arguments: &Args<'_>) -> Option<&'static str>;
 
     /// The cost of calling [`Permissions::missing`], in nanoseconds. It must be a formula over the replicated

@@ -358,7 +358,8 @@ fn groups_of_an_old_redis_are_counted_when_they_are_restored() {
         }
         let Reply::Value(value) = data.run("dump s") else { panic!("no value") };
         let bytes = value.to_bytes();
-        // Each number has one byte. The old form lacks those after the last id, and that of the entries which the group has read.
+        // Each number has one byte. The old form lacks those after the last id, and that of the entries which
+        // the group has read.
         let (packs, numbers) = bytes[..bytes.len() - 10].split_at(bytes.len() - 26);
         let old = [&[15], &packs[1..], &numbers[..3], &numbers[8..13], &numbers[14..]].concat();
         assert_eq!(text(&data.run_words(&[b"restore", b"t", b"0", &payload(&old, 9)])), "OK");

@@ -108,7 +108,8 @@ fn expensive_commands_end_and_change_nothing() {
     data.refuses(&Command::Transaction(Box::new(Transaction { commands, ..Transaction::default() })), "EXEC");
 }
 
-/// A list of `count` numbers as `RESTORE` takes it: a listpack in which 5 follows itself, compressed to a hundredth.
+/// A list of `count` numbers as `RESTORE` takes it: a listpack in which 5 follows itself, compressed to a
+/// hundredth.
 fn packed_numbers(count: usize) -> Vec<u8> {
     let length = 4 + 2 + 2 * count + 1;
     let mut compressed = vec![7];

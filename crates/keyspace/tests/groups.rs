@@ -7,7 +7,8 @@ use quorate_keyspace::{Call, Command, Context, Keyspace, Limits, Placement, Repl
 const LIMITS: Limits =
     Limits { key_bytes_max: 100, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
 
-/// The second of two groups. It has databases 1 and 3, and the keys `a` and `d` of database 0; `b` and database 2 are in the other one.
+/// The second of two groups. It has databases 1 and 3, and the keys `a` and `d` of database 0; `b` and
+/// database 2 are in the other one.
 fn second() -> Keyspace {
     let mut keyspace = Keyspace::new(1);
     keyspace.set_placement(Placement::new(2, 2).unwrap());

@@ -13,7 +13,8 @@ const KEYS: usize = 100_000;
 const LIMITS: Limits =
     Limits { key_bytes_max: 1_000, value_bytes_max: 1_000, memory_bytes_max: 0, other_bytes: 0 };
 
-/// The commands, and the memory of each key in Redis 7.0.15: `used_memory` with 200,000 of them, divided by their number.
+/// The commands, and the memory of each key in Redis 7.0.15: `used_memory` with 200,000 of them, divided by
+/// their number.
 const COLLECTIONS: [(&str, usize); 7] = [
     ("zadd % 0 m0 7 m1 14 m2 21 m3 28 m4 35 m5 42 m6 49 m7 56 m8 63 m9", 155),
     ("zadd % 0.37 member0 1.37 member1 2.37 member2 3.37 member3 4.37 member4", 256),

@@ -1,4 +1,5 @@
-//! Scripts and the commands inside them. The replies are those of redis-server 7.0.15 unless a comment says otherwise.
+//! Scripts and the commands inside them. The replies are those of redis-server 7.0.15 unless a comment says
+//! otherwise.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

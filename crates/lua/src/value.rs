@@ -1,4 +1,5 @@
-//! The values of a script. They are small and are copied; what they refer to is in the vectors of the machine.
+//! The values of a script. They are small and are copied; what they refer to is in the vectors of the
+//! machine.
 
 /// A value. Strings, tables, functions and coroutines are indexes into the machine's vectors.
 #[derive(Clone, Copy, Debug, Default)]

@@ -82,8 +82,8 @@ impl Drop for Redis {
     }
 }
 
-/// Redis sometimes knows the name of a variable that is at fault, and sometimes not. The rest of the text must be the same:
-/// `on local 'n1' (a nil value)` is `on a nil value`.
+/// Redis sometimes knows the name of a variable that is at fault, and sometimes not. The rest of the text
+/// must be the same: `on local 'n1' (a nil value)` is `on a nil value`.
 fn without_names(reply: Reply) -> Reply {
     let Reply::Error(text) = &reply else { return reply };
     let mut text = String::from_utf8_lossy(text).into_owned();
@@ -115,7 +115,8 @@ fn the_generator_finds_the_differences_of_the_first_edition() {
     assert!(differences(Edition::First).0.len() >= DIFFERENCES_MAX);
 }
 
-/// Compares until there are enough differences. Returns them with short scripts, and how many scripts there were.
+/// Compares until there are enough differences. Returns them with short scripts, and how many scripts there
+/// were.
 fn differences(edition: Edition) -> (Vec<String>, String) {
     let mut pair = Pair { redis: Redis::start(), machine: Machine::new(), edition, errors: 0 };
     let seconds = setting("QUORATE_LUA_SECONDS", 0);

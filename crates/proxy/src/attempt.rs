@@ -1,5 +1,5 @@
-//! One attempt to get a connection to a server for a client. The client's loop goes on meanwhile, so that it can pass on answers and notice
-//! the end of `--wait`.
+//! One attempt to get a connection to a server for a client. The client's loop goes on meanwhile, so that it
+//! can pass on answers and notice the end of `--wait`.
 
 use std::pin::Pin;
 use std::sync::Arc;

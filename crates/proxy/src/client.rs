@@ -112,7 +112,8 @@ struct Client {
     used_at: Instant,
     /// No server has passed the last health check.
     is_down: bool,
-    /// The client has asked for `CLIENT TRACKING`. The relay does not know that if it only passes the commands on.
+    /// The client has asked for `CLIENT TRACKING`. The relay does not know that if it only passes the
+    /// commands on.
     may_cache: bool,
     /// Why the last attempt has failed.
     reason: String,
@@ -175,7 +176,8 @@ impl Client {
         } else if self.attempt.is_none() {
             self.attempt = Some(attempt::begin(self.shared.clone(), self.failures, self.relay.is_new()));
         }
-        // Commands that were read must reach a server before the client's end is noticed, or they would never run.
+        // Commands that were read must reach a server before the client's end is noticed, or they would never
+        // run.
         let may_read = self.attempt.is_none() || self.relay.is_idle();
         let ends_link = self.is_leaving && self.relay.has_sent_all() && self.out.server.is_empty();
         let has_room = may_read && !self.is_leaving && self.pending_bytes < self.room();
@@ -213,11 +215,13 @@ impl Client {
         Ok(())
     }
 
-    // ---- time -------------------------------------------------------------------------------------------------
+    // ----
+    // time -------------------------------------------------------------------------------------------------
 
     /// Gives up the commands if their time is over. Otherwise, returns when it will be.
     fn check_time(&mut self) -> Option<Instant> {
-        // A subscriber and a client with its own session are always waiting: the relay does not count their answers.
+        // A subscriber and a client with its own session are always waiting: the relay does not count their
+        // answers.
         if self.relay.is_idle() && !self.relay.is_waiting() {
             self.limit.restart();
             return None;
@@ -259,14 +263,16 @@ impl Client {
         self.is_down = !choice.is_well;
     }
 
-    /// Tells the time limit if the server was well for long enough to have passed a health check during this connection.
+    /// Tells the time limit if the server was well for long enough to have passed a health check during this
+    /// connection.
     fn credit_link(&mut self) {
         if !self.is_down && self.link.as_ref().is_some_and(|link| link.since.elapsed() > SILENCE) {
             self.limit.server_is_well();
         }
     }
 
-    // ---- memory -----------------------------------------------------------------------------------------------
+    // ----
+    // memory -----------------------------------------------------------------------------------------------
 
     /// Counts what the proxy keeps for this client, and ends it if that is too much.
     fn count_bytes(&mut self) -> Result<(), Over> {
@@ -288,7 +294,8 @@ impl Client {
         if self.shared.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX }
     }
 
-    // ---- the client -------------------------------------------------------------------------------------------
+    // ---- the
+    // client -------------------------------------------------------------------------------------------
 
     fn on_commands(&mut self) -> Result<(), Over> {
         let now = Instant::now();
@@ -370,7 +377,8 @@ impl Client {
         }
     }
 
-    // ---- the server -------------------------------------------------------------------------------------------
+    // ---- the
+    // server -------------------------------------------------------------------------------------------
 
     fn on_attempt(&mut self, outcome: Outcome) {
         self.attempt = None;
@@ -443,7 +451,8 @@ impl Client {
         Ok(())
     }
 
-    /// The connection has ended. Finds out whether the server is well before the client's commands are sent again.
+    /// The connection has ended. Finds out whether the server is well before the client's commands are sent
+    /// again.
     async fn lose(&mut self) {
         let Some(link) = &self.link else { return };
         let is_soon = link.since.elapsed() < CLOSED_SOON;
@@ -469,7 +478,8 @@ impl Client {
             End::Left | End::Crashed { .. } => self.limit.server_failed(now_ms),
             End::Refused | End::ClosedByCommand => self.limit.server_refused(now_ms),
         }
-        // A client that caches connects again at once, also without a command. It must pause, too, if it is refused again and again.
+        // A client that caches connects again at once, also without a command. It must pause, too, if it is
+        // refused again and again.
         if !self.relay.is_idle() || matches!(end, End::Refused) {
             self.count_failure();
         }

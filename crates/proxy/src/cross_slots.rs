@@ -1,5 +1,6 @@
-//! Commands that were refused because their keys are in several slots. Some applications ignore that error and report success, so the
-//! operator must hear of it. Only the names of the commands are kept: the page of the proxy needs no login.
+//! Commands that were refused because their keys are in several slots. Some applications ignore that error
+//! and report success, so the operator must hear of it. Only the names of the commands are kept: the page of
+//! the proxy needs no login.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

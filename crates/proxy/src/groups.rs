@@ -1,4 +1,5 @@
-//! The groups behind this proxy. Each is served as if it were the only one; `routed` makes one server of them.
+//! The groups behind this proxy. Each is served as if it were the only one; `routed` makes one server of
+//! them.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,7 +27,8 @@ pub(crate) struct News {
     pub(crate) serving: GroupSet,
     /// For each machine its proxy, if that answers, and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
-    /// The groups for which [`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group) is known to hold.
+    /// The groups for which [`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group) is
+    /// known to hold.
     pub(crate) accepting_whole_group: GroupSet,
     /// The proxy is about to end. Clients leave when they have their answers.
     pub(crate) is_stopping: bool,
@@ -187,8 +189,8 @@ impl Groups {
         }
     }
 
-    /// Whether clients can be served, and a line for each group. One group is enough: otherwise a load balancer would give up all
-    /// proxies at once.
+    /// Whether clients can be served, and a line for each group. One group is enough: otherwise a load
+    /// balancer would give up all proxies at once.
     pub(crate) fn readiness(&self) -> (bool, String) {
         let (mut is_ready, mut text) = (false, String::new());
         for (group, Shared { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {

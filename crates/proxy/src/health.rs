@@ -1,5 +1,5 @@
-//! Which server to use. A server is silent if it does not answer an easy question on a connection of its own; a command may take as long
-//! as it wants. All clients leave it together, and only if another server answers.
+//! Which server to use. A server is silent if it does not answer an easy question on a connection of its own;
+//! a command may take as long as it wants. All clients leave it together, and only if another server answers.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,10 +19,11 @@ use crate::{Address, Secrets, Shared};
 
 /// Time between two questions.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How long the server in use may take to answer before all are asked. With the time between two questions, clients of a server that hangs
-/// wait for less than a second.
+/// How long the server in use may take to answer before all are asked. With the time between two questions,
+/// clients of a server that hangs wait for less than a second.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// By so much, another server must answer sooner. All of them wait for the end of an election, and then clients need not move.
+/// By so much, another server must answer sooner. All of them wait for the end of an election, and then
+/// clients need not move.
 const LEAD: Duration = Duration::from_millis(50);
 
 /// The server to use.
@@ -149,7 +150,8 @@ impl Health {
         self.choice.send_modify(|_| {});
     }
 
-    /// Says in the log whether the proxy can serve. A wrong password is an error at once; a cluster that is not there yet is none.
+    /// Says in the log whether the proxy can serve. A wrong password is an error at once; a cluster that is
+    /// not there yet is none.
     pub(crate) async fn begin(&self, listen: &[Address]) -> anyhow::Result<()> {
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let listen = listen.join(", ");
@@ -248,8 +250,9 @@ impl Health {
 
     /// Asks all servers at once. The second result is the refusal of the login.
     ///
-    /// One of several groups prefers its leader, which saves a hop: a pipeline waits for an answer whenever the group changes. That is no
-    /// reason to leave a server that is well, because subscribers would be disconnected.
+    /// One of several groups prefers its leader, which saves a hop: a pipeline waits for an answer whenever
+    /// the group changes. That is no reason to leave a server that is well, because subscribers would be
+    /// disconnected.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
         for server in 0..self.servers.len() {

@@ -54,7 +54,8 @@ async fn answer(groups: &Groups, request: Request<Incoming>) -> Response<Full<By
     }
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, path) => match path {
-            // It concerns the process alone. If it asked the cluster, an outage would restart all proxies, and clients would send again.
+            // It concerns the process alone. If it asked the cluster, an outage would restart all proxies,
+            // and clients would send again.
             "/livez" => (StatusCode::OK, "alive\n".to_owned()),
             "/readyz" => match groups.readiness() {
                 (true, text) => (StatusCode::OK, text),

@@ -1,6 +1,6 @@
-//! A Redis server that is always there. It runs beside an application, which connects to it with any client in any language. The proxy
-//! passes the commands on to a Quorate cluster. When a server dies or hangs, it continues on another one, so that each write runs once
-//! and the application sees no error.
+//! A Redis server that is always there. It runs beside an application, which connects to it with any client
+//! in any language. The proxy passes the commands on to a Quorate cluster. When a server dies or hangs, it
+//! continues on another one, so that each write runs once and the application sees no error.
 //!
 //! | module | task |
 //! |---|---|
@@ -111,7 +111,8 @@ struct Shared {
     health: Health,
     spare: Spare,
     metrics: Metrics,
-    /// Places for clients that connect to a server now: more at once than it accepts would wait for a second and longer.
+    /// Places for clients that connect to a server now: more at once than it accepts would wait for a second
+    /// and longer.
     connecting: Semaphore,
     memory: Arc<Memory>,
     started_at: Instant,
@@ -129,8 +130,8 @@ const CONNECTING_MAX: usize = 100;
 /// How long the clients may need for their last answers when the proxy ends.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 
-/// Serves until `stop` is ready, and until each client has its answers then. `renew` looks whether the files with the certificates and the
-/// password have changed.
+/// Serves until `stop` is ready, and until each client has its answers then. `renew` looks whether the files
+/// with the certificates and the password have changed.
 ///
 /// # Errors
 /// If it cannot listen, or the cluster refuses the login.

@@ -78,7 +78,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Without its TCP keepalive, a client that has lost power could take an element from a list two hours later.
+                // Without its TCP keepalive, a client that has lost power could take an element from a list
+                // two hours later.
                 quorate_sockets::listener::prepare(&stream)?;
                 Ok(Arrival::Tcp(stream))
             }

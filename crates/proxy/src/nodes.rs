@@ -1,4 +1,5 @@
-//! The nodes that clients of Redis Cluster are told about: a port for each group on each machine whose proxy answers.
+//! The nodes that clients of Redis Cluster are told about: a port for each group on each machine whose proxy
+//! answers.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -105,7 +106,8 @@ async fn tell_living(
     pending().await
 }
 
-/// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only until it has the one that nodes need.
+/// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only
+/// until it has the one that nodes need.
 pub(crate) async fn learn_levels(groups: &Groups) {
     for (group, shared) in (1..).zip(&groups.all) {
         let choice = *shared.health.choice().borrow();
@@ -120,8 +122,8 @@ pub(crate) async fn learn_levels(groups: &Groups) {
     }
 }
 
-/// What the client of `own` is told on the port for this group. `machines` has the proxy of each machine, if it answers. A proxy that is not among
-/// them runs beside its application, and names only itself.
+/// What the client of `own` is told on the port for this group. `machines` has the proxy of each machine, if
+/// it answers. A proxy that is not among them runs beside its application, and names only itself.
 fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
     let alone = [Some(own.clone())];
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };

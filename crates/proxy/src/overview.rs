@@ -1,4 +1,5 @@
-//! The page with one verdict for all groups, and a link to the console of each. It needs no login, so it says no more than a health check.
+//! The page with one verdict for all groups, and a link to the console of each. It needs no login, so it says
+//! no more than a health check.
 
 use std::sync::Arc;
 use std::time::Duration;

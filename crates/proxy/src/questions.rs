@@ -40,7 +40,8 @@ impl KnownGroup {
         Self { numbers: [group, groups], claim: Claim::default() }
     }
 
-    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree. Returns the place of the leader, if it has answered.
+    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree. Returns the place
+    /// of the leader, if it has answered.
     pub(crate) async fn learn(&self, upstream: &Upstream) -> Result<Option<usize>, String> {
         if self.claim.is_known() {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! One client of several groups: moves bytes between it, its [`Router`], and its lines. At the other end of each line is what serves a client
-//! of one group.
+//! One client of several groups: moves bytes between it, its [`Router`], and its lines. At the other end of
+//! each line is what serves a client of one group.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,7 +23,8 @@ use crate::nodes::NodePort;
 
 /// Bytes that are on their way in each direction of a line.
 const LINE_BYTES: usize = 64 << 10;
-/// How long a client that has closed its side of the connection is kept without an answer. A group that serves answers sooner.
+/// How long a client that has closed its side of the connection is kept without an answer. A group that
+/// serves answers sooner.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 
 struct GroupConnection {
@@ -46,7 +47,8 @@ struct Client {
     share: Arc<Share>,
     /// The client sends nothing any more.
     is_leaving: bool,
-    /// How many commands had no answer when it last made progress after that, and until when it must make more.
+    /// How many commands had no answer when it last made progress after that, and until when it must make
+    /// more.
     patience: Option<(usize, Instant)>,
     /// The client reads nothing any more. The commands that it has sent still run.
     is_deaf: bool,
@@ -161,7 +163,8 @@ impl Client {
         self.patience.get_or_insert_with(|| (unanswered, Instant::now() + CLOSED_WAIT)).1
     }
 
-    /// Counts what the proxy keeps for this client besides its relays. Returns the bytes of the commands that none of them has taken.
+    /// Counts what the proxy keeps for this client besides its relays. Returns the bytes of the commands that
+    /// none of them has taken.
     fn count_bytes(&mut self) -> Result<usize, Over> {
         let lines = || self.lines.iter().flatten();
         let unsent: usize = lines().map(|line| line.commands.len()).sum();

@@ -1,4 +1,5 @@
-//! The certificates and the password of the proxy. Their files can be replaced while it runs, as those of the servers.
+//! The certificates and the password of the proxy. Their files can be replaced while it runs, as those of the
+//! servers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Connections and sessions that clients have left. Some applications open a connection for each request, and a new session would cost each
-//! of them a write.
+//! Connections and sessions that clients have left. Some applications open a connection for each request, and
+//! a new session would cost each of them a write.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

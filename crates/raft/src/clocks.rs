@@ -48,15 +48,16 @@ impl Leader {
         have_reported.then_some(Clocks { reached, not_passed, replicated: self.reported_time })
     }
 
-    /// Whether members may leave. A leader that has just started needs their clocks first: perhaps only a leaving member knows how
-    /// much time has passed.
+    /// Whether members may leave. A leader that has just started needs their clocks first: perhaps only a
+    /// leaving member knows how much time has passed.
     pub(crate) fn has_asked_for_time(&self, node: &NodeState) -> bool {
         sabotage!(has_asked_for_time());
         let ClockReading { wall, replicated } = node.clock;
         wall == 0 || replicated > 0 || self.clocks(node).is_some()
     }
 
-    /// Whether a leader may leave. If the voters of `next` have just restarted, perhaps only this leader knows how much time has passed.
+    /// Whether a leader may leave. If the voters of `next` have just restarted, perhaps only this leader
+    /// knows how much time has passed.
     pub(crate) fn keeps_time(&self, node: &NodeState, next: &Membership) -> bool {
         sabotage!(keeps_time());
         let knows = |progress: &Progress| progress.knows_time(node.ticks, node.limits.heartbeat_ticks);

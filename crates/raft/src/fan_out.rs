@@ -54,8 +54,8 @@ impl Leader {
         }
     }
 
-    /// A follower with a slow or full disk acknowledges late, but its clients need not wait for that: an append
-    /// without entries brings the commit index.
+    /// A follower with a slow or full disk acknowledges late, but its clients need not wait for that: an
+    /// append without entries brings the commit index.
     pub(crate) fn send_late_commits(&mut self, node: &mut NodeState) {
         for &to in self.peers.clone().iter() {
             if let Some(sent) = self.progress[&to].late_commit(node.log.commit(), node.ticks, &node.limits) {

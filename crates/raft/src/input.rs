@@ -58,7 +58,8 @@ pub enum Input {
     /// [`crate::Node::base`], the caller must take a new snapshot: the follower is then in
     /// [`ProgressState::Snapshot`](crate::ProgressState::Snapshot).
     Forget {
-        /// Remove the entries up to here, at most up to [`crate::Node::applied`] and [`crate::Node::durable`].
+        /// Remove the entries up to here, at most up to [`crate::Node::applied`] and
+        /// [`crate::Node::durable`].
         through: Index,
     },
     /// The snapshot of [`crate::Effects::fetch`] is complete, verified and durable: this node would start
@@ -71,14 +72,16 @@ pub enum Input {
         membership: Option<Arc<Membership>>,
     },
     /// Change the membership, if this node is the leader. If the voters change, a joint configuration comes
-    /// first (thesis §4.3). All later steps happen automatically, under any leader. [`crate::Effects::proposed`]
-    /// contains the position of the first entry. The change is done only when its entries are committed.
+    /// first (thesis §4.3). All later steps happen automatically, under any leader.
+    /// [`crate::Effects::proposed`] contains the position of the first entry. The change is done only when
+    /// its entries are committed.
     Reconfigure {
         /// A simple configuration, derived from [`crate::Node::membership`].
         target: Membership,
     },
     /// A client waits at this server for entries to be committed. The leader then sends the commit index
-    /// immediately, until everything now in the log is committed, and for at least [`crate::Limits::notice_ticks`].
+    /// immediately, until everything now in the log is committed, and for at least
+    /// [`crate::Limits::notice_ticks`].
     ClientWaiting {
         /// The server.
         to: NodeId,

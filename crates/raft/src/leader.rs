@@ -31,8 +31,8 @@ pub(crate) struct Leader {
     pub(crate) term_start: Index,
     /// The transfer of leadership that is running.
     pub(crate) transfer: Option<Transfer>,
-    /// The commit index at the last two heartbeats, the newer one first. Shows whether a learner has caught up.
-    /// `u64::MAX` if it was unknown.
+    /// The commit index at the last two heartbeats, the newer one first. Shows whether a learner has caught
+    /// up. `u64::MAX` if it was unknown.
     pub(crate) recent_commits: [Index; 2],
     /// The highest replicated time that a follower has reported; 0 if no follower knew it.
     pub(crate) reported_time: u64,
@@ -170,8 +170,8 @@ impl Leader {
         while self.progress[&to].may_send(last, &node.limits) && self.send_next(node, to, last) {}
     }
 
-    /// Sends the next entries to a follower, or offers the snapshot if they are gone. Returns false if there is
-    /// a gap between the snapshot and this log: then the follower must wait for a newer snapshot.
+    /// Sends the next entries to a follower, or offers the snapshot if they are gone. Returns false if there
+    /// is a gap between the snapshot and this log: then the follower must wait for a newer snapshot.
     pub(crate) fn send_next(&mut self, node: &mut NodeState, to: NodeId, last: Index) -> bool {
         sabotage!(send_next(self, node, to, last));
         let (base, snapshot) = (node.log.base(), node.log.snapshot());
@@ -297,8 +297,8 @@ impl Leader {
         }
         match progress.state() {
             ProgressState::Probe | ProgressState::Snapshot => progress.forget_probe(),
-            // An append without entries, which continues the last one that was sent. The follower rejects it if
-            // an earlier one was lost.
+            // An append without entries, which continues the last one that was sent. The follower rejects it
+            // if an earlier one was lost.
             ProgressState::Replicate => {
                 let sent = progress.next_index().previous();
                 self.send_next(node, from, sent);

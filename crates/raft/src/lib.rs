@@ -94,8 +94,8 @@
 //! a time, and the reads that arrive meanwhile share the next one. There are no leases, so reads do not
 //! depend on clocks.
 //!
-//! Heartbeat answers also carry the follower's clocks. [`Node::clocks`] says what a majority of them shows. The
-//! caller uses it for timestamps.
+//! Heartbeat answers also carry the follower's clocks. [`Node::clocks`] says what a majority of them shows.
+//! The caller uses it for timestamps.
 //!
 //! # Members (`membership`, `change`)
 //!

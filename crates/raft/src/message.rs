@@ -93,7 +93,8 @@ pub enum Body {
         round: Round,
         /// The sender's clocks; see [`crate::Node::clocks`].
         clock: ClockReading,
-        /// Up to here, the sender has the same log as the leader, perhaps not on disk yet. Zero if it is not sure.
+        /// Up to here, the sender has the same log as the leader, perhaps not on disk yet. Zero if it is not
+        /// sure.
         received: Index,
     },
 }

@@ -499,8 +499,8 @@ impl Node {
         }
     }
 
-    /// The clocks of the voters: this node's at its last tick, and those that followers have reported in this term.
-    /// `None` if this node does not lead, or a majority has not reported its clocks yet.
+    /// The clocks of the voters: this node's at its last tick, and those that followers have reported in this
+    /// term. `None` if this node does not lead, or a majority has not reported its clocks yet.
     pub fn clocks(&self) -> Option<Clocks> {
         match &self.role {
             RoleState::Leader(leader) => leader.clocks(&self.state),

@@ -199,8 +199,8 @@ impl NodeState {
         self.effects.install = Some(snapshot);
     }
 
-    /// Continues after a durable snapshot whose last entry this log contains, because the state machine cannot apply the
-    /// entries before it.
+    /// Continues after a durable snapshot whose last entry this log contains, because the state machine
+    /// cannot apply the entries before it.
     pub(crate) fn skip_to(&mut self, snapshot: Position) {
         self.log.commit_to(snapshot.index.max(self.log.commit()));
         self.log.cover(snapshot);
@@ -237,8 +237,8 @@ impl NodeState {
         }
     }
 
-    /// The last index up to which this log certainly equals that of the leader. Entries of the current term come only
-    /// from its leader, and the logs are equal up to such an entry.
+    /// The last index up to which this log certainly equals that of the leader. Entries of the current term
+    /// come only from its leader, and the logs are equal up to such an entry.
     pub(crate) fn received(&self) -> Index {
         let last = self.log.last();
         if last.term == self.term() { last.index } else { Index::ZERO }
@@ -285,8 +285,9 @@ impl NodeState {
         self.set_timeout(self.timeout_ticks.min(self.timer_ticks.saturating_add(left)));
     }
 
-    /// Advances the election timer by one tick. Returns whether an election is due. The only voter waits for nothing but its disk: if
-    /// it voted again before its vote is durable, it would never win on a disk that is slower than a tick.
+    /// Advances the election timer by one tick. Returns whether an election is due. The only voter waits for
+    /// nothing but its disk: if it voted again before its vote is durable, it would never win on a disk that
+    /// is slower than a tick.
     pub(crate) fn tick_timer(&mut self) -> bool {
         self.timer_ticks = self.timer_ticks.saturating_add(1);
         if self.leader.is_none() && self.membership().is_sole_voter(self.id) {

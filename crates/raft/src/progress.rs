@@ -234,8 +234,8 @@ impl Progress {
         self.check();
     }
 
-    /// The follower has everything up to `last`, perhaps not on disk yet. That answers a probe: while its disk is
-    /// full, no other answer comes.
+    /// The follower has everything up to `last`, perhaps not on disk yet. That answers a probe: while its
+    /// disk is full, no other answer comes.
     pub(crate) fn received(&mut self, last: Index) {
         sabotage!(received(self, last));
         let is_known = last > Index::ZERO;

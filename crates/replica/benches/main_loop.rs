@@ -1,6 +1,7 @@
-//! Measures what the main loop of a leader needs for one command, without sockets, parsing, disks and other threads: three replicas in one
-//! process, to which clients at all servers send commands that are parsed already. On the machine of `docs/guides/performance.md`, that is 0.9 µs
-//! for a `SET` and 0.2 µs for a `GET`. The rest of a server's time goes to sockets, encryption between the servers, parsing and writing
+//! Measures what the main loop of a leader needs for one command, without sockets, parsing, disks and other
+//! threads: three replicas in one process, to which clients at all servers send commands that are parsed
+//! already. On the machine of `docs/guides/performance.md`, that is 0.9 µs for a `SET` and 0.2 µs for a
+//! `GET`. The rest of a server's time goes to sockets, encryption between the servers, parsing and writing
 //! answers.
 //!
 //! `cargo bench -p quorate-replica --bench main_loop`
@@ -179,7 +180,8 @@ impl Cluster {
         }
     }
 
-    /// The time that the leader needs for each command if this many clients wait for their answers at each server.
+    /// The time that the leader needs for each command if this many clients wait for their answers at each
+    /// server.
     fn measure(&mut self, clients: u64, operation: fn(u64) -> Operation) -> f64 {
         let leader = self.leader().unwrap();
         let before: Vec<u64> = self.servers.iter().map(|server| server.answers).collect();

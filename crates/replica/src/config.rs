@@ -31,8 +31,8 @@ pub struct Config {
     pub address: Box<str>,
     /// The address for clients, which suggested commands contain; empty if unknown.
     pub client_address: Box<str>,
-    /// A random number for this process start: the new incarnation, if the directory has to start again as a new
-    /// member.
+    /// A random number for this process start: the new incarnation, if the directory has to start again as a
+    /// new member.
     pub fresh_incarnation: Incarnation,
     /// The nonce of this process start. Identifies the gateway and its reads.
     pub start: u64,
@@ -66,7 +66,8 @@ pub struct Config {
     pub quick_read_work_max: u64,
     /// Bytes of log entries after which a snapshot is taken.
     pub log_bytes_max: u64,
-    /// A snapshot is also taken when applying the log again would need this work, in the units of [`WORK_MAX`].
+    /// A snapshot is also taken when applying the log again would need this work, in the units of
+    /// [`WORK_MAX`].
     pub replay_work_max: u64,
     /// Bytes of recent changes that are kept for clients that follow changes; 0 for none.
     pub history_bytes_max: usize,
@@ -91,8 +92,8 @@ pub struct Config {
     pub held: QuarantinedWrites,
 }
 
-/// Default for [`Config::apply_bytes_max`]. Small commands of this size take about 0.5 ms, and 50 ms if each of them copies a part of a
-/// large database because a snapshot is being taken.
+/// Default for [`Config::apply_bytes_max`]. Small commands of this size take about 0.5 ms, and 50 ms if each
+/// of them copies a part of a large database because a snapshot is being taken.
 pub const APPLY_BYTES_MAX: u64 = 64 << 10;
 /// Default for [`Config::log_bytes_max`].
 pub const LOG_BYTES_MAX: u64 = 1 << 30;

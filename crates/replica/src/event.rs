@@ -227,7 +227,8 @@ pub enum Heard {
 pub struct ChangedKey {
     /// The number of its database, and its name.
     pub key: (u8, Bytes),
-    /// The connection of this server that has changed it, and the tag of its request. The answer comes in the same step.
+    /// The connection of this server that has changed it, and the tag of its request. The answer comes in the
+    /// same step.
     pub by: Option<(ConnectionId, u64)>,
 }
 

@@ -160,7 +160,8 @@ pub(crate) struct Gateway {
     /// Everything is sent again after this time without progress.
     resend_ms: u64,
     is_contradicted: bool,
-    /// This server has applied an entry that was made after its start, and after the last snapshot that it has installed.
+    /// This server has applied an entry that was made after its start, and after the last snapshot that it
+    /// has installed.
     has_fresh_entry: bool,
     /// How many writes in the window were sent before the last installed snapshot.
     old_writes: usize,
@@ -299,7 +300,8 @@ impl Gateway {
         self.find(ticket).is_some_and(|at| self.window[at].waiter.is_some())
     }
 
-    /// The last write of a connection for which its client still waits. `last` is the latest that it has sent.
+    /// The last write of a connection for which its client still waits. `last` is the latest that it has
+    /// sent.
     pub(crate) fn last_awaited(&self, connection: ConnectionId, last: Ticket) -> Option<Ticket> {
         match self.find(last) {
             Some(at) => self.window[at].waiter.map(|_| last),
@@ -458,8 +460,8 @@ impl Gateway {
     }
 
     /// Handles timeouts: answers clients that have waited too long, sends writes again, keeps the session
-    /// alive. Writes that were never sent have their own timeout and error. `can_be_lost` is false if this server is the
-    /// leader and has put all writes into its own log.
+    /// alive. Writes that were never sent have their own timeout and error. `can_be_lost` is false if this
+    /// server is the leader and has put all writes into its own log.
     pub(crate) fn tick(&mut self, unsent: (u64, &ReplyError), can_be_lost: bool, gateway_ttl_ms: u64) {
         sabotage!(leave_waiters());
         self.refuse_unsent(unsent.0, unsent.1);

@@ -372,7 +372,8 @@ impl Group {
 
     // --- at the end of each step ---
 
-    /// Applies committed entries, and reacts if the leader has changed, or if the state differs from that of the others.
+    /// Applies committed entries, and reacts if the leader has changed, or if the state differs from that of
+    /// the others.
     pub(crate) fn catch_up(&mut self, out: &mut Outbox) {
         self.apply_more(out);
         self.check_placement(out);

@@ -45,8 +45,8 @@ use crate::machine::users::{Caller, Users};
 
 /// Expired sessions that one entry removes at most, so that no entry takes long.
 const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
-/// Expired keys that are removed for each millisecond by which an entry advances the time. If many keys expire
-/// together, this takes a small part of each server's time. Those that remain count as missing.
+/// Expired keys that are removed for each millisecond by which an entry advances the time. If many keys
+/// expire together, this takes a small part of each server's time. Those that remain count as missing.
 const EXPIRED_KEYS_PER_MS: u64 = 100;
 /// Of a longer pause between two entries, only this much counts, so that no entry takes long.
 const EXPIRY_PAUSE_MS_MAX: u64 = 50;
@@ -135,7 +135,8 @@ impl Machine {
 
     /// The first state of a new cluster that is restored from this one. Keys, values, users and limits stay.
     /// Sessions do not: a command that a client sends again under an old session must be refused as expired,
-    /// not run as new. The time begins again with the clocks of the new servers, because a wrong one must not survive.
+    /// not run as new. The time begins again with the clocks of the new servers, because a wrong one must not
+    /// survive.
     #[must_use]
     pub(crate) fn into_new_cluster(mut self, cluster: ClusterId) -> Self {
         self.keyspace.forget_time();
@@ -199,8 +200,9 @@ impl Machine {
         }
     }
 
-    /// 1 if the millisecond of the latest timestamp counts as the current one, and not as past. So a key still exists at its
-    /// deadline, as in Redis: a lifetime that began late in a millisecond must not end early in another one.
+    /// 1 if the millisecond of the latest timestamp counts as the current one, and not as past. So a key
+    /// still exists at its deadline, as in Redis: a lifetime that began late in a millisecond must not end
+    /// early in another one.
     fn current_ms(&self) -> u64 {
         u64::from(self.level >= LEVEL_OF_DATA_BUDGETS)
     }

@@ -2,7 +2,8 @@
 //! happened and returns the actions that follow.
 //!
 //! This file holds the life of a server: it founds or joins a cluster (`joining`), is an active member, and
-//! may be excluded again (`exclusion`). Everything that an active member does is in `member.rs` and `group.rs`.
+//! may be excluded again (`exclusion`). Everything that an active member does is in `member.rs` and
+//! `group.rs`.
 
 use std::collections::BTreeMap;
 
@@ -151,8 +152,8 @@ enum Stage {
 }
 
 impl Replica {
-    /// Starts from the durable content of a data directory: its identity, the known boots of the other servers,
-    /// the log, and the state of the latest snapshot, if there is one.
+    /// Starts from the durable content of a data directory: its identity, the known boots of the other
+    /// servers, the log, and the state of the latest snapshot, if there is one.
     ///
     /// # Panics
     /// If the state is not that of `restored.snapshot`.

@@ -44,7 +44,8 @@ const CLOSE_AFTER_MS: u64 = 30_000;
 const _: () = assert!(TICK_MS < ASK_AGAIN_MS && ASK_AGAIN_MS < GIVE_UP_MS);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES_MAX < PEER_FRAME_BYTES_MAX);
 
-/// Bytes of log entries that take as long to apply as one unit of [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
+/// Bytes of log entries that take as long to apply as one unit of
+/// [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).
 const BYTES_PER_WORK: u64 = 10;
 
 /// What applied entries cost.
@@ -143,7 +144,8 @@ pub(crate) struct Transfers {
 impl Transfers {
     /// `time_ms` is the replicated time of the state that this server starts with.
     pub(crate) fn new(config: &Config, time_ms: u64) -> Self {
-        // A server takes its first snapshot earlier by an eighth of `--log-max` for each member with a lower id.
+        // A server takes its first snapshot earlier by an eighth of `--log-max` for each member with a lower
+        // id.
         let before = config.members.iter().take_while(|member| **member < config.id).count() as u64;
         Self {
             history: History { time_ms, ..History::default() },
@@ -277,8 +279,8 @@ impl Transfers {
         }
     }
 
-    /// A piece has arrived. An empty one means that the sender no longer has the snapshot, or that it would be
-    /// of no use.
+    /// A piece has arrived. An empty one means that the sender no longer has the snapshot, or that it would
+    /// be of no use.
     pub(crate) fn arrived(&mut self, last: Position, piece: Piece, now_ms: u64, out: &mut Outbox) {
         let Some(fetching) = self.fetching.as_mut().filter(|fetching| fetching.last == last) else { return };
         let Some(pieces) = &mut fetching.pieces else { return };

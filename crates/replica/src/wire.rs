@@ -55,8 +55,8 @@ pub use service::{CLIENTS_BYTES_MAX, DiskRoom, HeldAnswer, SERVER_REPORT_BYTES_M
 pub use versions::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 pub(crate) use versions::{VERSION_WITH_CLIENTS, VERSION_WITH_HELD_WRITES, fit};
 
-/// One message between servers. Its head identifies the sender's cluster, data directory and process, so that a
-/// server never counts the votes or acknowledgements of a wrong one.
+/// One message between servers. Its head identifies the sender's cluster, data directory and process, so that
+/// a server never counts the votes or acknowledgements of a wrong one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerEnvelope {
     /// The sender's cluster, if it belongs to one.

@@ -59,7 +59,8 @@ struct Cluster {
     fetched_offsets: Vec<u64>,
     /// Servers that receive wrong digests from the others.
     misled: BTreeSet<NodeId>,
-    /// Limits for servers that start: bytes of the log, of its tail after a snapshot, and of a snapshot in one message.
+    /// Limits for servers that start: bytes of the log, of its tail after a snapshot, and of a snapshot in
+    /// one message.
     bytes_max: (u64, u64, usize),
     /// Adjusts the configuration of each server that starts.
     configure: fn(&mut Config),

@@ -1,5 +1,5 @@
-//! Flips 200 random bits in each kind of file of a data directory, one at a time. The damage must be detected or
-//! have no effect; wrong data must never be recovered. Prints the results as a table.
+//! Flips 200 random bits in each kind of file of a data directory, one at a time. The damage must be detected
+//! or have no effect; wrong data must never be recovered. Prints the results as a table.
 
 #![allow(clippy::unwrap_used, reason = "a helper of a test may fail as the test itself may")]
 

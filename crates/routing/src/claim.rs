@@ -1,5 +1,5 @@
-//! Which cluster is a group. A backup that was restored beside a living group claims the same keys, and writes must not go to both. So a proxy
-//! keeps to the cluster that it has found first.
+//! Which cluster is a group. A backup that was restored beside a living group claims the same keys, and
+//! writes must not go to both. So a proxy keeps to the cluster that it has found first.
 
 use std::sync::OnceLock;
 

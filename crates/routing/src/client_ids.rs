@@ -1,5 +1,6 @@
-//! One id for each client. A client has a connection to a server of each group, and each of those has another id, so the proxy gives out its
-//! own. They are far above those of servers, so that both kinds can be told apart.
+//! One id for each client. A client has a connection to a server of each group, and each of those has another
+//! id, so the proxy gives out its own. They are far above those of servers, so that both kinds can be told
+//! apart.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +32,8 @@ struct Table {
 pub struct ClientIds(Arc<Mutex<Table>>);
 
 impl ClientIds {
-    /// With a random number, different proxies give out different ids. These stay below 2^53, so that JavaScript can keep them as numbers.
+    /// With a random number, different proxies give out different ids. These stay below 2^53, so that
+    /// JavaScript can keep them as numbers.
     pub fn new(random: u32) -> Self {
         Self(Arc::new(Mutex::new(Table { last: u64::from(random) << 20, is_killed: BTreeMap::new() })))
     }
@@ -80,7 +82,8 @@ impl ClientId {
         self.own.is_some_and(|id| self.all.table().is_killed.get(&id) == Some(&true))
     }
 
-    /// Marks the client that this command names if it is `CLIENT KILL ID id [SKIPME yes | no]`. Returns whether there is one.
+    /// Marks the client that this command names if it is `CLIENT KILL ID id [SKIPME yes | no]`. Returns
+    /// whether there is one.
     pub(crate) fn kill(&self, words: &[Bytes]) -> bool {
         let [name, verb, filters @ ..] = words else { return false };
         if !is_word(name, "client") || !is_word(verb, "kill") {
@@ -98,7 +101,8 @@ impl ClientId {
         self.all.table().is_killed.get_mut(&id).is_some_and(|is_killed| !std::mem::replace(is_killed, true))
     }
 
-    /// The reply of a server to this command, with this id in place of its own. `None` if the reply has no id.
+    /// The reply of a server to this command, with this id in place of its own. `None` if the reply has no
+    /// id.
     pub(crate) fn put_into(&mut self, words: &[Bytes], reply: &[u8]) -> Option<Bytes> {
         let is_client =
             |word| matches!(words, [name, second] if is_word(name, "client") && is_word(second, word));

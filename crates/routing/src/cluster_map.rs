@@ -46,7 +46,8 @@ impl ClusterMap {
             .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
     }
 
-    /// The master and the replicas of the node that answers. A server that is missing in the map is a replica of the only master.
+    /// The master and the replicas of the node that answers. A server that is missing in the map is a replica
+    /// of the only master.
     fn own_shard(&self) -> Option<(&ClusterNode, &[ClusterNode])> {
         let own = self.shards.iter().find(|nodes| nodes.iter().any(|node| node.id == self.myself));
         own.or(self.shards.first())?.split_first()
@@ -197,7 +198,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// `CLUSTER INFO`, with the number of slots that are served. Some clients use no node of a cluster that has failed, so one slot is enough.
+    /// `CLUSTER INFO`, with the number of slots that are served. Some clients use no node of a cluster that
+    /// has failed, so one slot is enough.
     pub fn info(&self, served: u16, reply: &mut Encoder<'_>) {
         let state = if served > 0 { "ok" } else { "fail" };
         let (nodes, size) =

@@ -5,7 +5,8 @@ use quorate_keyspace::commands::is_word;
 
 use crate::target::WRAPPED_AT;
 
-/// The beginning of its first word, filled up with zeros. It is a copy, because the word would keep a whole buffer in memory.
+/// The beginning of its first word, filled up with zeros. It is a copy, because the word would keep a whole
+/// buffer in memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CommandName([u8; 24]);
 

@@ -1,8 +1,9 @@
-//! Makes several groups of servers look like one Redis server to one client. A [`Router`] takes the commands of that client, and passes each on
-//! to the group that has its keys.
+//! Makes several groups of servers look like one Redis server to one client. A [`Router`] takes the commands
+//! of that client, and passes each on to the group that has its keys.
 //!
-//! It has a *line* to each group: a connection that never fails over by itself, because a relay at its other end does that. So nothing here
-//! sends a command again, and nothing has a socket or a clock. `quorate proxy` connects it with real relays, and the simulator with models.
+//! It has a *line* to each group: a connection that never fails over by itself, because a relay at its other
+//! end does that. So nothing here sends a command again, and nothing has a socket or a clock. `quorate proxy`
+//! connects it with real relays, and the simulator with models.
 //!
 //! | module | content |
 //! |---|---|

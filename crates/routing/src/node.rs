@@ -1,7 +1,9 @@
-//! A proxy as clients of Redis Cluster see it. It is one node for each group, with a port of its own. Each of these accepts every key, so no client
-//! is ever sent away. But commands without keys concern only that group, because such clients send them to every master.
+//! A proxy as clients of Redis Cluster see it. It is one node for each group, with a port of its own. Each of
+//! these accepts every key, so no client is ever sent away. But commands without keys concern only that
+//! group, because such clients send them to every master.
 //!
-//! This module turns the replies of servers into those of a node. `router/as_node.rs` decides which group gets a command.
+//! This module turns the replies of servers into those of a node. `router/as_node.rs` decides which group
+//! gets a command.
 
 use std::sync::Arc;
 
@@ -23,13 +25,15 @@ pub struct Node {
     pub group: u8,
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
-    /// Whether the log of its group has the level for [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that level, scripts
-    /// can see the whole group without that word.
+    /// Whether the log of its group has the level for
+    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that level, scripts can see the
+    /// whole group without that word.
     pub accepts_whole_group: bool,
 }
 
 impl Node {
-    /// The answer of this node to a command for which a server has sent this reply. For `CLUSTER`, the server has got `PING`.
+    /// The answer of this node to a command for which a server has sent this reply. For `CLUSTER`, the server
+    /// has got `PING`.
     pub(crate) fn answer(
         &self,
         words: &[Bytes],
@@ -102,11 +106,13 @@ impl Node {
         Ok(())
     }
 
-    /// `PUBSUB subcommand …`. The reply of the server counts all subscribers, and the answer of this node its share of them.
+    /// `PUBSUB subcommand …`. The reply of the server counts all subscribers, and the answer of this node its
+    /// share of them.
     ///
-    /// If the nodes belong to several proxies, each node counts its own clients, as in Redis Cluster. The sum then stays right for a client that
-    /// has missed a change of masters. A proxy that names only itself can be one of many, each beside its application. Its nodes divide all
-    /// subscribers among them, by the slots of the channels.
+    /// If the nodes belong to several proxies, each node counts its own clients, as in Redis Cluster. The sum
+    /// then stays right for a client that has missed a change of masters. A proxy that names only itself can
+    /// be one of many, each beside its application. Its nodes divide all subscribers among them, by the slots
+    /// of the channels.
     fn pubsub(&self, subcommand: &[u8], all: Frame, counts: Option<&NodeCounts>, reply: &mut Encoder<'_>) {
         let counts = counts.filter(|_| self.map.has_replicas());
         let kind = if subcommand.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };

@@ -21,7 +21,8 @@ pub(crate) enum Merge {
     Written,
     /// `CLIENT PAUSE`, for the server that this proxy uses in each group.
     Paused,
-    /// Another change to these servers, which ends when they restart. So a group that is down does not need it.
+    /// Another change to these servers, which ends when they restart. So a group that is down does not need
+    /// it.
     Configured,
     /// `CLIENT UNBLOCK`: the client waits in one group at most.
     Unblocked,
@@ -41,7 +42,8 @@ pub(crate) enum Merge {
     Closed,
     /// `ONCE … DISCARD`: the command with this number has run in one group, or never will.
     Settled,
-    /// `ONCE … EXISTS`, with a key of the group `owner`. Relays ask with it whether a number is free, and any group may have used the number.
+    /// `ONCE … EXISTS`, with a key of the group `owner`. Relays ask with it whether a number is free, and any
+    /// group may have used the number.
     Free { owner: u8 },
     /// Each group confirms this many subscriptions, or their ends.
     Confirmed(usize),
@@ -63,7 +65,8 @@ impl Merge {
         )
     }
 
-    /// Whether it is about the keys, the functions or the server of a group. A client of Redis Cluster sends it to each node itself.
+    /// Whether it is about the keys, the functions or the server of a group. A client of Redis Cluster sends
+    /// it to each node itself.
     pub(crate) fn concerns_data(self) -> bool {
         matches!(
             self,
@@ -123,8 +126,8 @@ pub(crate) struct Round {
     confirmed: (usize, BytesMut),
 }
 
-/// The groups in which `ONCE … EXISTS` has not found its number free. `ONCE … DISCARD` with the same number goes only to them, because the others
-/// would repeat their answers to `EXISTS`.
+/// The groups in which `ONCE … EXISTS` has not found its number free. `ONCE … DISCARD` with the same number
+/// goes only to them, because the others would repeat their answers to `EXISTS`.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
     /// The session and the number.
@@ -139,7 +142,8 @@ impl Unsettled {
     }
 }
 
-/// Whether this answer to `ONCE … EXISTS` says that the number was free. A group checks the number before the keys.
+/// Whether this answer to `ONCE … EXISTS` says that the number was free. A group checks the number before the
+/// keys.
 fn is_free(reply: &[u8]) -> bool {
     !is_error(reply) || reply.starts_with(b"-WRONGGROUP") || reply.starts_with(b"-CROSSSLOT")
 }
@@ -196,7 +200,8 @@ impl Round {
         command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
     }
 
-    /// The round goes on without this group, which has failed. The client gets an error only if no group has answered.
+    /// The round goes on without this group, which has failed. The client gets an error only if no group has
+    /// answered.
     pub(crate) fn skip(&mut self, group: u8) {
         self.left.set(group, false);
         self.confirmed = Default::default();
@@ -266,7 +271,8 @@ impl Round {
                 .or(errors.first().map(|(_, first)| first))
                 .cloned()
                 .unwrap_or(OK),
-            // Not `ERR`, which says that nothing has run, and not `INDOUBT`, after which relays send the command again.
+            // Not `ERR`, which says that nothing has run, and not `INDOUBT`, after which relays send the
+            // command again.
             (Merge::Changed | Merge::Written | Merge::Paused | Merge::Configured, Some((_, first))) => {
                 error(&format!(
                     "PARTIAL this has run in {done}, and perhaps not in {failed}. Send it again when this is repaired: {}",

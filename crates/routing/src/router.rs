@@ -165,7 +165,8 @@ pub struct Router {
     settings: Settings,
     subscriptions: Subscriptions,
     session: Option<Session>,
-    /// Whether the client has used its session since that was extended, and the last one that was opened or extended here.
+    /// Whether the client has used its session since that was extended, and the last one that was opened or
+    /// extended here.
     upkeep: (bool, Bytes),
     transaction: Option<Transaction>,
     /// The group of the watched keys.
@@ -179,7 +180,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// For a new client of this many groups, of which these serve. `proxy` is what this proxy tells others about itself.
+    /// For a new client of this many groups, of which these serve. `proxy` is what this proxy tells others
+    /// about itself.
     pub fn new(groups: u8, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
         // A proxy is no group, so its number is 0.
         let description = encoded(|encoder| {
@@ -227,7 +229,8 @@ impl Router {
         self.waiting.is_empty() && self.sent.is_empty() && self.round.is_none()
     }
 
-    /// How many commands have no answer yet. This number changes whenever the router makes progress for its client.
+    /// How many commands have no answer yet. This number changes whenever the router makes progress for its
+    /// client.
     pub fn unanswered(&self) -> usize {
         self.waiting.len() + self.sent.len()
     }
@@ -237,7 +240,8 @@ impl Router {
         self.is_ending && self.sent.is_empty()
     }
 
-    /// Whether a command waits for an element. If its client has gone, the server must hear that, or the element would be lost.
+    /// Whether a command waits for an element. If its client has gone, the server must hear that, or the
+    /// element would be lost.
     pub fn is_blocked(&self) -> bool {
         self.sent.iter().any(|(expected, _)| matches!(expected, Expected::Answer { blocks: true }))
     }
@@ -278,7 +282,8 @@ impl Router {
         self.advance(out);
     }
 
-    /// The line to this group has ended: the client has missed messages, or a server has closed its connection for a reason.
+    /// The line to this group has ended: the client has missed messages, or a server has closed its
+    /// connection for a reason.
     pub fn lost(&mut self, group: u8) {
         if group == self.current {
             self.sent.clear();
@@ -286,7 +291,8 @@ impl Router {
         self.end();
     }
 
-    /// Commands that are under way still get their answers. Otherwise the client would not know whether they have run.
+    /// Commands that are under way still get their answers. Otherwise the client would not know whether they
+    /// have run.
     fn end(&mut self) {
         self.is_ending = true;
         if self.is_blocked() {
@@ -405,7 +411,8 @@ impl Router {
         }
     }
 
-    /// Begins the next command. Like the functions that it calls, it returns false if that must wait for an answer.
+    /// Begins the next command. Like the functions that it calls, it returns false if that must wait for an
+    /// answer.
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
         match target {

@@ -90,8 +90,8 @@ pub(crate) fn hold_back() -> Option<()> {
     is_on("on-after-refusal").then_some(())
 }
 
-/// The client stays connected although its `SELECT` or login was given up. Proxies of version 0.2 do that, and only then does it matter
-/// whether a relay takes their refusal for an answer.
+/// The client stays connected although its `SELECT` or login was given up. Proxies of version 0.2 do that,
+/// and only then does it matter whether a relay takes their refusal for an answer.
 pub(crate) fn end_if_setting_is_given_up() -> Option<()> {
     (is_on("on-after-given-up-setting") || is_on("unsent-is-an-answer")).then_some(())
 }

@@ -1,10 +1,13 @@
-//! A script that a client has sent with `EVAL` must work in every group, because the client then sends only its SHA-1. Inside a transaction,
-//! `NOSCRIPT` would come too late: the other commands run anyway.
+//! A script that a client has sent with `EVAL` must work in every group, because the client then sends only
+//! its SHA-1. Inside a transaction, `NOSCRIPT` would come too late: the other commands run anyway.
 //!
-//! So the router gives the text to the other groups with `SCRIPT REMEMBER`. Two lists keep it from doing that for each `EVAL`:
+//! So the router gives the text to the other groups with `SCRIPT REMEMBER`. Two lists keep it from doing that
+//! for each `EVAL`:
 //!
-//! - [`SharedScripts`] says which groups have got a script from this proxy. It can be outdated, because a group forgets scripts.
-//! - [`SentScripts`] says which groups have got a script on this connection. The others get it before the connection may need it there.
+//! - [`SharedScripts`] says which groups have got a script from this proxy. It can be outdated, because a
+//!   group forgets scripts.
+//! - [`SentScripts`] says which groups have got a script on this connection. The others get it before the
+//!   connection may need it there.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -58,7 +61,8 @@ impl ScriptList {
         self.scripts.iter().rfind(|(known, _)| known == text)
     }
 
-    /// Notes whether a group has this script. The list keeps `text`, so it must not be part of a larger buffer.
+    /// Notes whether a group has this script. The list keeps `text`, so it must not be part of a larger
+    /// buffer.
     fn set(&mut self, text: &Bytes, (group, has_it): (u8, bool), bytes_max: usize) {
         if let Some((_, groups)) = self.scripts.iter_mut().rfind(|(known, _)| known == text) {
             groups.set(group, has_it);
@@ -89,7 +93,8 @@ impl SharedScripts {
 pub(crate) struct SentScripts {
     own: ScriptList,
     pub(crate) shared: SharedScripts,
-    /// The script of the next command was sent to the other groups. That command does not wait for a second attempt.
+    /// The script of the next command was sent to the other groups. That command does not wait for a second
+    /// attempt.
     pub(crate) is_next_spread: bool,
 }
 
@@ -98,7 +103,8 @@ impl SentScripts {
         self.own.bytes + self.own.scripts.len() * size_of::<(Bytes, GroupSet)>()
     }
 
-    /// A copy of this text that can be kept, and the groups that have probably got it. `None` if no group accepts so long a script.
+    /// A copy of this text that can be kept, and the groups that have probably got it. `None` if no group
+    /// accepts so long a script.
     pub(crate) fn look_up(&self, text: &[u8]) -> Option<(Bytes, GroupSet)> {
         if text.len() as u64 > SCRIPT_BYTES_MAX {
             return None;
@@ -116,7 +122,8 @@ impl SentScripts {
         missing.map(|(text, _)| text.clone()).collect()
     }
 
-    /// This group gets a text from [`Self::look_up`]. If it refuses the script, the connection does not try again.
+    /// This group gets a text from [`Self::look_up`]. If it refuses the script, the connection does not try
+    /// again.
     pub(crate) fn sent(&mut self, text: &Bytes, group: u8) {
         self.own.set(text, (group, true), SENT_BYTES_MAX);
     }

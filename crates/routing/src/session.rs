@@ -1,7 +1,8 @@
-//! `SESSION USE`: the client numbers its commands by counting them, and sends them again through any proxy. Its session is one in each group,
-//! and a group that sees only some of the commands is told their numbers.
+//! `SESSION USE`: the client numbers its commands by counting them, and sends them again through any proxy.
+//! Its session is one in each group, and a group that sees only some of the commands is told their numbers.
 //!
-//! The relay of a line does nothing for such a client: if its server fails, the client is disconnected, and continues by itself.
+//! The relay of a line does nothing for such a client: if its server fails, the client is disconnected, and
+//! continues by itself.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
@@ -18,7 +19,8 @@ pub(crate) const SEPARATOR: u8 = b',';
 /// The longest id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
 
-/// The part of a session's id that belongs to this group. There is none if the group was down when the session was opened.
+/// The part of a session's id that belongs to this group. There is none if the group was down when the
+/// session was opened.
 pub(crate) fn part_of(session: &Bytes, group: u8) -> Option<Bytes> {
     let part = session.split(|byte| *byte == SEPARATOR).nth(usize::from(group - 1));
     part.filter(|part| !part.is_empty()).map(|part| session.slice_ref(part))
@@ -35,7 +37,8 @@ pub(crate) struct Session {
     pub(crate) next: u64,
     /// For each line that continues this session, the number that its server gives to the next command.
     counted: [Option<u64>; GROUPS_MAX as usize],
-    /// The client has watched keys on a connection that has ended. The group of its next transaction must hear that.
+    /// The client has watched keys on a connection that has ended. The group of its next transaction must
+    /// hear that.
     pub(crate) has_lost_watch: bool,
     /// The client will send everything again that follows this error, so none of it may run now.
     halt: Option<Bytes>,
@@ -83,7 +86,8 @@ impl Session {
         self.counted[usize::from(group - 1)].iter_mut().for_each(|next| *next += 1);
     }
 
-    /// The command that must come first, so that this group gives that number to the one after it. It must be counted, too.
+    /// The command that must come first, so that this group gives that number to the one after it. It must be
+    /// counted, too.
     pub(crate) fn missing_number(&mut self, group: u8, number: u64) -> Option<Bytes> {
         sabotage!(missing_number());
         let counted = self.counted[usize::from(group - 1)].as_mut().filter(|counted| **counted != number)?;

@@ -1,5 +1,6 @@
-//! What describes the connection of the client. One group accepts a setting, and each other one gets it before its next command: a client
-//! can log in while a group is down, and has no connection to groups that it does not use.
+//! What describes the connection of the client. One group accepts a setting, and each other one gets it
+//! before its next command: a client can log in while a group is down, and has no connection to groups that
+//! it does not use.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A subscriber listens in all groups that serve, because transactions, scripts and keys send their messages in their own group.
+//! A subscriber listens in all groups that serve, because transactions, scripts and keys send their messages
+//! in their own group.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +67,8 @@ impl Subscriptions {
         self.name_bytes + self.held.len()
     }
 
-    /// A command with this many names goes to these groups. Returns how many confirmations each of them sends.
+    /// A command with this many names goes to these groups. Returns how many confirmations each of them
+    /// sends.
     pub(crate) fn begin_change(
         &mut self,
         (kind, begins): (Kind, bool),
@@ -99,8 +101,8 @@ impl Subscriptions {
         std::mem::take(&mut self.held)
     }
 
-    /// The first subscription is under way, and goes on without this group. Returns false if the client has subscriptions already, or would
-    /// listen in no group.
+    /// The first subscription is under way, and goes on without this group. Returns false if the client has
+    /// subscriptions already, or would listen in no group.
     pub(crate) fn leave(&mut self, group: u8) -> bool {
         let others = self.groups.without([group].into_iter().collect());
         let is_possible = self.name_bytes == 0 && !others.is_empty();
@@ -110,7 +112,8 @@ impl Subscriptions {
         is_possible
     }
 
-    /// Whether this answers no command. In RESP2, a subscriber can send no command whose answer looks like a message.
+    /// Whether this answers no command. In RESP2, a subscriber can send no command whose answer looks like a
+    /// message.
     pub(crate) fn is_message(&self, reply: &[u8], group: u8, is_resp3: impl FnOnce() -> bool) -> bool {
         let kind = || first_text(reply).map_or(&[][..], |(kind, _)| kind);
         match reply.first() {

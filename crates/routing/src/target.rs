@@ -1,4 +1,5 @@
-//! The groups that get a command. This depends only on the command and its database, so a command that is sent again reaches the same group.
+//! The groups that get a command. This depends only on the command and its database, so a command that is
+//! sent again reaches the same group.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
@@ -22,8 +23,9 @@ const OWN_CHANGES: &str =
 const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single commands that have a key";
 const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS with this key";
 const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER are for proxies";
-/// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or `quorate` if it has none. With these words,
-/// it may be a command for all groups, of which one answer cannot say that it has run everywhere. After a refusal, the relay reports `INDOUBT`.
+/// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or
+/// `quorate` if it has none. With these words, it may be a command for all groups, of which one answer cannot
+/// say that it has run everywhere. After a refusal, the relay reports `INDOUBT`.
 const WORDS_OF_ROUNDS: [&str; 9] =
     ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
@@ -39,7 +41,8 @@ pub(crate) enum Target {
     },
     /// The group of its channel or of its whole database, unless it is part of a transaction.
     Channel(u8),
-    /// A script without keys in database 0. It runs in this group, unless a key of its transaction names another one.
+    /// A script without keys in database 0. It runs in this group, unless a key of its transaction names
+    /// another one.
     Script(u8),
     /// Each group has the same answer, or one that is as good.
     Any,

@@ -1,4 +1,5 @@
-//! Between `MULTI` and `EXEC`. The first key decides the group, so the router answers until then, and keeps the commands.
+//! Between `MULTI` and `EXEC`. The first key decides the group, so the router answers until then, and keeps
+//! the commands.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! The HTTP port: health checks for load balancers and orchestrators, metrics for Prometheus, and the console for people.
-//! Clients do not need it.
+//! The HTTP port: health checks for load balancers and orchestrators, metrics for Prometheus, and the console
+//! for people. Clients do not need it.
 
 mod access;
 mod commands;

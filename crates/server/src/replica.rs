@@ -1,5 +1,5 @@
-//! The replica of this server. Only the main loop steps it; all tasks of the main thread may look at it, but nothing may stay
-//! borrowed across an `await`.
+//! The replica of this server. Only the main loop steps it; all tasks of the main thread may look at it, but
+//! nothing may stay borrowed across an `await`.
 
 pub(crate) mod inbox;
 mod keepalive;

@@ -340,8 +340,8 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Prints `ready` as soon as this server can answer. It does not wait for a leader if there is none: the first servers of a
-/// cluster would wait for the others. Ends only with an error.
+/// Prints `ready` as soon as this server can answer. It does not wait for a leader if there is none: the
+/// first servers of a cluster would wait for the others. Ends only with an error.
 async fn become_ready(server: &Server) -> anyhow::Result<Infallible> {
     let _ = timeout(READY_WAIT, async {
         server.peers.all_tried().await;

@@ -1,18 +1,19 @@
 //! How much memory Linux can still give to this process.
 //!
-//! The process draws on several *pools*: the machine, and each control group with a limit that contains the process. Other processes and
-//! the kernel's TCP buffers draw on the same pools. The page cache does not count as used, because the kernel frees it on demand.
+//! The process draws on several *pools*: the machine, and each control group with a limit that contains the
+//! process. Other processes and the kernel's TCP buffers draw on the same pools. The page cache does not
+//! count as used, because the kernel frees it on demand.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_basis::wording::Bytes;
 
-/// The process itself leaves this part (1/n) of a pool free: for the kernel, and for the writes that are accepted until all servers have
-/// heard of a shortage.
+/// The process itself leaves this part (1/n) of a pool free: for the kernel, and for the writes that are
+/// accepted until all servers have heard of a shortage.
 const OWN_RESERVE_PART: u64 = 8;
-/// All users of a pool together leave the same part free, but only up to this many bytes. Otherwise, a server on a busy workstation
-/// would refuse writes although gigabytes are available.
+/// All users of a pool together leave the same part free, but only up to this many bytes. Otherwise, a server
+/// on a busy workstation would refuse writes although gigabytes are available.
 const SHARED_RESERVE_BYTES: u64 = 512 << 20;
 /// In a large pool, all users together leave at least this part (1/n) free.
 const SHARED_RESERVE_PART: u64 = 32;
@@ -59,7 +60,8 @@ pub(crate) fn resident_bytes() -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// With transparent huge pages, one live key keeps 2 MiB resident, so the memory of deleted keys would not return to the system.
+/// With transparent huge pages, one live key keeps 2 MiB resident, so the memory of deleted keys would not
+/// return to the system.
 pub(crate) fn disable_huge_pages() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true)?;

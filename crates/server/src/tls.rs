@@ -20,7 +20,8 @@ use peers::PeerTls;
 
 /// How often the files are checked for changes.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// After this time, a server gets a new certificate even if no file has changed, and warns again if it expires soon.
+/// After this time, a server gets a new certificate even if no file has changed, and warns again if it
+/// expires soon.
 const RENEW_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The certificates of this server, and the TLS configurations that are built from them.

@@ -1,5 +1,6 @@
 //! Runs every fuzz target without a fuzzer, on its committed corpus and on random changes of it. Inputs that
-//! a longer run finds are added to the corpus. `QUORATE_FUZZ_SECONDS=600` tries other changes for ten minutes.
+//! a longer run finds are added to the corpus. `QUORATE_FUZZ_SECONDS=600` tries other changes for ten
+//! minutes.
 
 #![allow(
     clippy::disallowed_methods,

@@ -21,13 +21,15 @@ fn every_rule_prevents_harm() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// The server refuses the second `SSUBSCRIBE` of a pipeline while the relay waits for the answer to its own `PING`.
+/// The server refuses the second `SSUBSCRIBE` of a pipeline while the relay waits for the answer to its own
+/// `PING`.
 #[test]
 fn a_subscriber_does_not_hang_if_its_group_fails_between_two_subscriptions() {
     run(736).unwrap();
 }
 
-/// The group fails before it answers the relay's `PING` after the last subscription, and the package reads that error much later.
+/// The group fails before it answers the relay's `PING` after the last subscription, and the package reads
+/// that error much later.
 #[test]
 fn an_error_from_an_earlier_outage_answers_no_later_command() {
     run(912_002_391).unwrap();

@@ -248,8 +248,8 @@ fn a_client_that_waits_gets_no_error_about_a_discarded_number() {
     passes([2_000_002_177]);
 }
 
-/// While memory was full, clients sent commands again through another server. One copy was refused, and the other one ran later: after the
-/// client had its answer, or after the next command of the pipeline.
+/// While memory was full, clients sent commands again through another server. One copy was refused, and the
+/// other one ran later: after the client had its answer, or after the next command of the pipeline.
 #[test]
 fn a_refused_command_does_not_run_later() {
     passes([2_000_020_469, 2_000_022_365]);
@@ -261,8 +261,8 @@ fn nothing_expires_during_an_import() {
     passes_with(501..=504, |options| options.workload.moves = true);
 }
 
-/// A leader that had just started, and had just begun to remove the other voter, took the time from its own clock, which was
-/// hours ahead.
+/// A leader that had just started, and had just begun to remove the other voter, took the time from its own
+/// clock, which was hours ahead.
 #[test]
 fn a_change_that_may_be_undone_does_not_decide_what_time_it_is() {
     passes([2_000_000_797]);
@@ -289,7 +289,8 @@ fn a_new_leader_learns_the_time_from_those_with_its_whole_log() {
     passes([2_000_044_339]);
 }
 
-/// While a server received a snapshot, the clients wrote more than the simulated logs could hold for it. So it needed another one, again and again.
+/// While a server received a snapshot, the clients wrote more than the simulated logs could hold for it. So
+/// it needed another one, again and again.
 #[test]
 fn a_server_that_needs_snapshots_catches_up_when_clients_write_less() {
     passes([2_000_054_506]);
@@ -316,7 +317,8 @@ fn the_only_member_restarts_and_takes_the_time_from_its_clock() {
     passes([2_000_080_233]);
 }
 
-/// The only voter restarted and was elected in term 39. The simulator had forgotten when the first of these terms began.
+/// The only voter restarted and was elected in term 39. The simulator had forgotten when the first of these
+/// terms began.
 #[test]
 fn the_time_may_jump_after_many_terms() {
     passes([2_000_081_288]);
@@ -336,7 +338,8 @@ fn late_answers_do_not_count_for_an_older_copy() {
     passes([2_000_093_694, 2_000_094_033]);
 }
 
-/// A server had been frozen for 3 s, and told the new leader what its clocks had shown before. So deadlines came 3 s late.
+/// A server had been frozen for 3 s, and told the new leader what its clocks had shown before. So deadlines
+/// came 3 s late.
 #[test]
 fn a_server_that_was_frozen_tells_the_time_of_now() {
     passes([2_000_093_967]);
@@ -349,14 +352,15 @@ fn lost_entries_do_not_hide_later_timestamps() {
     passes([2_000_101_566]);
 }
 
-/// The clock of a leader jumped by an hour before it knew how much time had passed. It had compared the others' clocks with its own, so
-/// they all seemed to have jumped.
+/// The clock of a leader jumped by an hour before it knew how much time had passed. It had compared the
+/// others' clocks with its own, so they all seemed to have jumped.
 #[test]
 fn a_leader_whose_clock_jumps_takes_the_time_of_the_others() {
     passes([2_000_111_068]);
 }
 
-/// The leader left the cluster, and the only other server had just restarted. So the time was taken from a wrong clock.
+/// The leader left the cluster, and the only other server had just restarted. So the time was taken from a
+/// wrong clock.
 #[test]
 fn the_time_does_not_leave_with_the_leader() {
     passes([2_000_111_653]);
@@ -375,7 +379,8 @@ fn a_single_server_with_a_slow_disk_leads() {
     });
 }
 
-/// `MULTI`, `SELECT`, `INCR`, `EXEC` had run, and the relay learned that from `ONCE … DISCARD` after two crashes. It forgot the `SELECT`.
+/// `MULTI`, `SELECT`, `INCR`, `EXEC` had run, and the relay learned that from `ONCE … DISCARD` after two
+/// crashes. It forgot the `SELECT`.
 #[test]
 fn a_transaction_that_was_settled_keeps_its_database() {
     passes([61_226_094]);

@@ -11,7 +11,8 @@ const WRITING_BYTES_MAX: usize = 256 << 10;
 /// A connection gets its own copy of unwritten bytes up to this size.
 const REST_COPIED_BYTES_MAX: usize = 4 << 10;
 
-/// One buffer to read into, and one to write from. Idle connections use no memory, and these buffers stay in the CPU cache.
+/// One buffer to read into, and one to write from. Idle connections use no memory, and these buffers stay in
+/// the CPU cache.
 #[derive(Debug)]
 pub(crate) struct Buffers {
     reading: RefCell<BytesMut>,

@@ -43,8 +43,8 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// Sets the options of a client's socket: no delay, and TCP keepalive.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
-    /// Idle time before the kernel checks whether the client still exists. Redis uses the same, and so a dead client is noticed
-    /// after ten minutes.
+    /// Idle time before the kernel checks whether the client still exists. Redis uses the same, and so a dead
+    /// client is noticed after ten minutes.
     const KEEPALIVE: Duration = Duration::from_secs(300);
     /// Checks without an answer, and the time between them.
     const PROBES: u32 = 3;

@@ -105,7 +105,8 @@ impl<T> Drop for Mailbox<T> {
 impl<T> Batches<T> {
     /// Waits for items, and puts all of them into an empty list. Returns false if none can come any more.
     ///
-    /// The other tasks of this thread run first: they finish the last batch, and a sender makes no system call meanwhile.
+    /// The other tasks of this thread run first: they finish the last batch, and a sender makes no system
+    /// call meanwhile.
     pub(crate) async fn take(&self, batch: &mut Vec<T>) -> bool {
         assert!(batch.is_empty(), "items of the last batch are left");
         batch.shrink_to(KEPT_ITEMS_MAX);

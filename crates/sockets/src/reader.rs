@@ -27,7 +27,8 @@ const GROWTH_TOLD_BYTES: usize = 64 << 10;
 /// A client that takes no answers for this long may want to send everything before it reads.
 const NOT_READING_AFTER: Duration = Duration::from_millis(200);
 
-/// Whether this is the first line of an HTTP request. A web page can choose the method, so it could be `SET /key HTTP/1.1`.
+/// Whether this is the first line of an HTTP request. A web page can choose the method, so it could be
+/// `SET /key HTTP/1.1`.
 fn is_http(command: &CommandWords) -> bool {
     command.is_inline() && command.arguments().last().is_some_and(|last| last.starts_with(b"HTTP/"))
 }

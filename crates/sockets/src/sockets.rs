@@ -18,7 +18,8 @@ use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
 use crate::thread::SocketThread;
 
-/// The next socket thread gets clients when all before it have this many. A thread with few clients sends small batches.
+/// The next socket thread gets clients when all before it have this many. A thread with few clients sends
+/// small batches.
 const THREAD_CLIENTS: usize = 64;
 /// How long one loop iteration waits for threads that are behind. The heartbeats of the main loop must leave
 /// in time.

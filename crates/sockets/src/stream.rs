@@ -97,7 +97,8 @@ impl ClientStream {
         &self.socket
     }
 
-    /// Writes as much of the two pieces as fits. With TLS, some of it may wait for [`ClientStream::try_flush`].
+    /// Writes as much of the two pieces as fits. With TLS, some of it may wait for
+    /// [`ClientStream::try_flush`].
     pub fn try_write(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else {
             return match (first.is_empty(), second.is_empty()) {
@@ -154,7 +155,8 @@ impl ClientStream {
         self.socket.poll_read_ready(context)
     }
 
-    /// Whether unread bytes have arrived. Asks the kernel, because the runtime may not have heard of them yet.
+    /// Whether unread bytes have arrived. Asks the kernel, because the runtime may not have heard of them
+    /// yet.
     pub fn has_unread(&self) -> bool {
         let mut byte = [0; 1];
         let peeked = rustix::net::recv(self.socket(), &mut byte, rustix::net::RecvFlags::PEEK);

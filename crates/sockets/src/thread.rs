@@ -91,7 +91,8 @@ impl SocketThread {
         self.clients.borrow().len()
     }
 
-    /// The stream must belong to the runtime of this thread. [`FarSocket::serve`] must follow before the next `await`.
+    /// The stream must belong to the runtime of this thread. [`FarSocket::serve`] must follow before the next
+    /// `await`.
     pub(crate) fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> FarSocket {
         self.last_number.update(|last| last + 1);
         let (number, weak, (is_open, was_closed)) =

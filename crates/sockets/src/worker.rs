@@ -20,12 +20,14 @@ use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report,
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
 
-/// After commands of this many bytes, a client waits until the main loop has seen them, so that it cannot delay the others.
+/// After commands of this many bytes, a client waits until the main loop has seen them, so that it cannot
+/// delay the others.
 const CLIENT_AHEAD_BYTES: usize = 64 << 10;
 /// After commands of this many bytes from all clients together, the thread waits for the main loop. This
 /// limits the memory of the reports.
 const THREAD_AHEAD_BYTES: usize = 4 << 20;
-/// The memory of a socket is reported at once if it has changed by this part (1/n). Measuring looks at each unread answer.
+/// The memory of a socket is reported at once if it has changed by this part (1/n). Measuring looks at each
+/// unread answer.
 const CHANGED_PART: usize = 8;
 /// The memory of a socket is measured at least this often, because its share of a value changes when other
 /// holders drop the value.

@@ -18,7 +18,8 @@ use tokio::time::timeout;
 
 /// More than the buffers of the kernel and all reports together.
 const FLOOD_BYTES: usize = 256 << 20;
-/// A socket that takes nothing for this long is no longer read. If the thread is only slow, a test sends less, and still passes.
+/// A socket that takes nothing for this long is no longer read. If the thread is only slow, a test sends
+/// less, and still passes.
 const FULL_AFTER: Duration = Duration::from_millis(50);
 
 /// Tells the number of the client for each command.

@@ -1,4 +1,5 @@
-//! What the log costs besides the disk: entries laid out in records, with their checksums, on a disk in memory.
+//! What the log costs besides the disk: entries laid out in records, with their checksums, on a disk in
+//! memory.
 //!
 //! `cargo bench -p quorate-storage`
 

@@ -43,7 +43,8 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// Identifies a cluster: the hash of its founding members. Never 0, because `Option::None` means "no cluster".
+/// Identifies a cluster: the hash of its founding members. Never 0, because `Option::None` means "no
+/// cluster".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(NonZeroU128);
 
@@ -65,9 +66,9 @@ impl ClusterId {
 
     /// The id of the cluster that these members found, in any order.
     ///
-    /// This is the 128-bit FNV-1a hash of the text `quorate cluster 1` and, in ascending order, each node id and
-    /// incarnation as 8 little-endian bytes; 0 becomes 1. It does not resist attackers, who could claim any id
-    /// anyway. It only distinguishes clusters, and the incarnations are random.
+    /// This is the 128-bit FNV-1a hash of the text `quorate cluster 1` and, in ascending order, each node id
+    /// and incarnation as 8 little-endian bytes; 0 becomes 1. It does not resist attackers, who could claim
+    /// any id anyway. It only distinguishes clusters, and the incarnations are random.
     pub fn of(members: &[Founder]) -> Self {
         const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
         const PRIME: u128 = (1 << 88) + 0x13b;
@@ -111,8 +112,8 @@ pub struct Identity {
     pub node: NodeId,
     /// Drawn when the directory was created.
     pub incarnation: Incarnation,
-    /// The founding members of the cluster in ascending order; empty if the server is in no cluster. Then it never
-    /// votes and never becomes a candidate. A server that joined later is not in this list.
+    /// The founding members of the cluster in ascending order; empty if the server is in no cluster. Then it
+    /// never votes and never becomes a candidate. A server that joined later is not in this list.
     pub founding: Vec<Founder>,
     /// The backup from which the directory was restored. All founding members must have the same one.
     pub origin: Option<Origin>,
@@ -197,8 +198,8 @@ pub fn load(disk: &dyn Disk) -> Result<Option<Identity>, FileError> {
     FILE.load(disk, decode)
 }
 
-/// Stores the identity. Durable when it returns: otherwise a power failure could remove the server from its cluster,
-/// and it would join again without its votes.
+/// Stores the identity. Durable when it returns: otherwise a power failure could remove the server from its
+/// cluster, and it would join again without its votes.
 pub fn store(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     FILE.store(disk, &encode(identity))
 }

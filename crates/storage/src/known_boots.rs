@@ -59,8 +59,8 @@ impl KnownBoots {
         }
     }
 
-    /// Whether a later boot continues the known one, proved by the nonces of its earlier boots, newest first. `None` if
-    /// they do not reach back far enough.
+    /// Whether a later boot continues the known one, proved by the nonces of its earlier boots, newest first.
+    /// `None` if they do not reach back far enough.
     pub fn continues(
         &self,
         (node, incarnation): (NodeId, Incarnation),

@@ -1,7 +1,8 @@
 //! The data directory of a server: its identity, a write-ahead log, and snapshots.
 //!
 //! This crate knows nothing about Raft's rules, time, threads or async code. It uses the disk only through
-//! [`Disk`]. Each module describes its format, byte by byte. `docs/internals/storage.md` says what a disk must guarantee.
+//! [`Disk`]. Each module describes its format, byte by byte. `docs/internals/storage.md` says what a disk
+//! must guarantee.
 //!
 //! | module | content |
 //! |---|---|

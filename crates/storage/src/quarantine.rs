@@ -1,8 +1,8 @@
 //! Quarantined writes: writes that this server must not run, because they have crashed or blocked servers.
 //!
-//! The content of the file (`small_file.rs`), in numbers of 8 bytes: the number of promises, and for each the index, the
-//! ordinal and 1 if this server has certainly never run that entry; then the number of skipped writes, and for each the index
-//! and the ordinal.
+//! The content of the file (`small_file.rs`), in numbers of 8 bytes: the number of promises, and for each the
+//! index, the ordinal and 1 if this server has certainly never run that entry; then the number of skipped
+//! writes, and for each the index and the ordinal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

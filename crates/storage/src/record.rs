@@ -33,9 +33,9 @@
 //! (8), then each entry as [`crate::entry_bytes`] lays it out. Payload of a seal: length of the next
 //! segment's file (8). Markers have no payload.
 //!
-//! If the first entry of a write has an index that the log already contains, the write replaces the log from there on. A write
-//! above the limit of a payload needs several records. A crash may leave only some of them, which is harmless, because nothing
-//! was promised yet.
+//! If the first entry of a write has an index that the log already contains, the write replaces the log from
+//! there on. A write above the limit of a payload needs several records. A crash may leave only some of them,
+//! which is harmless, because nothing was promised yet.
 
 use std::fmt;
 
@@ -133,7 +133,8 @@ pub(crate) enum Body {
     Seal { next_bytes: u64 },
 }
 
-/// Binds a record to its place. It is invalid anywhere else: otherwise, an old record could become valid again behind a new one.
+/// Binds a record to its place. It is invalid anywhere else: otherwise, an old record could become valid
+/// again behind a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) previous_checksum: u32,

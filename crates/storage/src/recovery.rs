@@ -66,7 +66,8 @@ pub(crate) struct Recovered {
     pub(crate) entries: Vec<Entry>,
     /// Whether the log contains the position of the snapshot.
     pub(crate) holds_snapshot: bool,
-    /// Segments that a snapshot covers and that should have been deleted. A power failure may have brought them back.
+    /// Segments that a snapshot covers and that should have been deleted. A power failure may have brought
+    /// them back.
     pub(crate) left_over: Vec<u64>,
     /// The segments before that of `end`.
     pub(crate) older: VecDeque<Older>,

@@ -1,7 +1,7 @@
 //! Replaces the directory of a server that must join its cluster again as a new server.
 //!
-//! The running process stores the new identity in the file [`REINIT_FILE`]. The next process replaces all files before it
-//! reads anything, in the same way as [`crate::force_recover`].
+//! The running process stores the new identity in the file [`REINIT_FILE`]. The next process replaces all
+//! files before it reads anything, in the same way as [`crate::force_recover`].
 
 use std::sync::Arc;
 

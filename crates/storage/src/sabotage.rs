@@ -1,5 +1,5 @@
-//! Deliberate bugs of the log, the snapshots and the identity. See `sabotage.rs` in `quorate-raft`. Bugs that need
-//! no knowledge of the log are [`crate::DiskBug`]s.
+//! Deliberate bugs of the log, the snapshots and the identity. See `sabotage.rs` in `quorate-raft`. Bugs that
+//! need no knowledge of the log are [`crate::DiskBug`]s.
 
 use quorate_raft::sabotage::is_on;
 use quorate_raft::{Position, Restored};

@@ -66,7 +66,8 @@ impl SmallFile {
         format!("{}.new", self.name)
     }
 
-    /// Replaces the file. Durable when it returns. After an error or a crash, the old or the new content exists.
+    /// Replaces the file. Durable when it returns. After an error or a crash, the old or the new content
+    /// exists.
     pub(crate) fn store(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         self.rename_new(disk, content)?;
         disk.sync_folder()

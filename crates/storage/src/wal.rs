@@ -398,10 +398,10 @@ impl Wal {
         self.synced
     }
 
-    /// Records contain *claims*: offsets up to which the log was already synced. This is the highest claim that
-    /// recovery would find in the files now. Damage below it is detected; damage after
-    /// it looks like a torn end until the next [`Wal::mark_synced`]. At offset 0 of segment 1 there is no
-    /// claim yet, but a server in a cluster must have a log.
+    /// Records contain *claims*: offsets up to which the log was already synced. This is the highest claim
+    /// that recovery would find in the files now. Damage below it is detected; damage after it looks like a
+    /// torn end until the next [`Wal::mark_synced`]. At offset 0 of segment 1 there is no claim yet, but a
+    /// server in a cluster must have a log.
     pub fn claimed(&self) -> LogOffset {
         self.claimed
     }

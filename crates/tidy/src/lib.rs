@@ -1,5 +1,5 @@
-//! Rules for the text of the repository: plain English, short files, links that lead somewhere. This crate contains
-//! only tests and what they need.
+//! Rules for the text of the repository: plain English, short files, links that lead somewhere. This crate
+//! contains only tests and what they need.
 
 #![forbid(unsafe_code)]
 
@@ -61,12 +61,12 @@ mod tests {
 
     use super::*;
 
-    /// Phrases of a private dialect in which this repository was once written, and how often they occur today. This
-    /// number only goes down. If you removed some, lower it.
+    /// Phrases of a private dialect in which this repository was once written, and how often they occur
+    /// today. This number only goes down. If you removed some, lower it.
     const DIALECT_MAX: usize = 35;
 
-    /// Each pattern is rare in plain technical English. `docs/` and the code say "if", "when" or "because" instead of
-    /// "where", and name the thing instead of "who" and "what".
+    /// Each pattern is rare in plain technical English. `docs/` and the code say "if", "when" or "because"
+    /// instead of "where", and name the thing instead of "who" and "what".
     const DIALECT: [&str; 12] = [
         r"\banew\b",
         r"\bfor ever\b",
@@ -207,8 +207,8 @@ mod tests {
         assert_eq!((status, said.matches("false package").count()), (Some(1), 4), "{said}");
     }
 
-    /// Each version with the newest level of the log that it writes. A row never changes after its version is released. (Two programs
-    /// were released as 0.2.0, with the levels 10 and 11, and two as 0.1.0.)
+    /// Each version with the newest level of the log that it writes. A row never changes after its version is
+    /// released. (Two programs were released as 0.2.0, with the levels 10 and 11, and two as 0.1.0.)
     const LEVELS_OF_VERSIONS: [(&str, u16); 3] = [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12)];
 
     #[test]

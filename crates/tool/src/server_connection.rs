@@ -148,7 +148,8 @@ pub struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Connects to a server of the cluster, logs in, and checks that it belongs to the group that the command expects there.
+    /// Connects to a server of the cluster, logs in, and checks that it belongs to the group that the command
+    /// expects there.
     pub fn open(server: &Address, wait: Duration) -> io::Result<Self> {
         let renewed = RENEWED.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (login, tls) = renewed.unwrap_or_else(|| (LOGIN.get().cloned(), TLS.get().cloned()));

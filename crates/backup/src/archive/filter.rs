@@ -1,4 +1,5 @@
-//! A command that encrypts or decrypts, such as `age --recipient age1…`: it reads standard input, and writes standard output.
+//! A command that encrypts or decrypts, such as `age --recipient age1…`: it reads standard input, and writes
+//! standard output.
 
 use std::fs::File;
 use std::io::{Read, Write as _};

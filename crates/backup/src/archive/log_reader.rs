@@ -61,7 +61,8 @@ impl<'a> LogReader<'a> {
         Self { given, next: 0, connection: None, wait, gone_since: None, members: None, learned: None }
     }
 
-    /// The entries after this position. Tries each given server once, and the other members if none of them answers.
+    /// The entries after this position. Tries each given server once, and the other members if none of them
+    /// answers.
     pub(super) fn read(&mut self, after: Position, stored_ms: u64) -> anyhow::Result<Piece> {
         let mut gone = None;
         let mut failed = None;

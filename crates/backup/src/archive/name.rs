@@ -1,5 +1,6 @@
-//! The names of the files in an archive, such as `quorate-20261220T073000Z-000000000120-000000004711.log` for the entries after
-//! 120 up to 4711, and `quorate-20261220T073000Z-000000000120.snap` for the state at entry 120.
+//! The names of the files in an archive, such as `quorate-20261220T073000Z-000000000120-000000004711.log` for
+//! the entries after 120 up to 4711, and `quorate-20261220T073000Z-000000000120.snap` for the state at
+//! entry 120.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

@@ -2,7 +2,8 @@
 
 use clap::Arg;
 
-/// Names in `redis.conf`; our flags for the same purpose, of which a command has at most one; and what else the user must know.
+/// Names in `redis.conf`; our flags for the same purpose, of which a command has at most one; and what else
+/// the user must know.
 type Row = (&'static [&'static str], &'static [&'static str], &'static str);
 
 const ROWS: [Row; 21] = [

@@ -1,4 +1,5 @@
-//! Passwords and certificates with characters that their owner probably does not know about. No warning shows a part of a secret.
+//! Passwords and certificates with characters that their owner probably does not know about. No warning shows
+//! a part of a secret.
 
 use std::path::{Path, PathBuf};
 
@@ -58,7 +59,8 @@ fn text(path: &Path) -> Option<String> {
     text_file::read(path).ok()
 }
 
-/// A parser of PEM skips a block that does not begin at the start of a line. That happens if files with byte order marks are joined.
+/// A parser of PEM skips a block that does not begin at the start of a line. That happens if files with byte
+/// order marks are joined.
 fn pem_doubt(path: &Path) -> Option<String> {
     let is_skipped =
         |line: &str| line.contains(PEM_START) && !line.starts_with(PEM_START) && !line.starts_with('#');

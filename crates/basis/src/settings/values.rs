@@ -73,7 +73,8 @@ impl ValueKind {
     }
 }
 
-/// Returns the text for the parser of the setting, or `None` for a list without items. Adds warnings to `doubts`.
+/// Returns the text for the parser of the setting, or `None` for a list without items. Adds warnings to
+/// `doubts`.
 pub(super) fn read(given: &Given<'_>, doubts: &mut Vec<String>) -> Result<Option<OsString>, Error> {
     let kind = ValueKind::of(given.setting);
     let typed = given.text.to_string_lossy();
@@ -149,7 +150,8 @@ fn value_name(setting: &Arg) -> &str {
     setting.get_value_names().and_then(<[_]>::first).map_or("", Str::as_str)
 }
 
-/// A text without the white space and the pair of quotes around it. `docker run --env-file` and `env $(cat FILE)` keep both.
+/// A text without the white space and the pair of quotes around it. `docker run --env-file` and
+/// `env $(cat FILE)` keep both.
 pub fn unquoted(text: &str) -> &str {
     inside_quotes(text).unwrap_or(text).trim()
 }
@@ -229,7 +231,8 @@ fn address_doubt(text: &str) -> Option<String> {
     (!is_host(&host)).then(|| format!("{shown} is not a host name or an IP address"))
 }
 
-/// Says how a path is read if it looks as if a shell should have changed it, or if it has characters that cannot be seen.
+/// Says how a path is read if it looks as if a shell should have changed it, or if it has characters that
+/// cannot be seen.
 fn path_doubt(path: &str) -> Option<String> {
     let is_in_bucket = path.starts_with("s3://");
     // The source of `import` is a file or a running server.

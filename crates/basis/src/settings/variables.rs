@@ -27,7 +27,8 @@ pub struct UnknownVariable {
     pub is_misspelled: bool,
 }
 
-/// The variable of a setting, if it is set. Templates leave variables empty, so an empty one counts as not set.
+/// The variable of a setting, if it is set. Templates leave variables empty, so an empty one counts as not
+/// set.
 pub(super) fn given<'a>(
     setting: &'a Arg,
     in_file: Option<&Given<'_>>,
@@ -104,7 +105,8 @@ fn names_in_help(setting: &Arg) -> Vec<String> {
     words.filter(|word| word.starts_with(PREFIX)).map(str::to_owned).collect()
 }
 
-/// For a service whose name begins with `quorate`, Kubernetes sets variables such as `QUORATE_PORT=tcp://10.0.0.1:6379`.
+/// For a service whose name begins with `quorate`, Kubernetes sets variables such as
+/// `QUORATE_PORT=tcp://10.0.0.1:6379`.
 fn is_from_kubernetes(name: &str, value: &str) -> bool {
     let names_port =
         name.split("_PORT_").skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));

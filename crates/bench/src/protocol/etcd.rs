@@ -1,4 +1,5 @@
-//! etcd's gRPC calls `Put`, `Range` (linearizable) and `Txn`, with the few parts of HTTP/2 and protobuf that they need.
+//! etcd's gRPC calls `Put`, `Range` (linearizable) and `Txn`, with the few parts of HTTP/2 and protobuf that
+//! they need.
 
 use anyhow::{Result, bail};
 use bytes::{BufMut, BytesMut};

@@ -1,5 +1,6 @@
-//! A command that ends a server would end all of them if it was sent to one after the other. So a command during which two servers have
-//! crashed is not sent to a third. Its number shows whether it has run: if so, the client gets its answer. If not, it never will.
+//! A command that ends a server would end all of them if it was sent to one after the other. So a command
+//! during which two servers have crashed is not sent to a third. Its number shows whether it has run: if so,
+//! the client gets its answer. If not, it never will.
 
 use quorate_resp::encode_command;
 
@@ -39,8 +40,8 @@ pub(super) enum Okay {
 }
 
 impl Relay {
-    /// The connection has ended because its server has crashed. `is_soon` says that it had just begun, so that the commands that were
-    /// repeated on it can be the reason.
+    /// The connection has ended because its server has crashed. `is_soon` says that it had just begun, so
+    /// that the commands that were repeated on it can be the reason.
     pub fn crashed<R: Reply>(&mut self, is_soon: bool, out: &mut Output<R>) {
         let in_progress = match self.state {
             ConnectionState::Talking => self.answered..self.sent,
@@ -112,9 +113,10 @@ impl Relay {
         }
     }
 
-    /// The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies to its commands on keys, and
-    /// none for commands such as `SELECT` or `PING`. So the transaction is sent again after `SESSION USE … WATCHED`. Then the server runs
-    /// no command on keys, adds the missing replies to the stored ones, and changes the settings of the connection.
+    /// The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies
+    /// to its commands on keys, and none for commands such as `SELECT` or `PING`. So the transaction is sent
+    /// again after `SESSION USE … WATCHED`. Then the server runs no command on keys, adds the missing replies
+    /// to the stored ones, and changes the settings of the connection.
     fn repeat_transaction(&mut self) {
         let exec = &mut self.commands[self.sent];
         (exec.request.role, exec.has_run, exec.crashes) = (Role::Exec, true, CRASHES_MAX - 1);
@@ -187,7 +189,8 @@ impl Command {
         self.request.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
     }
 
-    /// The role of a write that may have run. `ONCE` has a number of the client, which only the client may ask about.
+    /// The role of a write that may have run. `ONCE` has a number of the client, which only the client may
+    /// ask about.
     fn stopped(&self, is_transaction: bool) -> Role {
         if self.request.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
     }

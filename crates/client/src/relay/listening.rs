@@ -1,5 +1,6 @@
-//! While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at
-//! which the last subscription has ended, because it numbers the commands again from then on.
+//! While a client listens to messages, its commands and the server's replies pass unchanged. The relay only
+//! looks for the moment at which the last subscription has ended, because it numbers the commands again from
+//! then on.
 
 use memchr::memmem;
 use quorate_resp::encode_command;
@@ -8,7 +9,8 @@ use super::reply::Reply;
 use super::request::{Request, Role};
 use super::{Answer, ConnectionState, Output, Relay, UNSENT};
 
-/// The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
+/// The relay sends this text with `PING` after the last subscription has ended. No message can follow the
+/// answer.
 const MARK: &[u8] = b"no more messages";
 
 /// What the server knows about a client that listens.
@@ -18,8 +20,9 @@ pub(super) struct Listener {
     has_channels: bool,
     /// The client has sharded channels, which a server counts separately.
     has_shards: bool,
-    /// The client has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so
-    /// it cannot continue on another connection, even after the last subscription.
+    /// The client has changed the connection, for example with `SELECT`. The relay does not know whether the
+    /// server has accepted that, so it cannot continue on another connection, even after the last
+    /// subscription.
     is_bound: bool,
 }
 
@@ -53,7 +56,8 @@ impl Relay {
         self.commands.iter().take_while(|command| command.request.role == Role::Listen).count()
     }
 
-    /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent again.
+    /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent
+    /// again.
     pub(super) fn listen<R>(&mut self, out: &mut Output<R>) {
         self.listener = Listener::default();
         let mut is_ending = false;
@@ -104,7 +108,8 @@ impl Relay {
     pub(super) fn heard_last<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         if !is_answer_to_mark(&reply) {
             self.listener.note(&reply);
-            // These errors can answer the `PING` or a command of the client, so later replies could go to the wrong commands.
+            // These errors can answer the `PING` or a command of the client, so later replies could go to the
+            // wrong commands.
             let is_unclear = |error: &[u8]| {
                 Self::is_temporary(error)
                     || error.starts_with(b"NOAUTH")

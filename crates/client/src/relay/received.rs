@@ -85,7 +85,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Whether the command at this place was sent before, so that it can have run. Those of a transaction run with its end.
+    /// Whether the command at this place was sent before, so that it can have run. Those of a transaction run
+    /// with its end.
     fn has_perhaps_run(&self, place: usize) -> bool {
         let mut commands = self.commands.range(place.min(self.commands.len())..);
         let Some(first) = commands.next() else { return false };
@@ -109,7 +110,8 @@ impl Relay {
         }
     }
 
-    /// `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one.
+    /// `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those
+    /// commands would run one by one.
     fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
         let end = self.end_of_transaction(0);
         let count = end.map_or(self.commands.len(), |end| end + 1);

@@ -18,8 +18,8 @@ pub trait Reply {
     fn second_text(&self) -> Option<Bytes>;
     /// Whether it says that the client has no subscriptions of one kind left.
     fn ends_listening(&self) -> bool;
-    /// If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has.
-    /// Sharded channels are counted separately from the others.
+    /// If it confirms that a subscription begins or ends: whether the channel is sharded, and how many
+    /// subscriptions the client has. Sharded channels are counted separately from the others.
     fn subscriptions(&self) -> Option<(bool, i64)> {
         None
     }

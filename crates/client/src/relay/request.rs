@@ -116,7 +116,8 @@ impl Request {
         self.is_named(b"once")
     }
 
-    /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay.
+    /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the
+    /// relay.
     pub(crate) fn names_session(&self) -> bool {
         sabotage!(names_session());
         self.is_once() || self.is_named(b"session")
@@ -128,7 +129,8 @@ impl Request {
         words(&self.bytes).nth(4).is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
     }
 
-    /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run.
+    /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other
+    /// commands run.
     pub(crate) fn selects_no_database(&self) -> bool {
         let is_database = |word: &[u8]| (0..DATABASES).any(|number| word == number.to_string().as_bytes());
         self.is_named(b"select") && !words(&self.bytes).nth(1).is_some_and(is_database)
@@ -198,7 +200,8 @@ impl Request {
         words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
     }
 
-    /// A stream that is read from `$` on, and the place of that word. A repeated command would miss what has come meanwhile.
+    /// A stream that is read from `$` on, and the place of that word. A repeated command would miss what has
+    /// come meanwhile.
     pub(crate) fn unknown_start(&self) -> Option<(&[u8], usize)> {
         let words: Vec<&[u8]> = words(&self.bytes).collect();
         let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;

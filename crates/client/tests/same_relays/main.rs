@@ -1,7 +1,9 @@
-//! The relays in Rust, Python and JavaScript must behave identically. This test records random scenarios from the Rust relay, and replays
-//! them in the other two. After each step, all three must have sent the same bytes to the server and to the client.
+//! The relays in Rust, Python and JavaScript must behave identically. This test records random scenarios from
+//! the Rust relay, and replays them in the other two. After each step, all three must have sent the same
+//! bytes to the server and to the client.
 //!
-//! `QUORATE_RELAY_SEEDS` says how many scenarios there are, and `QUORATE_RELAY_SEEDS_FROM` names the first seed.
+//! `QUORATE_RELAY_SEEDS` says how many scenarios there are, and `QUORATE_RELAY_SEEDS_FROM` names the first
+//! seed.
 
 mod application;
 mod dice;
@@ -22,7 +24,8 @@ fn seeds() -> Range<u64> {
     first..first + number("QUORATE_RELAY_SEEDS", SEEDS)
 }
 
-/// Gives the scenarios to a script in this folder, which replays them with the package in this folder of `clients`.
+/// Gives the scenarios to a script in this folder, which replays them with the package in this folder of
+/// `clients`.
 fn replay(program: &str, script: &str, package: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut child = Command::new(program)

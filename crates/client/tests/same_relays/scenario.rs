@@ -1,7 +1,8 @@
 //! Records what the Rust relay does between a random application and a model of the cluster.
 //!
-//! Each step is a line with five fields between tabs: what happens, its argument, the bytes for the server, the bytes for the client, and
-//! the state that the caller of the relay sees. `^` stands for a line end of the protocol.
+//! Each step is a line with five fields between tabs: what happens, its argument, the bytes for the server,
+//! the bytes for the client, and the state that the caller of the relay sees. `^` stands for a line end of
+//! the protocol.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! A model of the cluster, as far as a relay can see it. It also checks that no write runs twice. In replies, `^` stands for a line end.
+//! A model of the cluster, as far as a relay can see it. It also checks that no write runs twice. In replies,
+//! `^` stands for a line end.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,7 +1,7 @@
 //! Streams: entries in the order of their ids.
 //!
-//! The pairs of the collection are the entries. Everything else is in the second tree, whose numbers are encoded by
-//! [`encode_numbers`]:
+//! The pairs of the collection are the entries. Everything else is in the second tree, whose numbers are
+//! encoded by [`encode_numbers`]:
 //!
 //! | key | value |
 //! |---|---|

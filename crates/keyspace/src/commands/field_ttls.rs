@@ -159,7 +159,8 @@ fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(1))
 }
 
-/// The values of these fields. If they are deleted afterwards, a field that is named twice has its value only once.
+/// The values of these fields. If they are deleted afterwards, a field that is named twice has its value only
+/// once.
 fn values(
     edit: &Edit<'_>,
     key: &[u8],

@@ -1,4 +1,5 @@
-//! The compact forms of Redis: several short texts or numbers in one piece of memory. All readers return `None` if something is malformed.
+//! The compact forms of Redis: several short texts or numbers in one piece of memory. All readers return
+//! `None` if something is malformed.
 
 use super::load::{Reader, charge_for_text};
 

@@ -173,7 +173,8 @@ fn load_entries(stream: &mut Collection, first: Id, packed: &[u8], last: &mut Id
     Some(())
 }
 
-/// Reads a stream into an empty one. Version 2 has more counts, version 3 more times, version 4 producers, and version 5 refused entries.
+/// Reads a stream into an empty one. Version 2 has more counts, version 3 more times, version 4 producers,
+/// and version 5 refused entries.
 pub(super) fn load(
     reader: &mut Reader<'_>,
     version: usize,

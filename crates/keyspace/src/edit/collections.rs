@@ -86,8 +86,8 @@ impl Edit<'_> {
         }
     }
 
-    /// Changes a key that must have this type. A missing key counts as empty, and the key is deleted if it becomes empty. Call this
-    /// only if something will change.
+    /// Changes a key that must have this type. A missing key counts as empty, and the key is deleted if it
+    /// becomes empty. Call this only if something will change.
     pub(crate) fn collection<R>(
         &mut self,
         key: &[u8],

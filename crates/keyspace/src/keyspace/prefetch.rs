@@ -27,8 +27,9 @@ fn touch(body: &Body) -> usize {
 impl Keyspace {
     /// Fetches the keys of the next commands into the processor's cache, at most [`PREFETCHED_MAX`] keys.
     ///
-    /// To find a key, the processor waits for memory four to six times in a row, which takes longer than everything
-    /// else. Each loop below goes one step further for all keys, so that it waits for all of them at once.
+    /// To find a key, the processor waits for memory four to six times in a row, which takes longer than
+    /// everything else. Each loop below goes one step further for all keys, so that it waits for all of them
+    /// at once.
     pub fn prefetch<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
         let mut places = [(0u8, 0u64); PREFETCHED_MAX];
         let mut pages = [None; PREFETCHED_MAX];
@@ -67,7 +68,8 @@ impl Keyspace {
                 (inside[at], outside[at]) = (records.bytes_of(place), records.outside_of(place));
             }
         }
-        // Not in the loop above: its branches cannot be predicted, so the processor would wait for one record at a time.
+        // Not in the loop above: its branches cannot be predicted, so the processor would wait for one record
+        // at a time.
         for record in inside[..count].iter().filter(|record| !record.is_empty()) {
             touched += usize::from(record[0] ^ record[record.len() / 2] ^ record[record.len() - 1]);
         }

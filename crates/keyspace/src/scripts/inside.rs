@@ -207,7 +207,8 @@ impl Inside<'_, '_> {
         Ok(reply_for_script(reply, protocol))
     }
 
-    /// Fails if the command would silently miss the keys of other groups. An import sends its commands to each group itself.
+    /// Fails if the command would silently miss the keys of other groups. An import sends its commands to
+    /// each group itself.
     fn check_scope(&self, spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
         if self.scope.allows(spec, self.database, arguments) {
             return Ok(());

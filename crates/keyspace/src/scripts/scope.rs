@@ -12,8 +12,8 @@ use crate::spec::{Args, Spec};
 /// From this format level on, the rules of this module hold, and [`WHOLE_GROUP`] is accepted.
 pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 
-/// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the group that runs it. A proxy sends it
-/// for clients of Redis Cluster, which run such a script on each master.
+/// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the
+/// group that runs it. A proxy sends it for clients of Redis Cluster, which run such a script on each master.
 pub const WHOLE_GROUP: &str = "group";
 
 /// Whether these arguments (without names) run a script with [`WHOLE_GROUP`].

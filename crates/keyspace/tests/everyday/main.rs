@@ -1,8 +1,8 @@
 //! The largest commands in real use. Redis needs a fraction of a second for each of them, and so must every
 //! server.
 //!
-//! Each is a quarter larger than what must work. `cargo test --profile expensive -p quorate-keyspace --test everyday -- --nocapture` shows how
-//! much time they take.
+//! Each is a quarter larger than what must work. `cargo test --profile expensive -p quorate-keyspace --test
+//! everyday -- --nocapture` shows how much time they take.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]

@@ -1,6 +1,7 @@
 //! Random programs: library functions and commands with arguments of all sizes.
 //!
-//! The arguments of a command follow from its documentation in the command table, so a new command takes part without a line here.
+//! The arguments of a command follow from its documentation in the command table, so a new command takes part
+//! without a line here.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ const MIB: usize = 1 << 20;
 const UNPACKED_MAX: usize = 7_900;
 /// The most bytes of a command, as the servers limit them.
 const COMMAND_BYTES_MAX: usize = 9 * MIB;
-/// Library functions with the kinds of their arguments: `t` text, `n` number, `l` table, `f` function, `v` any of them.
+/// Library functions with the kinds of their arguments: `t` text, `n` number, `l` table, `f` function, `v`
+/// any of them.
 const FUNCTIONS: &str = "assert vt error vn getmetatable v ipairs l load f loadstring tt next lv pairs l pcall fv rawequal vv \
 rawget lv rawset lvv select nvv setmetatable ll tonumber v tonumber tn tostring v type v unpack lnn xpcall ff coroutine.create f \
 coroutine.wrap f string.byte tnn string.char nn string.find tt string.find ttn string.find ttnv string.format tv string.gmatch tt \

@@ -1,9 +1,10 @@
 //! The worst-case processor time and memory of commands and scripts.
 //!
-//! A server applies a write on the thread that also sends heartbeats, and every server applies it. So whatever a client sends must end soon.
+//! A server applies a write on the thread that also sends heartbeats, and every server applies it. So
+//! whatever a client sends must end soon.
 //!
-//! Time means something only with optimisations: `cargo test --profile expensive -p quorate-keyspace --test expensive`. Without them, only a few
-//! cases run, and none is too slow.
+//! Time means something only with optimisations: `cargo test --profile expensive -p quorate-keyspace --test
+//! expensive`. Without them, only a few cases run, and none is too slow.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 #![allow(clippy::print_stdout, reason = "the figures are for people")]
@@ -29,7 +30,8 @@ static MEMORY: PeakAlloc = PeakAlloc;
 /// The most processor time of one command on each server: twice its budget, because machines differ in speed.
 /// So the test does not find a cost that is only a little too low.
 const TIME_MAX: Duration = Duration::from_millis(1_200);
-/// Memory that a command may use while it runs: that of a script, and what [`quorate_keyspace`] allows for copies and for undoing.
+/// Memory that a command may use while it runs: that of a script, and what [`quorate_keyspace`] allows for
+/// copies and for undoing.
 const MEMORY_MAX: u64 = SCRIPT_MEMORY_MAX + 256 * MIB;
 /// The share of the script itself, plus what the process needs besides, such as the growing list of a reply.
 const SCRIPT_MEMORY_MAX: u64 = (64 + 24) * MIB;
@@ -110,7 +112,8 @@ fn fault_of_program(cost: &Cost) -> Option<&'static str> {
 /// How many commands are shown: those that used the most time in relation to their charges.
 const SHOWN: usize = 25;
 
-/// `QUORATE_EXPENSIVE_SEED` repeats programs in this process: `17`, or `17..20`. In the parent, `QUORATE_EXPENSIVE_SEEDS` names others.
+/// `QUORATE_EXPENSIVE_SEED` repeats programs in this process: `17`, or `17..20`. In the parent,
+/// `QUORATE_EXPENSIVE_SEEDS` names others.
 fn check_programs(test: &str, seeds: Range<u64>, program: fn(u64) -> Program) {
     let parse = |text: &str| {
         let (first, end) = text.split_once("..").unwrap_or((text, ""));
@@ -157,7 +160,8 @@ fn random_programs_pay_for_what_they_cost() {
 /// At least three seeds for each command.
 const COMMAND_SEEDS: Range<u64> = if HAS_OPTIMISATIONS { 0..600 } else { 0..20 };
 
-/// A script can run a command again and again until its budget ends. That must not take much longer than it should.
+/// A script can run a command again and again until its budget ends. That must not take much longer than it
+/// should.
 #[test]
 fn every_command_ends_with_the_budget_of_its_script() {
     check_programs("every_command_ends_with_the_budget_of_its_script", COMMAND_SEEDS, Program::of_command);

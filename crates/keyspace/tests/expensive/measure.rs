@@ -58,7 +58,8 @@ pub(crate) fn measure<R>(run: impl FnOnce() -> R) -> (R, Duration, u64) {
     let (memory, began) = (MEMORY.current_usage(), thread_time());
     let result = run();
     let time = thread_time() - began;
-    // Reserved memory that was never used is only in the first number, and memory that was freed before only in the second one.
+    // Reserved memory that was never used is only in the first number, and memory that was freed before only
+    // in the second one.
     let given = is_reset.then(given_memory).flatten().unwrap_or(usize::MAX);
     (result, time, MEMORY.peak_usage().min(given).saturating_sub(memory) as u64)
 }
@@ -89,7 +90,8 @@ pub(crate) fn setting(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Measures up to three times if a cost is too high, each time together with the speed of the machine. The last one counts.
+/// Measures up to three times if a cost is too high, each time together with the speed of the machine. The
+/// last one counts.
 pub(crate) fn least(cost: impl Fn() -> Cost, is_too_high: impl Fn(&Cost) -> bool) -> Cost {
     let again = || {
         limit_this_process();
@@ -123,7 +125,8 @@ fn parse(line: &str) -> Option<Cost> {
     Some(Cost { time, memory, work, reply: words.next()?.to_owned(), end: None })
 }
 
-/// Measures each case in a process of its own, because it might never end. As many run at once as there are processors.
+/// Measures each case in a process of its own, because it might never end. As many run at once as there are
+/// processors.
 pub(crate) fn measure_in_children<'a>(names: &'a [&'a str]) -> impl Iterator<Item = (&'a str, Cost)> {
     let at_once = std::thread::available_parallelism().map_or(1, usize::from);
     names.chunks(at_once).flat_map(|names| {
@@ -133,7 +136,8 @@ pub(crate) fn measure_in_children<'a>(names: &'a [&'a str]) -> impl Iterator<Ite
     })
 }
 
-/// Measures the programs of these seeds in two processes at once, which run this test. Each goes on until a program never ends.
+/// Measures the programs of these seeds in two processes at once, which run this test. Each goes on until a
+/// program never ends.
 pub(crate) fn measure_seeds(test: &str, seeds: &Range<u64>) -> Vec<(u64, Cost)> {
     let middle = u64::midpoint(seeds.start, seeds.end);
     let mut open = vec![seeds.start..middle, middle..seeds.end];

@@ -31,7 +31,8 @@ impl Store {
         Self { keyspace: Keyspace::new(7), keys: None }
     }
 
-    /// With many libraries of one function each, as a snapshot has them. Loading one after the other would take too long.
+    /// With many libraries of one function each, as a snapshot has them. Loading one after the other would
+    /// take too long.
     pub(crate) fn load_libraries(&mut self, count: u32) {
         let library = |number: u32| {
             let text = format!("#!lua name=l{number}\nredis.register_function('f{number}', function() end)");

@@ -194,7 +194,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// If this expression can have several values, puts all of them into the registers from the next free one on.
+    /// If this expression can have several values, puts all of them into the registers from the next free one
+    /// on.
     pub(super) fn open(&mut self, expression: Expression) -> bool {
         match expression {
             Expression::Call(at) => {

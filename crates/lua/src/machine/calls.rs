@@ -91,7 +91,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Calls a value from a library function. Returns the number of results, which begin at the place of the function.
+    /// Calls a value from a library function. Returns the number of results, which begin at the place of the
+    /// function.
     pub(crate) fn call(&mut self, host: &mut dyn Host, at: usize, count: usize) -> Result<usize> {
         if self.depth >= DEPTH_MAX {
             return self.raise("C stack overflow");

@@ -26,7 +26,8 @@ fn short_name(name: &[u8], length_max: usize) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// The instruction that has given a register its value. As in Lua, jumps forward are always taken, so the value of `a or b` has no name.
+/// The instruction that has given a register its value. As in Lua, jumps forward are always taken, so the
+/// value of `a or b` has no name.
 fn latest_write(code: &[Op], register: u8) -> Option<usize> {
     let (mut at, mut latest) = (0, None);
     while at < code.len() {

@@ -371,7 +371,8 @@ local called = setmetatable({x = 5, a = 'b'}, {__call = rawget})
         }
     }
 
-    /// Statements that were once wrong: further arguments, variables that change while they are used, and metatables.
+    /// Statements that were once wrong: further arguments, variables that change while they are used, and
+    /// metatables.
     fn special(&mut self, choice: usize) -> String {
         match choice {
             19 => format!(

@@ -26,7 +26,8 @@ const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
 /// How long to wait for changes before looking at something else.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
-/// Without any write for this long, the record is written again, so that the sessions of the run do not expire.
+/// Without any write for this long, the record is written again, so that the sessions of the run do not
+/// expire.
 const IDLE_MAX: Duration = Duration::from_millis(SESSION_TTL_MS / 10);
 
 /// A set of databases that contains only this one.

@@ -252,7 +252,8 @@ impl LiveMigration<'_> {
         Ok(true)
     }
 
-    /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are none.
+    /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are
+    /// none.
     fn left_closed(&self, why: &str, now: Option<&Migration>, run: u64) -> String {
         // If another run has superseded this run, this run no longer knows the phase.
         let is_overtaken = why.contains(OVERTAKEN) || why.contains("SESSIONEXPIRED");

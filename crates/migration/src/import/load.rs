@@ -296,7 +296,8 @@ async fn connect(
     Ok(connections)
 }
 
-/// Opens a connection to this database. With `import`, its session writes for that run, and fails once the cluster has closed it.
+/// Opens a connection to this database. With `import`, its session writes for that run, and fails once the
+/// cluster has closed it.
 pub(super) async fn join_run(
     target: &Target,
     patience: Duration,

@@ -42,13 +42,13 @@ pub struct Survivor {
     left_out: Vec<String>,
 }
 
-/// Reads the directory and applies all log entries, committed or not, except writes that have crashed servers.
-/// `machine_start` identifies the current boot of the operating system. `progress` is called with the bytes
-/// read so far and their total.
+/// Reads the directory and applies all log entries, committed or not, except writes that have crashed
+/// servers. `machine_start` identifies the current boot of the operating system. `progress` is called with
+/// the bytes read so far and their total.
 ///
 /// # Errors
-/// If a server uses the directory or would refuse it, if one of its snapshots is damaged, or if there is nothing
-/// to recover.
+/// If a server uses the directory or would refuse it, if one of its snapshots is damaged, or if there is
+/// nothing to recover.
 pub fn open(
     disk: &Arc<dyn Disk>,
     machine_start: u128,

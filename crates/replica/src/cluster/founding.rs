@@ -1,15 +1,15 @@
 //! How the founding members of a new cluster agree on the list of members. Does not involve consensus.
 //!
-//! Each new data directory has a random number, its *incarnation*. The members send each other the incarnations
-//! that they have seen. A member accepts the list when **every** other member has reported exactly the same
-//! list. From then on its directory belongs to that cluster permanently.
+//! Each new data directory has a random number, its *incarnation*. The members send each other the
+//! incarnations that they have seen. A member accepts the list when **every** other member has reported
+//! exactly the same list. From then on its directory belongs to that cluster permanently.
 //!
 //! Two different lists can never both be accepted by a majority: some member would have reported one list and
-//! accepted the other, so its directory must have been replaced in between. That is why an incarnation that was
-//! replaced by a newer one is never accepted again.
+//! accepted the other, so its directory must have been replaced in between. That is why an incarnation that
+//! was replaced by a newer one is never accepted again.
 //!
-//! Directories that were restored from a backup also name the backup. All members must start from the same one,
-//! or all from empty directories.
+//! Directories that were restored from a backup also name the backup. All members must start from the same
+//! one, or all from empty directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 

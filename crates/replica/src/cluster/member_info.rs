@@ -58,8 +58,8 @@ impl MemberInfo {
     }
 }
 
-/// The data directory of a member, like [`MemberInfo::of`], but without reading the address: this runs for every
-/// message.
+/// The data directory of a member, like [`MemberInfo::of`], but without reading the address: this runs for
+/// every message.
 pub(crate) fn incarnation_of(membership: &Membership, id: NodeId) -> Option<Incarnation> {
     let info = membership.info(id)?;
     let (version, rest) = info.split_first()?;

@@ -2,9 +2,9 @@
 //!
 //! A **format level** is a version of the contents of the log and of snapshots. Each binary supports a range
 //! of levels, so that servers can be upgraded one after the other. The level is part of the replicated state.
-//! A new cluster begins at the newest format level that all its members support. After that, the level rises only if
-//! the operator asks for it ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a server
-//! can be downgraded to the older binary.
+//! A new cluster begins at the newest format level that all its members support. After that, the level rises
+//! only if the operator asks for it ([`crate::cluster::members::MembersAsk::FinishUpgrade`]). Until then, a
+//! server can be downgraded to the older binary.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub const LEVEL_MIN: u16 = 1;
 /// waits for an element can be retried with the same sequence number.
 pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
-/// From this level on, a session does not expire while its client waits, and a refusal is final for a command that a server has counted.
+/// From this level on, a session does not expire while its client waits, and a refusal is final for a command
+/// that a server has counted.
 pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 
 /// From this level on, the state records the progress of migrations.
@@ -99,8 +100,8 @@ impl Programs {
         self.by_node.values().cloned().collect()
     }
 
-    /// The newest format level that this server and all of `others` support. `None` if one of them has not connected
-    /// yet, or only with another data directory: it may run an older binary.
+    /// The newest format level that this server and all of `others` support. `None` if one of them has not
+    /// connected yet, or only with another data directory: it may run an older binary.
     pub(crate) fn level(
         &self,
         others: impl IntoIterator<Item = (NodeId, Option<Incarnation>)>,

@@ -150,7 +150,8 @@ impl Reads {
         self.is_renewal_due |= self.asked.back().is_some_and(is_late);
     }
 
-    /// Takes up to `count_max` of the reads that may be answered when everything up to `applied` is applied, in order.
+    /// Takes up to `count_max` of the reads that may be answered when everything up to `applied` is applied,
+    /// in order.
     pub(crate) fn ready(&mut self, applied: Index, count_max: usize) -> Vec<WaitingRead> {
         let mut ready = Vec::new();
         while ready.len() < count_max

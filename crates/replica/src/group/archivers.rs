@@ -13,7 +13,8 @@ const NOTE_EVERY_MS: u64 = 1_000;
 /// below the format level that records archives, and until an archiver has stored its first file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeardArchiver {
-    /// The replicated time in ms until which everything is stored, or that of the first request if that is later.
+    /// The replicated time in ms until which everything is stored, or that of the first request if that is
+    /// later.
     stored_ms: u64,
     /// The replicated time in ms of the latest request.
     asked_ms: u64,

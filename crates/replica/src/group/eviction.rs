@@ -1,9 +1,9 @@
 //! Removes keys when the state needs more memory than `--memory-max` allows, if the policy permits it. The
 //! leader names the keys in the log, with their versions: a key that has changed since stays.
 //!
-//! For the LRU policies, the leader compares when keys were last used. A write gives a key a new version, so only
-//! reads must be remembered. They are remembered by the hash of the key in a table that is not replicated.
-//! Followers answer reads, too, and send the leader samples of them.
+//! For the LRU policies, the leader compares when keys were last used. A write gives a key a new version, so
+//! only reads must be remembered. They are remembered by the hash of the key in a table that is not
+//! replicated. Followers answer reads, too, and send the leader samples of them.
 
 use std::collections::{BTreeSet, VecDeque};
 

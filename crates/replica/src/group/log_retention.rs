@@ -83,8 +83,8 @@ pub(super) struct LogRetention {
     vain: VainTransfers,
 }
 
-/// Snapshots that were of no use for a follower, because the log after them was gone before it had received them. Counted until all
-/// followers have caught up.
+/// Snapshots that were of no use for a follower, because the log after them was gone before it had received
+/// them. Counted until all followers have caught up.
 #[derive(Debug, Default)]
 struct VainTransfers {
     count: u32,
@@ -165,7 +165,8 @@ impl LogRetention {
         }
     }
 
-    /// Bytes to which the log may grow for followers. `data` is the memory of the state, and `data_max` its limit; 0 = none.
+    /// Bytes to which the log may grow for followers. `data` is the memory of the state, and `data_max` its
+    /// limit; 0 = none.
     fn held_bytes_max(&self, data: u64, data_max: u64) -> u64 {
         let part = HELD_PART.checked_shr(self.vain.count).unwrap_or(0).max(HELD_PART_AT_LAST);
         // A server with full memory has room only for the usual part.

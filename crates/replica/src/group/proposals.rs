@@ -241,8 +241,9 @@ impl Group {
         }
     }
 
-    /// Advances the replicated time with an empty entry if something should expire and no other entry does it.
-    /// That takes up to a second, so that an idle cluster writes little, or one tick if clients are reading.
+    /// Advances the replicated time with an empty entry if something should expire and no other entry does
+    /// it. That takes up to a second, so that an idle cluster writes little, or one tick if clients are
+    /// reading.
     pub(super) fn propose_time(&mut self, out: &mut Outbox) {
         if !self.is_leader() || self.machine.limits().is_none() {
             return;

@@ -17,12 +17,13 @@ use crate::wire::ServiceMessage;
 
 /// Milliseconds by which the replicated time may be behind the deadline of a key when a client reads.
 const EXPIRY_DELAY_MS: u64 = 2 * TICK_MS;
-/// Bytes of the answers to reads in one step. The server must notice in between how much memory its clients use.
+/// Bytes of the answers to reads in one step. The server must notice in between how much memory its clients
+/// use.
 const READ_BYTES_PER_STEP: usize = 16 << 20;
 /// Requests of other servers that wait for the replicated time. More are dropped, and the servers ask again.
 const DELAYED_READS_MAX: usize = 4_096;
-/// Milliseconds that reads wait for the replicated time. If nothing can be written, for example because the disks are
-/// full, it does not advance. Then no server can remove the expired keys, and reads show them.
+/// Milliseconds that reads wait for the replicated time. If nothing can be written, for example because the
+/// disks are full, it does not advance. Then no server can remove the expired keys, and reads show them.
 const READ_DELAY_MAX_MS: u64 = 1_000;
 
 /// A request for a read index that waits, because keys have expired that the replicated state still shows.
@@ -49,7 +50,8 @@ pub(super) struct IndexRequests {
     remote: BTreeMap<ReadToken, RemoteRead>,
     /// Requests that wait until this leader has advanced the replicated time.
     delayed: Vec<DelayedRead>,
-    /// The deadline of a key that reads show although it has expired, because the replicated time does not advance.
+    /// The deadline of a key that reads show although it has expired, because the replicated time does not
+    /// advance.
     overdue_ms: Option<u64>,
 }
 

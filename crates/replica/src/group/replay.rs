@@ -7,10 +7,11 @@ use super::Group;
 use crate::command::ReplyError;
 use crate::event::TICK_MS;
 
-/// Requests wait for a replay that ends within this many milliseconds. Otherwise, clients should use another server at once.
+/// Requests wait for a replay that ends within this many milliseconds. Otherwise, clients should use another
+/// server at once.
 const REPLAY_WAIT_MS: u64 = 500;
-/// A server has caught up when the latest entry that it has applied is at most this many milliseconds older than the latest one
-/// that it has received. Under steady load, some entries are always left.
+/// A server has caught up when the latest entry that it has applied is at most this many milliseconds older
+/// than the latest one that it has received. Under steady load, some entries are always left.
 const CAUGHT_UP_MS: u64 = REPLAY_WAIT_MS;
 
 /// The replay of the log.
@@ -47,8 +48,8 @@ impl Group {
         self.replay.is_over
     }
 
-    /// How much of the log is applied, in percent; `None` if this server has caught up since its start, does not know yet
-    /// what is committed, or has applied what it has and waits for a leader.
+    /// How much of the log is applied, in percent; `None` if this server has caught up since its start, does
+    /// not know yet what is committed, or has applied what it has and waits for a leader.
     pub(crate) fn replay_percent(&self) -> Option<u64> {
         let can_go_on = self.apply_slice.has_more || self.node.leader().is_some();
         self.replay.since_ms.filter(|_| !self.replay.is_over && can_go_on)?;

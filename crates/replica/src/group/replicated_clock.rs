@@ -120,8 +120,9 @@ impl Group {
         self.node.set_clock(self.clock.reading(), self.clock.now.steady_us / 1_000);
     }
 
-    /// The current replicated time in milliseconds. `None` if this server does not lead, or does not know yet how much time
-    /// has passed since the latest entry: a session that is opened with an old time would expire too early.
+    /// The current replicated time in milliseconds. `None` if this server does not lead, or does not know yet
+    /// how much time has passed since the latest entry: a session that is opened with an old time would
+    /// expire too early.
     pub(super) fn time_ms(&mut self) -> Option<u64> {
         sabotage!(time_ms(self));
         if !self.is_leader() {
@@ -178,7 +179,8 @@ impl Group {
             Some((entry::batch_head(payload)?.0, entry.position.term))
         });
         if is_by_another {
-            // Writes that this server proposed when it led may be lost now, and then their times do not count.
+            // Writes that this server proposed when it led may be lost now, and then their times do not
+            // count.
             self.clock.stamp_ms = self.machine.now_ms();
         }
         if let Some((stamp_ms, term)) = latest {

@@ -189,7 +189,8 @@ pub enum LoggedWrite {
         /// The command.
         command: Command,
     },
-    /// Makes sure that a command of a client's session never runs. If it has already run, the answer is its reply.
+    /// Makes sure that a command of a client's session never runs. If it has already run, the answer is its
+    /// reply.
     DiscardOnce {
         /// The client's session.
         session: SessionKey,
@@ -551,7 +552,8 @@ fn parse_bundle(mut reader: Reader) -> Result<Bundle, Malformed> {
     Ok(Bundle { session, attempt, acknowledged, first, writes })
 }
 
-/// Distinguishes a command from others with the same sequence number. Never zero, which marks a discarded command.
+/// Distinguishes a command from others with the same sequence number. Never zero, which marks a discarded
+/// command.
 pub fn checksum_of(command: &Command) -> u32 {
     command.checksum().max(DISCARDED + 1)
 }

@@ -28,7 +28,8 @@ pub use users::UserCopy;
 
 /// A run that has written nothing for this many milliseconds counts as ended.
 pub const RUN_IDLE_MS_MAX: u64 = 15_000;
-/// The key with the position of an import. It changes in the same transactions as the data, and disappears when the import ends.
+/// The key with the position of an import. It changes in the same transactions as the data, and disappears
+/// when the import ends.
 pub const RECORD: &str = quorate_keyspace::slots::IMPORT_RECORD;
 /// The most bytes of each text of a migration.
 pub const TEXT_BYTES_MAX: usize = 8 << 10;

@@ -78,8 +78,8 @@ impl Machine {
         self.run_once(name, limits, |_| (skipped, true), Ok(()))
     }
 
-    /// The leader refused this write because a disk is full. Nothing runs. But if the sequence has already run, the client gets the
-    /// stored reply.
+    /// The leader refused this write because a disk is full. Nothing runs. But if the sequence has already
+    /// run, the client gets the stored reply.
     pub(super) fn refuse(
         &mut self,
         shortage: &DiskShortage,

@@ -10,7 +10,8 @@ use super::users::{Caller, DEFAULT_USER, UserChange};
 use crate::command::{Reply, ReplyError};
 
 impl Machine {
-    /// The permissions for the commands inside a script; `None` if there is no script, or its user may do everything.
+    /// The permissions for the commands inside a script; `None` if there is no script, or its user may do
+    /// everything.
     pub(crate) fn script_permissions(
         &self,
         caller: &Caller,
@@ -29,8 +30,8 @@ impl Machine {
         self.users.still_allow(caller, |user| user.allows(command))
     }
 
-    /// Whether the user may still do this. The server that has received the write has checked it, but perhaps with outdated
-    /// permissions.
+    /// Whether the user may still do this. The server that has received the write has checked it, but perhaps
+    /// with outdated permissions.
     pub(super) fn is_allowed(&self, caller: &Caller, write: &LoggedWrite) -> bool {
         sabotage!(is_allowed());
         self.users.still_allow(caller, |user| user.allows_write(write))

@@ -143,7 +143,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Whether a client's session exists and belongs to another user. The owner of the server may use all sessions.
+    /// Whether a client's session exists and belongs to another user. The owner of the server may use all
+    /// sessions.
     pub(crate) fn is_of_other(&self, key: SessionKey, user: &[u8]) -> bool {
         let belongs = |client: &Client| client.owner.as_ref().map_or(DEFAULT_USER, |owner| &owner.0) == user;
         !user.is_empty() && self.clients.get(key).is_some_and(|client| !belongs(client))

@@ -102,7 +102,8 @@ fn have_refusals(level: u16) -> bool {
     level >= LEVEL_OF_EXTENDED_SESSIONS
 }
 
-/// The state of the machine when it had applied everything up to [`MachineSnapshot::position`], and nothing after it.
+/// The state of the machine when it had applied everything up to [`MachineSnapshot::position`], and nothing
+/// after it.
 pub struct MachineSnapshot {
     pub(crate) cluster: ClusterId,
     pub(crate) position: Position,

@@ -1,8 +1,9 @@
-//! Users and their permissions, by the rules of Redis. They are replicated: a change is a write in the log, and every
-//! server decides by the same table. Knows nothing of passwords but their hashes, and nothing of connections.
+//! Users and their permissions, by the rules of Redis. They are replicated: a change is a write in the log,
+//! and every server decides by the same table. Knows nothing of passwords but their hashes, and nothing of
+//! connections.
 //!
-//! A server checks a command when it arrives, with the users that it knows then. They may be outdated. So each command
-//! carries a [`Caller`], and the state machine checks it again if the users have changed since.
+//! A server checks a command when it arrives, with the users that it knows then. They may be outdated. So
+//! each command carries a [`Caller`], and the state machine checks it again if the users have changed since.
 
 mod compiled;
 mod rules;
@@ -75,7 +76,8 @@ pub struct Login {
     pub password: u64,
 }
 
-/// Commands that a proxy sends for its client, each with the command whose permission is enough for it. Both have the same categories.
+/// Commands that a proxy sends for its client, each with the command whose permission is enough for it. Both
+/// have the same categories.
 const SENT_BY_PROXIES: [(&str, &str); 2] = [("session|extend", "session|use"), ("script|remember", "eval")];
 
 /// A command as permissions see it.
@@ -124,7 +126,8 @@ pub enum UserChange {
         name: Bytes,
         /// The rules of `ACL SETUSER`, which [`Users::check`] validates.
         rules: Vec<Bytes>,
-        /// This is the first user: the default user can no longer log in. Does nothing if any user was ever changed.
+        /// This is the first user: the default user can no longer log in. Does nothing if any user was ever
+        /// changed.
         is_first: bool,
     },
     /// Deletes users.

@@ -19,8 +19,8 @@ const BELIEVED_MS: u64 = 3_000;
 /// The most bytes of committed entries that may be missing on the leader's own disk, which is not needed for
 /// a majority. With more, it proposes nothing.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of log entries that may wait for free space on the disk of a follower before it refuses new writes. The
-/// leader stops sending at 8 MiB, so that the follower can still answer the writes that it has accepted.
+/// Bytes of log entries that may wait for free space on the disk of a follower before it refuses new writes.
+/// The leader stops sending at 8 MiB, so that the follower can still answer the writes that it has accepted.
 const HELD_BYTES_MAX: u64 = 4 << 20;
 /// This fraction (1/n) of `--disk-reserve` is left for deletes, even if no other majority is alive.
 const RESERVE_FOR_DELETES: u64 = 4;
@@ -56,8 +56,8 @@ impl Disks {
         Self { own, is_held: false, held_bytes: 0, told_ms: None, others: BTreeMap::new() }
     }
 
-    /// Why this server cannot answer reads unless it leads: its disk is full, so it acknowledges nothing, and the leader
-    /// stops sending entries after a while.
+    /// Why this server cannot answer reads unless it leads: its disk is full, so it acknowledges nothing, and
+    /// the leader stops sending entries after a while.
     pub(super) fn left_behind(&self) -> Option<ReplyError> {
         (self.held_bytes > 0).then(|| {
             ReplyError::NotServing(format!(

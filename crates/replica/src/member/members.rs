@@ -1,5 +1,5 @@
-//! Answers the `MEMBERS` command at the leader, and measures the health of the followers. [`crate::cluster::members`]
-//! decides which changes are possible, and consensus makes them.
+//! Answers the `MEMBERS` command at the leader, and measures the health of the followers.
+//! [`crate::cluster::members`] decides which changes are possible, and consensus makes them.
 
 use std::collections::{BTreeMap, VecDeque};
 

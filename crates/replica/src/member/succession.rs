@@ -58,7 +58,8 @@ struct Fitness {
     has_caught_up: bool,
     /// Its disk has room, and a majority that it reaches can store something.
     has_room: bool,
-    /// The other voters that it reaches. Those with a full disk do not count: they cannot follow a new leader.
+    /// The other voters that it reaches. Those with a full disk do not count: they cannot follow a new
+    /// leader.
     reached: usize,
     /// A leader with a slow disk can commit quickly only if its followers alone form a majority.
     has_quick_disk: bool,

@@ -149,7 +149,8 @@ impl Replica {
         self.founders().contains(&(id, incarnation)) && self.known_incarnation(id) == Some(incarnation)
     }
 
-    /// Tells a server that wants to become a member whether the cluster knows its id, and with which directory.
+    /// Tells a server that wants to become a member whether the cluster knows its id, and with which
+    /// directory.
     fn answer_candidate(&mut self, from: NodeId, incarnation: Incarnation) {
         if !matches!(self.stage, Stage::Member(_)) {
             self.dropped_messages += 1;
@@ -394,7 +395,8 @@ impl Replica {
         })
     }
 
-    /// A sentence that follows the list of missing founders. After a restore, the settings often still name the servers of the old cluster.
+    /// A sentence that follows the list of missing founders. After a restore, the settings often still name
+    /// the servers of the old cluster.
     pub fn advice_for_founding(&self) -> Option<String> {
         let advice = &self.config.restore_advice;
         self.identity.origin.map(|_| {

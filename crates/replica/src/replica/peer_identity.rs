@@ -1,5 +1,5 @@
-//! Decides for each message whether its sender is a member with the right data directory, and reacts when other
-//! servers reject this one. Does not look at the content of the messages.
+//! Decides for each message whether its sender is a member with the right data directory, and reacts when
+//! other servers reject this one. Does not look at the content of the messages.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ impl Replica {
             IdentityMessage::Founding { origin, seen } if !matches!(self.stage, Stage::Member(_)) => {
                 self.on_founding((from, incarnation), origin, seen);
             }
-            // The sender does not know yet that the cluster is founded. Its directory may be a copy from before
-            // that.
+            // The sender does not know yet that the cluster is founded. Its directory may be a copy from
+            // before that.
             IdentityMessage::Founding { .. } if self.known_incarnation(from) == Some(incarnation) => {
                 self.screen(envelope);
             }
@@ -141,8 +141,8 @@ impl Replica {
     /// Handles a message from a server that remembers everything it has promised.
     ///
     /// Some messages count from any such server, because a member that lags must follow a leader that it does
-    /// not know yet ([`is_allowed_from_non_members`]). All others count only from a directory that this server's
-    /// latest membership names.
+    /// not know yet ([`is_allowed_from_non_members`]). All others count only from a directory that this
+    /// server's latest membership names.
     pub(crate) fn take(&mut self, envelope: PeerEnvelope) {
         let PeerEnvelope { from, incarnation, message, .. } = envelope;
         #[cfg(feature = "sabotage")]
@@ -256,8 +256,9 @@ impl Replica {
         self.outbox.actions.heard.extend(heard.chain(new.map(|(id, _)| Heard::Connected(*id, boot))));
     }
 
-    /// Tells all members that this boot runs, so that each of them can recognize older copies of the directory.
-    /// A follower talks only to the leader otherwise, and the leader may be down when such a copy starts.
+    /// Tells all members that this boot runs, so that each of them can recognize older copies of the
+    /// directory. A follower talks only to the leader otherwise, and the leader may be down when such a copy
+    /// starts.
     pub(super) fn tell_started(&mut self) {
         let Some(node) = self.raft() else { return };
         for to in node.membership().others(self.config.id) {
@@ -270,7 +271,8 @@ impl Replica {
         incarnation_of(self.raft()?.membership(), id)
     }
 
-    /// Another server knows a later boot of this directory, so the directory lacks votes and acknowledgements.
+    /// Another server knows a later boot of this directory, so the directory lacks votes and
+    /// acknowledgements.
     fn on_outdated(&mut self, from: NodeId, refused: Boot, known: Boot) {
         // The message may be meant for an earlier process, or for one on another copy of the directory.
         if refused == self.outbox.boot {
@@ -375,8 +377,8 @@ fn counts(message: &PeerMessage, is_named: bool) -> bool {
     is_named || is_allowed_from_non_members(message)
 }
 
-/// Whether a server that is not in this server's latest membership may send this message. This server may lag:
-/// the sender may be a new member, or even the leader.
+/// Whether a server that is not in this server's latest membership may send this message. This server may
+/// lag: the sender may be a new member, or even the leader.
 fn is_allowed_from_non_members(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(Message { body, .. }) => match body {

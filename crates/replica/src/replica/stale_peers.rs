@@ -1,10 +1,10 @@
 //! Detects servers that run on an old copy of their data directory. Such a server has forgotten votes and
 //! acknowledgements, so no message from it may count. Does not look at what the messages say.
 //!
-//! Every start of a process on a data directory is a *boot* with a number and a random nonce. For each directory,
-//! this server stores the latest boot that it knows ([`KnownBoots`]), and it accepts messages only from that
-//! boot. It accepts a new boot only if the process answers at the member's address and can name the nonce of
-//! the boot known so far. That rejects both kinds of copies:
+//! Every start of a process on a data directory is a *boot* with a number and a random nonce. For each
+//! directory, this server stores the latest boot that it knows ([`KnownBoots`]), and it accepts messages only
+//! from that boot. It accepts a new boot only if the process answers at the member's address and can name the
+//! nonce of the boot known so far. That rejects both kinds of copies:
 //!
 //! - A copy that was made before the known boot cannot name its nonce.
 //! - A copy that was made while the original runs, and was started elsewhere, never gets the question: the
@@ -86,8 +86,8 @@ impl PeerBoots {
         self.storing.as_ref().unwrap_or(&self.stored)
     }
 
-    /// Decides about a message from a server of this cluster. If there are too many directories to remember, one
-    /// for which `is_needed` is false makes room.
+    /// Decides about a message from a server of this cluster. If there are too many directories to remember,
+    /// one for which `is_needed` is false makes room.
     pub(super) fn screen(
         &mut self,
         envelope: PeerEnvelope,

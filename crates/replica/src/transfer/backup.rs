@@ -76,8 +76,8 @@ pub enum BackupCall {
     },
     /// `BACKUP END id`.
     End(BackupId),
-    /// `BACKUP LOG index term count stored`: the reply is [`LogPiece`], or `gone` and the latest position if this server no longer has
-    /// these entries in memory.
+    /// `BACKUP LOG index term count stored`: the reply is [`LogPiece`], or `gone` and the latest position if
+    /// this server no longer has these entries in memory.
     Log {
         /// The position before the first entry.
         after: Position,

@@ -101,7 +101,8 @@ impl Pieces {
         Some(offset)
     }
 
-    /// A piece has arrived. Returns those that can be stored, in their order. Those that were not requested do not count.
+    /// A piece has arrived. Returns those that can be stored, in their order. Those that were not requested
+    /// do not count.
     pub(super) fn arrive(&mut self, piece: Piece, now_ms: u64) -> Vec<(u64, Bytes)> {
         let Piece { offset, total, bytes } = piece;
         let is_requested = (self.arrived..self.asked).contains(&offset);

@@ -270,8 +270,8 @@ fn a_failed_backup_returns_the_reason() {
     assert_eq!(cluster.servers[&id(1)].replica.status().backups, 0);
 }
 
-/// The file of the latest snapshot is missing, or belongs to another cluster. A new snapshot is taken, and if that fails, again after
-/// a pause.
+/// The file of the latest snapshot is missing, or belongs to another cluster. A new snapshot is taken, and if
+/// that fails, again after a pause.
 #[test]
 fn a_backup_without_a_usable_snapshot_takes_a_new_one() {
     let mut cluster = founded(1);

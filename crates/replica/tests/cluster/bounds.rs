@@ -1,5 +1,6 @@
-//! The requests that wait at a server are limited in number and in bytes. At the limit the server reads no more from its clients,
-//! loses none of the accepted requests, and answers all of them in time, with or without a leader.
+//! The requests that wait at a server are limited in number and in bytes. At the limit the server reads no
+//! more from its clients, loses none of the accepted requests, and answers all of them in time, with or
+//! without a leader.
 
 use quorate_replica::gateway::pending::READS_BYTES_MAX;
 use quorate_replica::gateway::{WINDOW_BYTES_MAX, WINDOW_COMMANDS_MAX};
@@ -100,8 +101,8 @@ fn a_queue_at_its_limit_of_bytes_drains_without_a_leader() {
     check_serves_on(&mut cluster, node);
 }
 
-/// The server must remember sent writes as long as they may still run. Once their clients have timed out, they must not keep out
-/// new ones.
+/// The server must remember sent writes as long as they may still run. Once their clients have timed out,
+/// they must not keep out new ones.
 #[test]
 fn a_full_queue_of_sent_writes_drains_without_a_leader() {
     let mut cluster = founded(3);
@@ -291,7 +292,8 @@ fn a_leader_whose_disk_hangs_stops_proposing_and_hands_over() {
     assert!(taken >= BOUND_BYTES / WRITE_BYTES, "{taken}");
 }
 
-/// All disks stand still, so no other server would lead any better. The uncommitted entries have a limit of their own.
+/// All disks stand still, so no other server would lead any better. The uncommitted entries have a limit of
+/// their own.
 #[test]
 fn a_leader_keeps_leading_if_its_disk_is_not_slower_than_the_others() {
     let mut cluster = founded(3);

@@ -1,4 +1,5 @@
-//! The servers compare their states. These tests cannot corrupt a state, so they falsify the digests that one server receives.
+//! The servers compare their states. These tests cannot corrupt a state, so they falsify the digests that one
+//! server receives.
 
 use quorate_raft::Position;
 use quorate_replica::Agreement;

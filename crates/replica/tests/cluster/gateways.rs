@@ -2,8 +2,9 @@
 
 use super::*;
 
-/// A connection's write is applied elsewhere, but not here, and then another client's later write is acknowledged. If a new read
-/// of the connection were answered right after its own write, it would return an old value.
+/// A connection's write is applied elsewhere, but not here, and then another client's later write is
+/// acknowledged. If a new read of the connection were answered right after its own write, it would return an
+/// old value.
 #[test]
 fn a_read_is_not_attached_to_a_write_that_was_already_sent() {
     let mut cluster = founded(3);
@@ -56,7 +57,8 @@ fn with_an_expired_gateway() -> (Cluster, NodeId, NodeId) {
     (cluster, leader, follower)
 }
 
-/// The earlier write may come after the end of its session in the log. Then it does not run, and is sent again in a new session.
+/// The earlier write may come after the end of its session in the log. Then it does not run, and is sent
+/// again in a new session.
 #[test]
 fn a_gateway_with_an_expired_session_opens_a_new_one_and_runs_nothing_twice() {
     let (mut cluster, leader, follower) = with_an_expired_gateway();
@@ -69,8 +71,8 @@ fn a_gateway_with_an_expired_session_opens_a_new_one_and_runs_nothing_twice() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
-/// A write that is sent again in a new session accepts new reads, but not before an earlier read of the same connection that still
-/// waits. (Found by the simulator with seed 101129 and changing members.)
+/// A write that is sent again in a new session accepts new reads, but not before an earlier read of the same
+/// connection that still waits. (Found by the simulator with seed 101129 and changing members.)
 #[test]
 fn reads_of_a_connection_keep_their_order_when_the_session_changes() {
     let (mut cluster, _, follower) = with_an_expired_gateway();
@@ -88,8 +90,9 @@ fn reads_of_a_connection_keep_their_order_when_the_session_changes() {
     assert_eq!(answers, [(1, Reply::integer(2)), (2, value("ab")), (3, value("ab"))]);
 }
 
-/// The second write is refused without being sent, while the first one may still run. A read after that must not be answered
-/// before it. (Found by the simulator, with seed 435 of the deliberate bug `time-leaves-with-member`.)
+/// The second write is refused without being sent, while the first one may still run. A read after that must
+/// not be answered before it. (Found by the simulator, with seed 435 of the deliberate bug
+/// `time-leaves-with-member`.)
 #[test]
 fn a_read_waits_for_an_earlier_write_although_a_later_one_was_refused() {
     let mut cluster = founded(3);
@@ -141,7 +144,8 @@ fn waiting_writes_are_not_repeated_to_a_slow_leader() {
     assert_eq!(value.len(), 2);
 }
 
-/// The first batch must carry a real time. Gateway sessions that were opened at time 0 would expire with the next batch.
+/// The first batch must carry a real time. Gateway sessions that were opened at time 0 would expire with the
+/// next batch.
 #[test]
 fn each_gateway_of_a_new_cluster_opens_one_session() {
     let mut cluster = founded(3);
@@ -160,8 +164,8 @@ fn each_gateway_of_a_new_cluster_opens_one_session() {
     assert_eq!(openings.count(), 3);
 }
 
-/// Expired sessions are removed a few at a time. A gateway's writes are skipped from the moment its session expires, even if it is
-/// removed much later.
+/// Expired sessions are removed a few at a time. A gateway's writes are skipped from the moment its session
+/// expires, even if it is removed much later.
 #[test]
 fn a_gateway_opens_a_new_session_at_once_even_if_many_sessions_have_expired() {
     let mut cluster = founded(3);

@@ -1,4 +1,5 @@
-//! Messages in the name of another server, from another cluster, or from a wrong data directory have no effect.
+//! Messages in the name of another server, from another cluster, or from a wrong data directory have no
+//! effect.
 
 use quorate_raft::{Body, ClockReading, Entry, LogSlice, Message, Position, Round, Term};
 use quorate_replica::wire::{IdentityMessage, PeerMessage, ServiceMessage};

@@ -1,5 +1,5 @@
-//! Servers that are not members wait until the cluster accepts them: new ones, removed ones, and those with an empty or outdated
-//! directory.
+//! Servers that are not members wait until the cluster accepts them: new ones, removed ones, and those with
+//! an empty or outdated directory.
 
 use quorate_replica::cluster::members::{Change, MembersAsk, MembersCall, MembersReply};
 use quorate_replica::replica::Cause;
@@ -122,7 +122,8 @@ fn a_removed_server_stays_up_and_says_that_it_was_removed() {
     assert_eq!(cluster.call(leader, put("k", "v")), Reply::OK);
 }
 
-/// The member that reports the removal may not know yet that the server was added again. (Found by the simulator with seed 100330.)
+/// The member that reports the removal may not know yet that the server was added again. (Found by the
+/// simulator with seed 100330.)
 #[test]
 fn a_reported_removal_counts_until_the_log_contradicts_it() {
     let mut cluster = founded(3);
@@ -165,8 +166,8 @@ fn a_reported_removal_counts_until_the_log_contradicts_it() {
     assert_eq!(cluster.call(told, get("k")), value("v"));
 }
 
-/// The server is offline meanwhile. When it joins, the log first says that it was removed. (Found by the simulator with seeds 478
-/// and 795 and changing members.)
+/// The server is offline meanwhile. When it joins, the log first says that it was removed. (Found by the
+/// simulator with seeds 478 and 795 and changing members.)
 #[test]
 fn a_server_that_was_removed_and_added_again_reads_its_log_to_the_end() {
     let mut cluster = Cluster::configured(3, |config| config.joins = config.id == id(4));
@@ -212,8 +213,8 @@ fn a_server_on_an_old_copy_gets_a_new_folder_after_a_rebuild() {
     assert_eq!(cluster.call(id(3), get("k")), value("v"));
 }
 
-/// Without a handover the cluster would have no leader for an election timeout. No time passes here, and writes never pause, so the
-/// others can catch up only when the leader stops proposing.
+/// Without a handover the cluster would have no leader for an election timeout. No time passes here, and
+/// writes never pause, so the others can catch up only when the leader stops proposing.
 #[test]
 fn a_removed_leader_hands_over_before_it_leaves() {
     let mut cluster = founded(3);
@@ -246,8 +247,8 @@ fn a_removed_leader_hands_over_before_it_leaves() {
     assert_eq!(cluster.call(other, put("k", "v")), Reply::OK);
 }
 
-/// All founders have lost their directories and wait to be accepted. Together they must not found a second cluster with the same ids.
-/// (Found by the simulator with seed 270 and changing members.)
+/// All founders have lost their directories and wait to be accepted. Together they must not found a second
+/// cluster with the same ids. (Found by the simulator with seed 270 and changing members.)
 #[test]
 fn members_with_new_folders_do_not_found_another_cluster() {
     let mut cluster = founded(3);
@@ -264,8 +265,9 @@ fn members_with_new_folders_do_not_found_another_cluster() {
     }
 }
 
-/// A founder crashes before it has stored that the cluster is founded, but the others have stored its boot. The next process must
-/// introduce itself although it does not know its cluster yet. (Found by the simulator with seed 7.)
+/// A founder crashes before it has stored that the cluster is founded, but the others have stored its boot.
+/// The next process must introduce itself although it does not know its cluster yet. (Found by the simulator
+/// with seed 7.)
 #[test]
 fn a_founder_that_crashed_while_founding_becomes_a_member_after_its_restart() {
     let mut cluster = founded(3);

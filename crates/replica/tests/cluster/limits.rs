@@ -100,7 +100,8 @@ fn the_data_stops_growing_before_one_server_has_no_memory_left() {
     assert_eq!(cluster.digests().len(), 1);
 }
 
-/// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than what it writes.
+/// A small deletion makes room for one write of any size. So does an eviction, if the command is shorter than
+/// what it writes.
 #[test]
 fn writes_that_exceed_the_limit_of_a_full_server_do_not_raise_it() {
     for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileLru, EvictionPolicy::AllKeysLru] {
@@ -446,8 +447,8 @@ fn a_snapshot_is_taken_early_if_the_disk_is_full() {
     assert!(matches!(jobs.front(), Some(SnapshotJob::Take(_))), "{jobs:?}");
 }
 
-/// A follower with a full disk acknowledges nothing, and the leader sends at most 8 MiB without an acknowledgement.
-/// Until then the follower can answer reads.
+/// A follower with a full disk acknowledges nothing, and the leader sends at most 8 MiB without an
+/// acknowledgement. Until then the follower can answer reads.
 #[test]
 fn a_follower_with_a_full_disk_answers_reads_until_it_falls_behind() {
     let mut cluster = founded(3);
@@ -475,7 +476,8 @@ fn a_follower_with_a_full_disk_answers_reads_until_it_falls_behind() {
     let answers = cluster.take_answers(held);
     let [(1, Reply::Error(ReplyError::NotServing(why)))] = &answers[..] else { panic!("{answers:?}") };
     assert!(why.contains("free some space there, or ask another server"), "{why}");
-    // It can no longer see the results of writes, so it refuses them before it is unknown whether they are executed.
+    // It can no longer see the results of writes, so it refuses them before it is unknown whether they are
+    // executed.
     cluster.step(held, Event::DiskSpace(DiskSpace { free_bytes, held_bytes: 4 << 20, is_held }));
     cluster.request(held, 5, 2, put("refused", "v"));
     let answers = cluster.take_answers(held);

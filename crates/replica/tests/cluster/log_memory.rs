@@ -1,4 +1,5 @@
-//! The part of the log that stays in memory. A follower that was offline gets entries from it, or a snapshot if they are gone.
+//! The part of the log that stays in memory. A follower that was offline gets entries from it, or a snapshot
+//! if they are gone.
 
 use quorate_raft::Position;
 use quorate_replica::transfer::SnapshotNews;
@@ -111,8 +112,8 @@ fn a_follower_that_was_offline_for_a_moment_gets_entries() {
     assert_eq!(jobs(&cluster), 0, "a snapshot for nothing");
 }
 
-/// There is no snapshot yet, so the leader takes one for this follower, although the clients keep writing much more than the
-/// memory limit of the log.
+/// There is no snapshot yet, so the leader takes one for this follower, although the clients keep writing
+/// much more than the memory limit of the log.
 #[test]
 fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
     let mut cluster = forgetful();
@@ -146,7 +147,8 @@ fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
     assert!((1..=3).map(id).all(|node| raft(&cluster, node).log_bytes() as u64 <= MEMORY_BYTES));
 }
 
-/// A follower that needs a deleted entry gets the whole state. The larger the state, the more entries are worth keeping.
+/// A follower that needs a deleted entry gets the whole state. The larger the state, the more entries are
+/// worth keeping.
 #[test]
 fn a_larger_state_keeps_more_of_the_log_in_memory() {
     let mut cluster = Cluster::configured(0, |config| {
@@ -203,8 +205,8 @@ fn a_snapshot_that_found_the_disk_full_is_taken_as_soon_as_there_is_space() {
     assert_eq!(jobs(&cluster), 1);
 }
 
-/// Without disk space no snapshot can be taken, so the follower depends on these entries. (Found by the simulator with seed 524:
-/// writes waited for a follower, and the follower waited for a snapshot.)
+/// Without disk space no snapshot can be taken, so the follower depends on these entries. (Found by the
+/// simulator with seed 524: writes waited for a follower, and the follower waited for a snapshot.)
 #[test]
 fn a_leader_with_a_full_disk_keeps_the_entries_that_a_follower_needs() {
     let mut cluster = forgetful();

@@ -83,7 +83,8 @@ fn a_server_with_waiting_clients_learns_the_commit_index_at_once() {
     assert_eq!((applied(&cluster, &one), applied(&cluster, &other)), (before + 3, before + 3));
 }
 
-/// One follower is enough to commit. The other gets the entries with the next tick, unless it has waiting clients.
+/// One follower is enough to commit. The other gets the entries with the next tick, unless it has waiting
+/// clients.
 #[test]
 fn a_follower_that_is_spared_serves_its_clients_at_once() {
     let mut cluster = Cluster::configured(3, |config| config.raft.defers_entries = true);

@@ -1,4 +1,5 @@
-//! A server on an old copy of its data directory has forgotten votes and acknowledgements. The others reject it.
+//! A server on an old copy of its data directory has forgotten votes and acknowledgements. The others reject
+//! it.
 
 use quorate_raft::{Body, Message, Term};
 use quorate_replica::wire::IdentityMessage;
@@ -62,7 +63,8 @@ fn a_server_on_an_old_copy_of_its_folder_is_refused() {
     assert_eq!(cluster.call(id(1), get("k")), value("vw"), "its requests had no effect");
 }
 
-/// The copy may ask for votes in a term in which its original has voted for another server. Then there would be two leaders.
+/// The copy may ask for votes in a term in which its original has voted for another server. Then there would
+/// be two leaders.
 #[test]
 fn messages_from_an_old_copy_are_ignored() {
     let mut cluster = founded(3);
@@ -137,8 +139,8 @@ fn a_new_boot_is_stored_before_its_first_message_counts() {
     assert_eq!(replica.raft().unwrap().term().0, term.0 + 3, "now");
 }
 
-/// A process on a copy of a server's directory that was started elsewhere with the same settings. Its messages reach the other
-/// servers, but what they send to that server reaches the original.
+/// A process on a copy of a server's directory that was started elsewhere with the same settings. Its
+/// messages reach the other servers, but what they send to that server reaches the original.
 struct ElsewhereCopy {
     replica: Replica,
     writes: VecDeque<DiskWrite>,

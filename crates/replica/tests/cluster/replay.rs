@@ -45,7 +45,8 @@ fn a_request_that_comes_before_the_replay_is_refused_when_the_replay_begins() {
     }
 }
 
-/// On a busy machine, several entries arrive in one step, and some are not applied yet when the step has its tick.
+/// On a busy machine, several entries arrive in one step, and some are not applied yet when the step has its
+/// tick.
 #[test]
 fn a_new_cluster_has_no_log_to_apply() {
     let mut cluster = Cluster::new(3);

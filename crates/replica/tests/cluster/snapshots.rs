@@ -1,4 +1,5 @@
-//! Snapshots: when they are taken, what they delete from the log, and how a server starts from its own or from a downloaded one.
+//! Snapshots: when they are taken, what they delete from the log, and how a server starts from its own or
+//! from a downloaded one.
 
 use quorate_raft::Position;
 use quorate_replica::transfer::SnapshotNews;
@@ -251,7 +252,8 @@ fn a_server_does_not_start_with_the_state_of_another_snapshot() {
     cluster.start_on(1, identity, log, files, None);
 }
 
-/// After a lost connection, the download continues where it stopped; after a restart, with the first incomplete block.
+/// After a lost connection, the download continues where it stopped; after a restart, with the first
+/// incomplete block.
 #[test]
 fn an_interrupted_download_of_a_snapshot_continues() {
     const BLOCK: u64 = 1 << 20;
@@ -433,7 +435,8 @@ fn a_corrupt_snapshot_is_reported_once() {
     assert_eq!(cluster.servers[&id(1)].jobs.len(), 1);
 }
 
-/// A new leader sends entries that the snapshot covers as well, and not all of them are applied when the download is complete.
+/// A new leader sends entries that the snapshot covers as well, and not all of them are applied when the
+/// download is complete.
 #[test]
 fn a_downloaded_snapshot_does_not_delete_entries_that_are_not_applied() {
     let mut cluster = with_snapshots(3, 0, PIECE_BYTES);

@@ -77,7 +77,8 @@ impl CommandWords {
         &self.arguments
     }
 
-    /// Whether it came as a line of text, as people and web browsers send it, and not in the form that libraries use.
+    /// Whether it came as a line of text, as people and web browsers send it, and not in the form that
+    /// libraries use.
     #[must_use]
     pub fn is_inline(&self) -> bool {
         self.is_inline

@@ -6,7 +6,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Unbalanced;
 
-/// Splits a text into words, which can have quotes. `None` if a quote is not closed, or is followed by more characters.
+/// Splits a text into words, which can have quotes. `None` if a quote is not closed, or is followed by more
+/// characters.
 pub fn split_words(line: &[u8]) -> Option<Vec<Bytes>> {
     split(&Bytes::copy_from_slice(line)).ok()
 }

@@ -1,5 +1,5 @@
-//! What the router does differently for a client of Redis Cluster. Such a client sends a command without keys to every node that it concerns,
-//! and combines the answers. So each node must run it only in its own group.
+//! What the router does differently for a client of Redis Cluster. Such a client sends a command without keys
+//! to every node that it concerns, and combines the answers. So each node must run it only in its own group.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ impl Router {
         self.node = Some(node);
     }
 
-    /// Counts the subscriptions of this client for `PUBSUB` at the nodes. A client of the plain port counts at the node of group 1. Must be called
-    /// before the first command.
+    /// Counts the subscriptions of this client for `PUBSUB` at the nodes. A client of the plain port counts
+    /// at the node of group 1. Must be called before the first command.
     pub fn count_subscriptions_in(&mut self, all: Arc<SubscriberCounts>) {
         let group = self.node.as_ref().map_or(1, |node| node.group);
         self.subscriptions.counts = Some(NodeCounts { all, group });
@@ -63,10 +63,12 @@ impl Router {
         {
             return Target::Keys { group: own, blocks: false };
         }
-        // The own group checks login, permission and syntax, and then says `WRONGGROUP`. The node answers that it has no keys.
+        // The own group checks login, permission and syntax, and then says `WRONGGROUP`. The node answers
+        // that it has no keys.
         let is_for_other_database = matches!(target, Target::Keys { group, .. } if group != own)
             && spec.is_some_and(|spec| spec.has(Flags::WHOLE_DATABASE));
-        // `INFO` and `FUNCTION LIST` must describe this group, even if the last command had a key of another one.
+        // `INFO` and `FUNCTION LIST` must describe this group, even if the last command had a key of another
+        // one.
         let is_for_any_group = matches!(target, Target::Any) && self.can_ask(own);
         if is_for_other_database || is_for_any_group { Target::OfNode(own) } else { target }
     }
@@ -84,7 +86,8 @@ impl Router {
         node.answer(words, reply, (self.serving, self.subscriptions.counts.as_ref()), protocol)
     }
 
-    /// Whether this message belongs to another node. A client that wants all key events subscribes on every master.
+    /// Whether this message belongs to another node. A client that wants all key events subscribes on every
+    /// master.
     pub(super) fn is_for_other_node(&self, group: u8, message: &[u8]) -> bool {
         self.node.as_ref().is_some_and(|node| node.group != group && is_key_event(message))
     }

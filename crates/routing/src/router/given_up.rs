@@ -1,5 +1,6 @@
-//! Libraries send `SELECT` or a login without looking at the answer. If no server has answered such a command, the client is disconnected.
-//! Otherwise, its next commands would run in another database, or as another user.
+//! Libraries send `SELECT` or a login without looking at the answer. If no server has answered such a
+//! command, the client is disconnected. Otherwise, its next commands would run in another database, or as
+//! another user.
 
 use super::{Expected, Router};
 use crate::target::Target;

@@ -26,7 +26,8 @@ impl Router {
         true
     }
 
-    /// Sends what must succeed before the next command. A refusal answers that command, so the earlier ones must have their answers.
+    /// Sends what must succeed before the next command. A refusal answers that command, so the earlier ones
+    /// must have their answers.
     pub(super) fn send_first(&mut self, group: u8, command: Bytes, expected: Expected, out: &mut Output) {
         if self.sent.is_empty() {
             self.send(group, command, (expected, true), out);
@@ -40,7 +41,8 @@ impl Router {
         self.put(group, command, out);
     }
 
-    /// Sends a command whose answer the client does not get, after the login. No command of the client may be under way on this line.
+    /// Sends a command whose answer the client does not get, after the login. No command of the client may be
+    /// under way on this line.
     pub(super) fn send_aside(&mut self, group: u8, command: Bytes, script: Option<Bytes>, out: &mut Output) {
         // The commands that are still under way aside have had a login before them.
         if let Some((Setting::Login, login)) = self.settings.missing(group).filter(|_| !self.has_aside(group))

@@ -142,7 +142,8 @@ impl Router {
         } else if round.merge == Merge::Written
             && let (Some(session), Some(expired)) = (&mut self.session, round.expired())
         {
-            // The answer `PARTIAL` hides this error. Without a new session, the next attempt would miss the same group.
+            // The answer `PARTIAL` hides this error. Without a new session, the next attempt would miss the
+            // same group.
             session.note(expired);
         }
     }

@@ -9,8 +9,8 @@ use crate::session::{Session, is_sent_again, is_unsent, part_of};
 /// For a command that names its session itself.
 const NO_PART: &str =
     "SESSIONEXPIRED the group of this key was down when the session was opened: open another one";
-/// For a command after `SESSION USE`. Relays know the beginning of this text: they send the commands again in a new session, also those that
-/// they have sent more than once.
+/// For a command after `SESSION USE`. Relays know the beginning of this text: they send the commands again in
+/// a new session, also those that they have sent more than once.
 const NEVER_RUN: &str = "SESSIONEXPIRED nothing has run from this command on, because its group was down when the session was opened: open \
      another one";
 const HELD_BACK: &str =
@@ -24,8 +24,8 @@ impl Router {
         self.session.is_some()
     }
 
-    /// Lets the session live on in all groups if the client has used it since the last call. Otherwise, a write for a group that it rarely uses
-    /// would find no session when it is sent again.
+    /// Lets the session live on in all groups if the client has used it since the last call. Otherwise, a
+    /// write for a group that it rarely uses would find no session when it is sent again.
     pub fn extend_session(&mut self, out: &mut Output) {
         sabotage!(extend_session());
         let is_used = std::mem::take(&mut self.upkeep.0) || self.is_blocked();
@@ -115,8 +115,9 @@ impl Router {
         }
     }
 
-    /// The same for `WATCH`. A line with a session ends with its connection, so the client notices that the keys are not watched any more.
-    /// It never gets `SESSIONEXPIRED`: a transaction behind it could then run in the next session.
+    /// The same for `WATCH`. A line with a session ends with its connection, so the client notices that the
+    /// keys are not watched any more. It never gets `SESSIONEXPIRED`: a transaction behind it could then run
+    /// in the next session.
     pub(super) fn pass_watch(&mut self, group: u8, out: &mut Output) -> bool {
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         self.prepare(group, out)
@@ -151,15 +152,17 @@ impl Router {
         );
     }
 
-    /// The error for a write to all groups if the session has no part in one of them. Otherwise the write would run only in the others.
+    /// The error for a write to all groups if the session has no part in one of them. Otherwise the write
+    /// would run only in the others.
     pub(super) fn missing_part(&self) -> Option<Bytes> {
         sabotage!(missing_part());
         let session = self.session.as_ref()?;
         (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
     }
 
-    /// The next command gets this refusal without reaching its group. If the session has no part there, the commands behind it must not run
-    /// until `SESSION USE` shows that the client has the refusal. Otherwise a repeat could get [`NEVER_RUN`], and they would run twice.
+    /// The next command gets this refusal without reaching its group. If the session has no part there, the
+    /// commands behind it must not run until `SESSION USE` shows that the client has the refusal. Otherwise a
+    /// repeat could get [`NEVER_RUN`], and they would run twice.
     pub(super) fn hold_back_after(&mut self, group: u8, refusal: &[u8]) {
         sabotage!(hold_back());
         if let Some(session) = &mut self.session
@@ -170,8 +173,8 @@ impl Router {
         }
     }
 
-    /// A client with a session never hears that a command was not sent: the command may have run through another connection, and the client
-    /// decides itself how long it tries, and through which proxies.
+    /// A client with a session never hears that a command was not sent: the command may have run through
+    /// another connection, and the client decides itself how long it tries, and through which proxies.
     pub(super) fn for_session(&self, answer: Bytes) -> Bytes {
         sabotage!(for_session(&answer));
         match self.session.is_some() && is_unsent(&answer) {

@@ -97,7 +97,8 @@ impl Router {
         is_answered
     }
 
-    /// `group` is that of the first key. Nothing follows before the answer: without `MULTI`, the commands would run one by one.
+    /// `group` is that of the first key. Nothing follows before the answer: without `MULTI`, the commands
+    /// would run one by one.
     fn send_multi(&mut self, group: Option<u8>, out: &mut Output) -> bool {
         let any = self.any();
         let transaction = self.transaction();

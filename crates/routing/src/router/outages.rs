@@ -3,7 +3,8 @@
 use super::{Aside, Expected, Output, Router};
 
 impl Router {
-    /// Whether this group does not serve. If no group does, the proxy is probably cut off, and each group is as good as another one.
+    /// Whether this group does not serve. If no group does, the proxy is probably cut off, and each group is
+    /// as good as another one.
     pub(super) fn has_failed(&self, group: u8) -> bool {
         !self.serving.contains(group) && !self.serving.is_empty()
     }
@@ -29,8 +30,8 @@ impl Router {
         }
     }
 
-    /// If the current group only has commands that do not need it, they go to another one. Otherwise a `PING` would keep the commands for
-    /// healthy groups waiting.
+    /// If the current group only has commands that do not need it, they go to another one. Otherwise a `PING`
+    /// would keep the commands for healthy groups waiting.
     fn leave_current_group(&mut self, out: &mut Output) {
         let group = self.current;
         if self.transaction.is_some() || !self.sent.iter().all(|sent| self.can_leave(sent)) {
@@ -60,8 +61,9 @@ impl Router {
         self.round.iter_mut().for_each(|round| round.skip(group));
     }
 
-    /// A subscriber needs an answer from this group, which has failed. Returns whether it goes on without that group, as if it had subscribed
-    /// a moment later. If it has subscriptions there already, it is disconnected, as when the servers of the group close its connection.
+    /// A subscriber needs an answer from this group, which has failed. Returns whether it goes on without
+    /// that group, as if it had subscribed a moment later. If it has subscriptions there already, it is
+    /// disconnected, as when the servers of the group close its connection.
     pub(super) fn leave_subscriptions(&mut self, group: u8) -> bool {
         let goes_on = self.subscriptions.leave(group);
         if !goes_on {

@@ -7,7 +7,8 @@ use crate::replies::{error, is_error};
 use crate::session::is_unsent;
 
 impl Router {
-    /// The next command is `WATCH` with a key of this group. It waits for the answer to a `WATCH` in another group, as every command does.
+    /// The next command is `WATCH` with a key of this group. It waits for the answer to a `WATCH` in another
+    /// group, as every command does.
     pub(super) fn watch(&mut self, group: u8, out: &mut Output) -> bool {
         match self.watched {
             Some(watched) if watched != group => self.answer(error(ErrorText::CrossSlot.text()), out),
@@ -17,7 +18,8 @@ impl Router {
 
     /// This group has answered `WATCH`.
     pub(super) fn has_watched(&mut self, group: u8, reply: &[u8]) {
-        // A server answers `ERR` if there are too many keys. Then it must get the next transaction, which it refuses.
+        // A server answers `ERR` if there are too many keys. Then it must get the next transaction, which it
+        // refuses.
         if !is_error(reply) || reply.starts_with(b"-ERR") && !is_unsent(reply) {
             self.watched = Some(group);
         }

@@ -12,12 +12,14 @@ use crate::target::Target;
 use crate::transaction::Stage;
 
 impl Router {
-    /// Uses this list together with the other routers of its proxy. Otherwise, each connection gives its scripts to all groups.
+    /// Uses this list together with the other routers of its proxy. Otherwise, each connection gives its
+    /// scripts to all groups.
     pub fn share_scripts(&mut self, shared: SharedScripts) {
         self.scripts.shared = shared;
     }
 
-    /// Sends the scripts that groups need because of the next command. Returns false if that command must wait.
+    /// Sends the scripts that groups need because of the next command. Returns false if that command must
+    /// wait.
     pub(super) fn prepare_scripts(&mut self, target: &Target, out: &mut Output) -> bool {
         let Some(script_use) = ScriptUse::of(self.next_words()) else { return true };
         let stage = self.transaction.as_ref().map(|transaction| &transaction.stage);
@@ -45,8 +47,8 @@ impl Router {
         self.scripts.look_up(text).is_none_or(|script| self.spread(script, own, out))
     }
 
-    /// Gives a script to the groups that serve, except `own`, which gets the command itself. Returns whether they have answered: when the
-    /// client has its answer, it can name the script on any connection.
+    /// Gives a script to the groups that serve, except `own`, which gets the command itself. Returns whether
+    /// they have answered: when the client has its answer, it can name the script on any connection.
     fn spread(&mut self, (text, have_it): (Bytes, GroupSet), own: Option<u8>, out: &mut Output) -> bool {
         sabotage!(spread());
         if !self.scripts.is_next_spread {
@@ -65,8 +67,8 @@ impl Router {
             .any(|aside| aside.script.as_ref() == Some(&text) && self.serving.contains(aside.group))
     }
 
-    /// Gives this group the scripts that it has not got on this connection. It was down, or has perhaps forgotten them. Returns false if that
-    /// must wait for an answer.
+    /// Gives this group the scripts that it has not got on this connection. It was down, or has perhaps
+    /// forgotten them. Returns false if that must wait for an answer.
     pub(super) fn send_missing_scripts(&mut self, group: u8, out: &mut Output) -> bool {
         let missing = self.scripts.missing_in(group);
         if !missing.is_empty() && !self.sent.is_empty() {
@@ -81,7 +83,8 @@ impl Router {
         self.send_aside(group, command(&[&b"SCRIPT"[..], b"REMEMBER", text]), Some(text.clone()), out);
     }
 
-    /// This group has answered `SCRIPT REMEMBER`. A refusal is not for the client: an older server does not know that command.
+    /// This group has answered `SCRIPT REMEMBER`. A refusal is not for the client: an older server does not
+    /// know that command.
     pub(super) fn remembered(&mut self, text: &Bytes, group: u8, reply: &[u8]) {
         if !is_error(reply) {
             self.scripts.confirmed(text, group);
@@ -90,7 +93,8 @@ impl Router {
         }
     }
 
-    /// `SCRIPT LOAD` has ended. The groups that have missed it get the script before this connection needs it there.
+    /// `SCRIPT LOAD` has ended. The groups that have missed it get the script before this connection needs it
+    /// there.
     pub(super) fn loaded(&mut self, round: &Round) {
         let [done, _] = round.outcome();
         if done.iter().count() < self.groups.into()

@@ -83,8 +83,8 @@ impl Connection {
         self.client.borrow_mut()
     }
 
-    /// Whether the client has asked not to be disconnected for lack of memory. The client whose command runs now
-    /// has its state borrowed; it is not protected.
+    /// Whether the client has asked not to be disconnected for lack of memory. The client whose command runs
+    /// now has its state borrowed; it is not protected.
     pub(crate) fn is_protected(&self) -> bool {
         self.client.try_borrow().is_ok_and(|client| client.is_protected)
     }

@@ -15,7 +15,8 @@ use crate::users::passwords::network;
 const PART: u64 = 4;
 /// The server warns when this fraction of the possible sessions is open.
 pub(crate) const SESSIONS_PART: (u64, u64) = (9, 10);
-/// Addresses and users that are remembered. Beyond that, those that have opened fewest sessions are forgotten.
+/// Addresses and users that are remembered. Beyond that, those that have opened fewest sessions are
+/// forgotten.
 const REMEMBERED_MAX: usize = 20_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -257,8 +257,8 @@ fn hash_rule(
     let new = new.filter_map(|rule| std::str::from_utf8(rule).ok()).map(Arc::from);
     let mut known = user.map_or(&[][..], |user| user.passwords()).iter().cloned().chain(new);
     if matches!(rule, [b'>' | b'#', ..]) {
-        // With one salt for all passwords of a user, a login needs one hash, and the same password is not added twice. If
-        // this function runs again, it must choose the same salt.
+        // With one salt for all passwords of a user, a login needs one hash, and the same password is not
+        // added twice. If this function runs again, it must choose the same salt.
         let asked = || call.known.hashes.iter().map(|(job, _)| Arc::clone(&job.salt)).next();
         // A reset removes the old passwords. Their salt is not reused, because it may differ between the
         // groups.

@@ -25,8 +25,8 @@ pub(super) fn debug(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// Refuses the first script after `SCRIPT DEBUG YES`. `redis-cli --ldb` ignores the error of that command and sends its script anyway, and
-/// its user expects that the writes are rolled back.
+/// Refuses the first script after `SCRIPT DEBUG YES`. `redis-cli --ldb` ignores the error of that command and
+/// sends its script anyway, and its user expects that the writes are rolled back.
 pub(super) fn check_debugger(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandError> {
     if !call.client.expects_debugger || !spec.runs_script() {
         return Ok(());

@@ -120,7 +120,8 @@ pub(super) fn warn_of_unread(server: &Server, connection: &Connection, bytes: us
     ));
 }
 
-/// Moves the clients that have something to read into `answered`, and counts the commands that the replica has answered.
+/// Moves the clients that have something to read into `answered`, and counts the commands that the replica
+/// has answered.
 pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, now: Instant) {
     let output = &mut *server.clients.output.borrow_mut();
     let now_since = now.saturating_duration_since(server.process.started);

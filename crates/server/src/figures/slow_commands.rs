@@ -1,4 +1,5 @@
-//! `SLOWLOG`: the latest commands that took long, from their arrival until their answer, including replication.
+//! `SLOWLOG`: the latest commands that took long, from their arrival until their answer, including
+//! replication.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -9,8 +10,8 @@ use quorate_frontend::Asked;
 
 use crate::figures::log_times::{LogTimes, Parts};
 
-/// Default of `slowlog-log-slower-than`, in microseconds. More than in Redis, which does not count the time that
-/// a write needs to become durable.
+/// Default of `slowlog-log-slower-than`, in microseconds. More than in Redis, which does not count the time
+/// that a write needs to become durable.
 const SLOW_US: i64 = 100_000;
 /// Default of `slowlog-max-len`.
 const COMMANDS_MAX: usize = 128;

@@ -1,4 +1,5 @@
-//! Decides which answers a client may see over HTTP. The rules are those of the port for clients: other machines need TLS and a login.
+//! Decides which answers a client may see over HTTP. The rules are those of the port for clients: other
+//! machines need TLS and a login.
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;

@@ -1,7 +1,8 @@
-//! `/data`: runs commands that only read, and answers with JSON. The commands run on a connection like any other, so the same
-//! permissions and limits apply.
+//! `/data`: runs commands that only read, and answers with JSON. The commands run on a connection like any
+//! other, so the same permissions and limits apply.
 //!
-//! The query consists of commands, separated by `&`; their words are separated by `+`: `/data?SERVERS&SLOWLOG+GET+10`.
+//! The query consists of commands, separated by `&`; their words are separated by `+`:
+//! `/data?SERVERS&SLOWLOG+GET+10`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -180,8 +181,8 @@ fn needs_login(why: &str) -> Answer {
     answer
 }
 
-/// Sends the commands on a new connection within this process. The first replies are those to the login, if there is one, and
-/// to `CLIENT SETNAME`.
+/// Sends the commands on a new connection within this process. The first replies are those to the login, if
+/// there is one, and to `CLIENT SETNAME`.
 async fn exchange(server: &Rc<Server>, visitor: &Visitor<'_>, commands: &[Words]) -> io::Result<Vec<Frame>> {
     let (mut here, there) = UnixStream::pair()?;
     // A connected socket is read and written in the same way, whatever its kind.

@@ -35,7 +35,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Self { stream, buffer, from, to, read_bytes: 0 }
     }
 
-    /// Waits until something arrives. `None` at the end of the connection. An error describes what the other side did wrong.
+    /// Waits until something arrives. `None` at the end of the connection. An error describes what the other
+    /// side did wrong.
     pub(super) async fn next(&mut self) -> Result<Option<Messages>, String> {
         if self.read_bytes >= READ_BYTES_PER_TURN {
             self.read_bytes = 0;
@@ -81,7 +82,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
                 return Ok(PREFIX_BYTES + length - buffer.len());
             }
             buffer.advance(PREFIX_BYTES);
-            // Copied, because log entries keep parts of it for a long time, and would keep the whole read buffer.
+            // Copied, because log entries keep parts of it for a long time, and would keep the whole read
+            // buffer.
             let frame = Bytes::copy_from_slice(&buffer[..length]);
             buffer.advance(length);
             let envelope = wire::decode(&frame)

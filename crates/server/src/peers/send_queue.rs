@@ -1,4 +1,5 @@
-//! The queue for one other server, and the connection on which it is sent. Any thread may queue messages and write them.
+//! The queue for one other server, and the connection on which it is sent. Any thread may queue messages and
+//! write them.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -36,7 +36,8 @@ impl Range {
 pub(super) struct Versions {
     /// Versions of the peer protocol.
     pub(super) protocol: Range,
-    /// Format levels of log and snapshots that it can read and write ([`quorate_replica::cluster::versions`]).
+    /// Format levels of log and snapshots that it can read and write
+    /// ([`quorate_replica::cluster::versions`]).
     pub(super) levels: Range,
     /// The format level of its cluster, if known.
     pub(super) acts_at: Option<u16>,

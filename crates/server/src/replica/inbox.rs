@@ -1,4 +1,5 @@
-//! The queue of events for the replica, and backpressure: other servers wait here when the main loop is behind.
+//! The queue of events for the replica, and backpressure: other servers wait here when the main loop is
+//! behind.
 
 use std::cell::RefCell;
 use std::task::{Context, Waker};

@@ -1,5 +1,5 @@
-//! The certificate that a server shows to others, and the authorities that it trusts. Both come from files, which are
-//! read again when they change.
+//! The certificate that a server shows to others, and the authorities that it trusts. Both come from files,
+//! which are read again when they change.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

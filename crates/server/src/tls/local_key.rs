@@ -1,5 +1,5 @@
-//! The key of clusters that exist only on this machine. All servers of one user share it, so nothing has to be set up,
-//! and other users of the machine stay out.
+//! The key of clusters that exist only on this machine. All servers of one user share it, so nothing has to
+//! be set up, and other users of the machine stay out.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{ErrorKind, Write};

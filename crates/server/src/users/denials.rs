@@ -75,7 +75,8 @@ pub(crate) struct Denials {
 }
 
 impl Denials {
-    /// How many logins have failed, and how many commands were refused because of the command or because of a key.
+    /// How many logins have failed, and how many commands were refused because of the command or because of a
+    /// key.
     pub(crate) fn counts(&self) -> [u64; 4] {
         self.counts.get()
     }

@@ -86,7 +86,8 @@ pub(crate) struct PasswordThread {
     // Bounded by --max-connections: each client waits for its answer.
     requests: Sender<Request>,
     guessers: Arc<Mutex<Guessers>>,
-    /// For the hash of each password that was right: its SHA-256, authenticated with a key that only this process has.
+    /// For the hash of each password that was right: its SHA-256, authenticated with a key that only this
+    /// process has.
     known: RefCell<HashMap<Arc<str>, [u8; 32]>>,
     key: ring::hmac::Key,
 }
@@ -140,8 +141,8 @@ impl PasswordThread {
         hashed
     }
 
-    /// The beginning of a hash with which the password of an unknown user is compared. Each name has its own salt, as if the
-    /// user existed.
+    /// The beginning of a hash with which the password of an unknown user is compared. Each name has its own
+    /// salt, as if the user existed.
     pub(crate) fn unknown_hash(&self, name: &[u8]) -> Arc<str> {
         let tag = ring::hmac::sign(&self.key, &[b"user ", name].concat());
         beginning(&tag.as_ref()[..SALT_BYTES])
@@ -166,7 +167,8 @@ pub(crate) fn new_salt() -> anyhow::Result<Arc<str>> {
     Ok(beginning(&salt))
 }
 
-/// The beginning of a hash with the salt that this user has in all groups, so that `quorate status` can compare their hashes.
+/// The beginning of a hash with the salt that this user has in all groups, so that `quorate status` can
+/// compare their hashes.
 pub(crate) fn shared_salt(installation: &[u8], user: &[u8]) -> Arc<str> {
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, installation);
     beginning(&ring::hmac::sign(&key, user).as_ref()[..SALT_BYTES])
@@ -307,8 +309,8 @@ impl Queues {
         }
     }
 
-    /// The next password to hash. Its guesser goes to the end of the queue. If there is none, returns when the first pause
-    /// ends.
+    /// The next password to hash. Its guesser goes to the end of the queue. If there is none, returns when
+    /// the first pause ends.
     fn next(&mut self, now: Instant) -> Result<HashJob, Option<Instant>> {
         let mut guessers = lock(&self.guessers);
         let mut first_end = None;

@@ -1,5 +1,6 @@
-//! Finds the problems of this server, and those of the cluster as this server sees it. The log, `INFO`, `/readyz`, the metrics and
-//! the console show the result, and `docs/guides/repair.md` has the next step for every problem.
+//! Finds the problems of this server, and those of the cluster as this server sees it. The log, `INFO`,
+//! `/readyz`, the metrics and the console show the result, and `docs/guides/repair.md` has the next step for
+//! every problem.
 
 use std::time::{Duration, Instant};
 
@@ -118,7 +119,8 @@ fn disconnected(server: &Server, status: &Status) -> Vec<NodeId> {
     others.filter(|id| !server.peers.is_connected(**id)).copied().collect()
 }
 
-/// The other voters that take no part. A server that hangs keeps its connections, and one that has lost its data connects, too.
+/// The other voters that take no part. A server that hangs keeps its connections, and one that has lost its
+/// data connects, too.
 pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
     let reports = &server.peers.reports;
     let is_missing = |id: NodeId| {
@@ -284,7 +286,8 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     (disk.free_bytes < needed_bytes).then_some(Problem { kind: Kind::DiskLow, text })
 }
 
-/// With an eviction policy, it is normal that the data reaches `--memory-max`, but not that the machine runs out of memory before.
+/// With an eviction policy, it is normal that the data reaches `--memory-max`, but not that the machine runs
+/// out of memory before.
 fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
     if let Some(shortage) = &*server.process.memory_shortage.borrow() {
         return Some(Problem { kind: Kind::MemoryFull, text: shortage.to_string() });

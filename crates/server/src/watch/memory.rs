@@ -18,7 +18,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub(crate) async fn run(server: Rc<Server>) {
     loop {
         let memory = (server.settings.memory_bytes_max.get() != 0).then(SystemMemory::read);
-        // The servers of the other groups on this machine see the same free memory, and may all grow at the same time.
+        // The servers of the other groups on this machine see the same free memory, and may all grow at the
+        // same time.
         let left = memory
             .as_ref()
             .and_then(SystemMemory::left_bytes)

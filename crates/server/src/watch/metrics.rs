@@ -53,7 +53,8 @@ pub(crate) fn page(server: &Server, accepted: &str) -> (&'static str, String) {
     }
 }
 
-/// In the older format, the description of a counter has the name of its samples, and the text has no end mark.
+/// In the older format, the description of a counter has the name of its samples, and the text has no end
+/// mark.
 fn to_classic(text: &str) -> String {
     let counters: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();

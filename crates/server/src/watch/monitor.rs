@@ -1,4 +1,5 @@
-//! Looks at this server once a second: logs when a problem begins and ends, keeps the history, and tells the other servers.
+//! Looks at this server once a second: logs when a problem begins and ends, keeps the history, and tells the
+//! other servers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

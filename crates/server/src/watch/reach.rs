@@ -89,7 +89,8 @@ impl Reach {
             let members = self.up.iter().enumerate().filter(move |(place, _)| servers >> place & 1 == 1);
             members.map(|(_, id)| id.get())
         };
-        // If no leader is possible now, there is nothing to lose, or the servers have just started and have not heard each other.
+        // If no leader is possible now, there is nothing to lose, or the servers have just started and have
+        // not heard each other.
         let failed = failed.filter(|failed| *failed != 0)?;
         let all = (1_u32 << self.up.len()) - 1;
         let apart = self.reached.iter().enumerate().find(|(_, reached)| **reached != all)?;

@@ -96,8 +96,9 @@ fn a_server_catches_up_even_if_a_transfer_takes_longer_than_the_time_between_sna
     assert!(taken >= 3, "{taken}");
 }
 
-/// Here a higher rate does not help, because the disk needs some time for each of the many small pieces. A transfer takes longer
-/// than the time between two snapshots, and less than twice that time. So the leader must keep the entries that the server needs.
+/// Here a higher rate does not help, because the disk needs some time for each of the many small pieces. A
+/// transfer takes longer than the time between two snapshots, and less than twice that time. So the leader
+/// must keep the entries that the server needs.
 #[test]
 fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
     let result = catches_up(|host| {
@@ -110,8 +111,8 @@ fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
     assert!(taken >= 1, "{taken}");
 }
 
-/// A message to this server and its answer take 0.2 s. If it requested one piece after another, a transfer would take 20 s, and the
-/// leader's log would never reach back to the snapshot.
+/// A message to this server and its answer take 0.2 s. If it requested one piece after another, a transfer
+/// would take 20 s, and the leader's log would never reach back to the snapshot.
 #[test]
 fn a_server_far_away_catches_up() {
     let result = catches_up_on(

@@ -1,5 +1,5 @@
-//! A rolling restart: each server is restarted as soon as the previous one says that it is ready. Some server must accept
-//! writes all the time.
+//! A rolling restart: each server is restarted as soon as the previous one says that it is ready. Some server
+//! must accept writes all the time.
 
 use crate::invariants::Violation;
 use crate::world::World;

@@ -31,7 +31,8 @@ pub struct GuestClient {
     client: ClientIndex,
     prng: Prng,
     hosts: u64,
-    /// Each guest is a new user with a key of its own, because a request whose outcome is unknown may still run.
+    /// Each guest is a new user with a key of its own, because a request whose outcome is unknown may still
+    /// run.
     guest: u64,
     stage: Stage,
     administrator: Option<u64>,

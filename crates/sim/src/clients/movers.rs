@@ -44,7 +44,8 @@ pub struct Mover {
     connection: Option<u64>,
     asked: Option<(u64, Micros)>,
     intruder: Option<u64>,
-    /// The requests of the application, and the import during which each was sent; 0 if none was certainly open.
+    /// The requests of the application, and the import during which each was sent; 0 if none was certainly
+    /// open.
     intrusions: Vec<(u64, u64)>,
 }
 

@@ -64,7 +64,8 @@ enum Expected {
     Text(&'static str),
     /// The next value of this counter.
     Next(usize),
-    /// A transaction that ends with this number of increments of this counter, unless another client has changed what was watched.
+    /// A transaction that ends with this number of increments of this counter, unless another client has
+    /// changed what was watched.
     Transaction {
         counter: usize,
         increments: i64,
@@ -317,7 +318,8 @@ impl Relayed {
         if let Frame::Error(error) = &frame {
             self.database = None;
             if error.starts_with(b"SESSIONEXPIRED") || error.starts_with(b"INDOUBT") {
-                // All servers were off for long, as far as their clocks know. Or they had no memory to settle what has run.
+                // All servers were off for long, as far as their clocks know. Or they had no memory to settle
+                // what has run.
                 if let Some((counter, increments)) = expected.increments() {
                     self.counters[counter].unsure += increments;
                 }

@@ -40,7 +40,8 @@ fn confirmation(kind: &str, count: u8) -> Bytes {
 }
 
 impl GroupConnection {
-    /// The relay gives up a command, because the group is down. Like the real one, it then answers the rest of a transaction itself.
+    /// The relay gives up a command, because the group is down. Like the real one, it then answers the rest
+    /// of a transaction itself.
     pub(super) fn give_up(&mut self, name: &str) -> Bytes {
         self.is_aborted =
             name == "multi" || self.transaction.is_some() && !["exec", "discard"].contains(&name);
@@ -68,7 +69,8 @@ impl Group {
         Self { keyspace, is_up: true, users: BTreeSet::new() }
     }
 
-    /// Returns the answer, and the calls that have run. `refuses` concerns the commands that describe a connection.
+    /// Returns the answer, and the calls that have run. `refuses` concerns the commands that describe a
+    /// connection.
     pub(super) fn run(
         &mut self,
         line: &mut GroupConnection,

@@ -1,7 +1,9 @@
-//! Another cluster moves into two groups. Commands of `quorate import` die and sleep between any two of their requests, and several run at once.
-//! Applications write unique numbers wherever that is possible: even ones belong to the first group.
+//! Another cluster moves into two groups. Commands of `quorate import` die and sleep between any two of their
+//! requests, and several run at once. Applications write unique numbers wherever that is possible: even ones
+//! belong to the first group.
 //!
-//! Checks that the old cluster and a group never both accept writes, that the last switch opens all groups, and that each number is there once.
+//! Checks that the old cluster and a group never both accept writes, that the last switch opens all groups,
+//! and that each number is there once.
 
 mod actor;
 

@@ -8,8 +8,8 @@
 //! | `restores` | backups are restored beside living groups | what servers and proxies decide | everything else |
 //! | `import` | another cluster moves into two groups | the order of steps, state machines | the copying of data |
 //!
-//! Only `outages` has real groups. In the other scenes, a group is one server that never forgets anything, so they try many more orders of
-//! events in the same time.
+//! Only `outages` has real groups. In the other scenes, a group is one server that never forgets anything, so
+//! they try many more orders of events in the same time.
 
 mod application;
 mod group;

@@ -1,5 +1,6 @@
-//! Applications in front of one to three real groups, while servers and proxies are killed and frozen. Some outages are longer than every
-//! time limit: `--wait` of the proxies, `retry_for` of the packages, and the life of a session.
+//! Applications in front of one to three real groups, while servers and proxies are killed and frozen. Some
+//! outages are longer than every time limit: `--wait` of the proxies, `retry_for` of the packages, and the
+//! life of a session.
 //!
 //! | module | content |
 //! |---|---|
@@ -76,7 +77,8 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
     Scene::new(seed, false).run()
 }
 
-/// Everything that the processes send each other during this seed, except health checks and messages between servers.
+/// Everything that the processes send each other during this seed, except health checks and messages between
+/// servers.
 pub(super) fn trace(seed: u64) -> String {
     let mut scene = Scene::new(seed, true);
     // The caller learns the result from a run without a trace.

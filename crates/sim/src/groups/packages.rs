@@ -1,7 +1,8 @@
-//! Applications that number their commands, as the packages do. Each has a relay, which continues through another proxy when its own one dies.
+//! Applications that number their commands, as the packages do. Each has a relay, which continues through
+//! another proxy when its own one dies.
 //!
-//! Checks that each write runs once, in its order and after the login, and that an application gets an error only if a group was down or has lost
-//! its session. A write that was reported as not sent never runs.
+//! Checks that each write runs once, in its order and after the login, and that an application gets an error
+//! only if a group was down or has lost its session. A write that was reported as not sent never runs.
 
 mod line;
 
@@ -65,7 +66,8 @@ struct Scene {
     orphans: Vec<(usize, GroupConnection)>,
     /// Groups die and lose sessions, too.
     is_rough: bool,
-    /// Proxies do not wait until a group is back. Nothing is watched then: as in Redis, a transaction behind a refused `WATCH` would run.
+    /// Proxies do not wait until a group is back. Nothing is watched then: as in Redis, a transaction behind
+    /// a refused `WATCH` would run.
     gives_up: bool,
 }
 

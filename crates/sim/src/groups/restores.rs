@@ -1,4 +1,5 @@
-//! An operator restores backups of a group, perhaps the wrong ones, and perhaps while the group lives. Two proxies start and write meanwhile.
+//! An operator restores backups of a group, perhaps the wrong ones, and perhaps while the group lives. Two
+//! proxies start and write meanwhile.
 
 use bytes::Bytes;
 use quorate_keyspace::Placement;

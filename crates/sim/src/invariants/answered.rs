@@ -1,6 +1,6 @@
 //! Every request gets a reply in time if its connection and its server live, even if the reply only says that
-//! the outcome is unknown (`docs/guides/guarantees.md`). Time is counted in ticks of the server's own timer, so a
-//! paused server is not late.
+//! the outcome is unknown (`docs/guides/guarantees.md`). Time is counted in ticks of the server's own timer,
+//! so a paused server is not late.
 
 use super::{Violation, violation};
 use crate::world::host::Accepted;

@@ -1,6 +1,6 @@
 //! Servers compare their states, and one that differs from the majority stops serving
-//! (`docs/internals/architecture.md`). That must never happen to a server with a correct state, regardless of lost or
-//! late reports, restarts, snapshots and leader changes.
+//! (`docs/internals/architecture.md`). That must never happen to a server with a correct state, regardless of
+//! lost or late reports, restarts, snapshots and leader changes.
 
 use quorate_replica::Agreement;
 

@@ -1,5 +1,5 @@
-//! Leader completeness: if a log entry is committed in a given term, then that entry is present in the logs of
-//! the leaders for all higher-numbered terms (Raft paper, figure 3 and §5.4; thesis, figure 3.2 and §3.6).
+//! Leader completeness: if a log entry is committed in a given term, then that entry is present in the logs
+//! of the leaders for all higher-numbered terms (Raft paper, figure 3 and §5.4; thesis, figure 3.2 and §3.6).
 
 use quorate_raft::{Index, Role, Term};
 

@@ -1,5 +1,5 @@
-//! Log matching: if two logs contain an entry with the same index and term, then the logs are identical in all
-//! entries up through the given index (Raft paper, figure 3 and §5.3; thesis, figure 3.2 and §3.5).
+//! Log matching: if two logs contain an entry with the same index and term, then the logs are identical in
+//! all entries up through the given index (Raft paper, figure 3 and §5.3; thesis, figure 3.2 and §3.5).
 
 use std::collections::BTreeMap;
 

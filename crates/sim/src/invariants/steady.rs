@@ -1,5 +1,6 @@
 //! A leader stays leader as long as no server stops, is paused or is cut off. A slow sync or a single broken
-//! link must not cause an election (`docs/internals/architecture.md`). Checked only in runs without other faults.
+//! link must not cause an election (`docs/internals/architecture.md`). Checked only in runs without other
+//! faults.
 
 use quorate_raft::{Role, Term};
 

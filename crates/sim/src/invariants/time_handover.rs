@@ -1,7 +1,9 @@
-//! A leader that knows the replicated time does not remove itself before a majority of the remaining voters knows that time, too.
+//! A leader that knows the replicated time does not remove itself before a majority of the remaining voters
+//! knows that time, too.
 //!
-//! Otherwise their wall clocks would decide, and the time could jump although a server knew it all along. [`super::replicated_time`] cannot
-//! see this, because it allows a jump whenever a majority of the members does not know the time.
+//! Otherwise their wall clocks would decide, and the time could jump although a server knew it all along.
+//! [`super::replicated_time`] cannot see this, because it allows a jump whenever a majority of the members
+//! does not know the time.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +54,8 @@ impl TimeHandover {
     /// The leader of this term has ended a joint configuration with the membership `next`.
     ///
     /// # Errors
-    /// If the leader leaves, and most of the voters that stay cannot have told it in this term that they know the time.
+    /// If the leader leaves, and most of the voters that stay cannot have told it in this term that they know
+    /// the time.
     pub fn settled(
         &self,
         (leader, term): (HostIndex, Term),

@@ -8,18 +8,19 @@
 //!
 //! These are the differences from the course:
 //!
-//! - **Time.** A message takes 1 ms and a sync 0.1 ms. On an *unreliable* network, each request is delayed by up to 26 ms, and 10 % of
-//!   requests and replies are lost. With *long reordering*, two thirds of the replies arrive 0.2 to 2.2 s late. These are the values of the
-//!   course.
+//! - **Time.** A message takes 1 ms and a sync 0.1 ms. On an *unreliable* network, each request is delayed by
+//!   up to 26 ms, and 10 % of requests and replies are lost. With *long reordering*, two thirds of the
+//!   replies arrive 0.2 to 2.2 s late. These are the values of the course.
 //! - **Crashes** in parts 2A to 2D lose what was not synced. In the course, nothing that was saved is lost.
-//! - **Counting.** The no-op entry of a new leader has no index in these tests. An RPC is a request with its reply. Bytes include all
-//!   headers.
-//! - **Clients** in parts 3A, 3B and `rsm` use real connections. If the course loses a message between client and server, here the
-//!   connection breaks, before the request arrives or after it has run.
-//! - **Log size** in part 3B and `rsm` counts the records that no snapshot covers. The course measures it at the end of a round. Our limit
-//!   applies to the longest log at any time.
-//! - **`rsm` submits** survive the loss of a leader, because the server resends them to the next one. So in `rsm-LeaderPartition4A` no
-//!   submit returns while its server is cut off, and all return soon afterwards, each executed once.
+//! - **Counting.** The no-op entry of a new leader has no index in these tests. An RPC is a request with its
+//!   reply. Bytes include all headers.
+//! - **Clients** in parts 3A, 3B and `rsm` use real connections. If the course loses a message between client
+//!   and server, here the connection breaks, before the request arrives or after it has run.
+//! - **Log size** in part 3B and `rsm` counts the records that no snapshot covers. The course measures it at
+//!   the end of a round. Our limit applies to the longest log at any time.
+//! - **`rsm` submits** survive the loss of a leader, because the server resends them to the next one. So in
+//!   `rsm-LeaderPartition4A` no submit returns while its server is cut off, and all return soon afterwards,
+//!   each executed once.
 
 mod figures;
 mod list;

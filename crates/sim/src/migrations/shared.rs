@@ -3,7 +3,8 @@
 //! change and delete users on the side that is in use. Commands die, sleep and are repeated, and their steps
 //! come late.
 //!
-//! After each event, the side that is in use must have exactly the numbers and the users that were confirmed: none is lost, and none comes back.
+//! After each event, the side that is in use must have exactly the numbers and the users that were confirmed:
+//! none is lost, and none comes back.
 
 mod actor;
 
@@ -284,7 +285,8 @@ impl Scene {
                 confirmed.is_in_cluster = false;
                 self.summary.given_back += 1;
             }
-            // An abort leaves the users in the cluster. The next import names them, and an administrator deletes them.
+            // An abort leaves the users in the cluster. The next import names them, and an administrator
+            // deletes them.
             None if !confirmed.is_in_cluster => {
                 for name in self.sides.users_of(source).into_keys() {
                     self.change_in_cluster(name, None);

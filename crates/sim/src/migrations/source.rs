@@ -122,7 +122,8 @@ impl Pair {
         }
     }
 
-    /// Up to where writes are confirmed: `WAIT 1`. `imported`: the position of an import, which must not count.
+    /// Up to where writes are confirmed: `WAIT 1`. `imported`: the position of an import, which must not
+    /// count.
     pub(super) fn confirmed(&self, imported: usize) -> usize {
         let replicated = self.servers[1 - self.master].log.len();
         if is_on("counted-by-wait") { replicated.max(imported) } else { replicated }

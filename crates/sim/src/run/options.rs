@@ -96,8 +96,8 @@ pub struct HostOptions {
     /// The longest time until that step. Events that arrive meanwhile are processed in the same step.
     #[serde(with = "duration")]
     pub wake_max: Micros,
-    /// How long a server is busy with 100 bytes that it reads. Simulated values are small, so in some runs this is much more
-    /// than in reality.
+    /// How long a server is busy with 100 bytes that it reads. Simulated values are small, so in some runs
+    /// this is much more than in reality.
     #[serde(with = "duration")]
     pub read_unit: Micros,
     /// How long a server is busy with a script. Every second script takes 50 % longer.

@@ -429,7 +429,8 @@ pub(super) fn archives(options: &mut Options, prng: &mut Prng) {
     options.workload.archives = true;
 }
 
-/// There is not enough memory for all writes. Clients send them again through other servers, because the first one is cut off.
+/// There is not enough memory for all writes. Clients send them again through other servers, because the
+/// first one is cut off.
 pub(super) fn refusals(options: &mut Options, prng: &mut Prng) {
     short_memory(options, prng);
     options.workload.relayed = 6;

@@ -1,4 +1,5 @@
-//! A server with bad memory: some of its messages contain values that no healthy server sends. The others must drop them.
+//! A server with bad memory: some of its messages contain values that no healthy server sends. The others
+//! must drop them.
 
 use bytes::Bytes;
 use quorate_raft::{Body, LogSlice, Message, Payload, Term};

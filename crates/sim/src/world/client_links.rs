@@ -333,8 +333,8 @@ fn is_short_of_memory(reply: &Reply) -> bool {
     matches!(reply, Reply::Data(Data::Error(CommandError::OutOfMemory { .. })))
 }
 
-/// Checks the permissions as a server does. If they are missing, the replica is left to refuse the request, so that the answers
-/// keep their order.
+/// Checks the permissions as a server does. If they are missing, the replica is left to refuse the request,
+/// so that the answers keep their order.
 fn checked(users: &Users, request: &Request) -> Caller {
     let (Operation::Read(command) | Operation::Write(LoggedWrite::Plain(command))) = &request.operation
     else {

@@ -41,7 +41,8 @@ impl Corruption {
         options.network = swarm.network;
         options.network.delay_cap = options.network.delay_cap.min(200 * MS);
         options.network.corruption = 0.0;
-        // A corrupted server also gives wrong versions to `WATCH`, so an update can be lost before the states are compared.
+        // A corrupted server also gives wrong versions to `WATCH`, so an update can be lost before the states
+        // are compared.
         options.workload.transactions = 0;
         options.workload.regulars = 0;
         options.workload.relayed = 0;

@@ -2,9 +2,11 @@
 //! pauses and broken links. The simulator's checker examines what the clients saw. Real time makes each run
 //! different; the seed decides only the faults.
 //!
-//! The test is in this crate because no other crate may depend on the simulator. To run it for longer, or again with the same faults:
+//! The test is in this crate because no other crate may depend on the simulator. To run it for longer, or
+//! again with the same faults:
 //!
-//! `QUORATE_PROCESSES_SECONDS=600 QUORATE_PROCESSES_SEED=7 cargo test -p quorate-sim --test processes -- --nocapture`
+//! `QUORATE_PROCESSES_SECONDS=600 QUORATE_PROCESSES_SEED=7 cargo test -p quorate-sim --test processes --
+//! --nocapture`
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "real processes need real time")]
 #![allow(clippy::unwrap_used, reason = "helpers of a test may panic")]

@@ -1,5 +1,5 @@
-//! The file `recovering`: the names of the old files that the new ones replace. Its content ([`crate::small_file`]) is the
-//! old incarnation (8 bytes) and the names, each followed by a zero.
+//! The file `recovering`: the names of the old files that the new ones replace. Its content
+//! ([`crate::small_file`]) is the old incarnation (8 bytes) and the names, each followed by a zero.
 
 use super::RECOVERING_FILE;
 use crate::disk::{Disk, DiskError};

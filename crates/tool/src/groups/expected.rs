@@ -70,7 +70,8 @@ pub(super) fn note(servers: &[Address], group: u8, groups: Option<u8>) {
     }
 }
 
-/// Fails if the server belongs to another group than expected. Asks nothing if the command does not concern a certain group.
+/// Fails if the server belongs to another group than expected. Asks nothing if the command does not concern a
+/// certain group.
 pub(crate) fn check(connection: &mut ServerConnection, server: &Address, wait: Duration) -> io::Result<()> {
     let all = EXPECTED.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned();
     let Some(all) = all else { return Ok(()) };

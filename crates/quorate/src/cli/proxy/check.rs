@@ -1,5 +1,5 @@
-//! `quorate proxy --check`: tests whether a proxy could start with these settings. It does not connect to the servers, because a proxy
-//! also starts while they are down.
+//! `quorate proxy --check`: tests whether a proxy could start with these settings. It does not connect to the
+//! servers, because a proxy also starts while they are down.
 
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::os::unix::fs::FileTypeExt as _;

@@ -1,4 +1,5 @@
-//! `quorate backup --continuous` while its store, its disk or its archive is in trouble, and archives in a bad state.
+//! `quorate backup --continuous` while its store, its disk or its archive is in trouble, and archives in a
+//! bad state.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use crate::clients::redis_clients::{python_packages, script};
 use crate::support::{Plan, Server, ok, quorate, run};
 
-/// Python packages of a store with the interface of S3. Later versions of moto do not accept `?uploads=1`, as S3 does.
+/// Python packages of a store with the interface of S3. Later versions of moto do not accept `?uploads=1`, as
+/// S3 does.
 const STORE: [&str; 3] = ["moto[s3]==5.0.28", "flask==3.1.3", "flask-cors==6.0.5"];
 
 /// A server with this many megabytes of data.
@@ -152,7 +153,8 @@ impl Drop for Store {
     }
 }
 
-/// The store does what the documentation of S3 allows: it is busy, fails late, breaks connections and wants checksums.
+/// The store does what the documentation of S3 allows: it is busy, fails late, breaks connections and wants
+/// checksums.
 #[test]
 fn a_backup_survives_a_store_in_trouble() {
     let mut store = Store::start();

@@ -43,7 +43,8 @@ fn dns(last_byte: Arc<AtomicU8>) -> u16 {
     port
 }
 
-/// Starts `HAProxy` with one server, as the file says for servers without TLS and passwords. Returns its port, too.
+/// Starts `HAProxy` with one server, as the file says for servers without TLS and passwords. Returns its
+/// port, too.
 fn start(folder: &Path, server: &str, dns: u16) -> (Child, u16) {
     let port = free_port();
     let settings = include_str!("../../../../../deploy/haproxy.cfg").lines();

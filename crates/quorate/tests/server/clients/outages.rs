@@ -1,4 +1,5 @@
-//! The time limits and health checks of the proxy, the Rust client and the packages, while servers are frozen or gone.
+//! The time limits and health checks of the proxy, the Rust client and the packages, while servers are frozen
+//! or gone.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -37,7 +38,8 @@ fn javascript(file: &str) -> Command {
 /// What each of the three libraries does during an outage.
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
-    /// If so, a `BLPOP` must reach its own time-out. Otherwise, a write must fail at the time limit of the library.
+    /// If so, a `BLPOP` must reach its own time-out. Otherwise, a write must fail at the time limit of the
+    /// library.
     pub(crate) is_served: bool,
     pub(crate) key: &'static str,
     pub(crate) servers: String,
@@ -75,7 +77,8 @@ impl Case {
     }
 }
 
-/// Connects the three libraries for each case, begins the outage, and checks what they do. `meanwhile` runs while they wait.
+/// Connects the three libraries for each case, begins the outage, and checks what they do. `meanwhile` runs
+/// while they wait.
 pub(crate) fn run_libraries(cases: &[Case], begin_outage: impl FnOnce(), meanwhile: impl FnOnce()) {
     let mut python = python_with_hiredis();
     python.arg(script("outages.py"));
@@ -189,7 +192,8 @@ fn a_client_that_caches_gets_its_errors_while_all_servers_are_gone() {
     assert_eq!(caching.receive(), Some(forget_all_keys()));
     assert_eq!(leaving.receive(), Some(forget_all_keys()));
     leaving.sender().shutdown(std::net::Shutdown::Write).unwrap();
-    // Each connection that ends repeats the message, and the proxy can connect once more while the server dies.
+    // Each connection that ends repeats the message, and the proxy can connect once more while the server
+    // dies.
     let next = std::iter::from_fn(|| leaving.receive()).find(|frame| *frame != forget_all_keys());
     assert_eq!(next, None, "the proxy notices that a client has left");
     for _ in 0..2 {
@@ -223,8 +227,8 @@ fn the_libraries_give_up_when_the_majority_is_frozen() {
     run_libraries(&cases, || (0..2).for_each(|at| cluster.server(at).signal(Signal::STOP)), || {});
 }
 
-/// A server whose machine has restarted as often as `restarts` says. It has forgotten the earlier connections without closing them, and
-/// the earlier sessions have expired.
+/// A server whose machine has restarted as often as `restarts` says. It has forgotten the earlier connections
+/// without closing them, and the earlier sessions have expired.
 fn serve_forgetfully(stream: TcpStream, restarts: &AtomicU64) {
     let (mut client, began) = (Client::of(stream), restarts.load(Ordering::SeqCst));
     let session = format!("s{began}");
@@ -286,7 +290,8 @@ fn faults_stay_hidden_from_python_with_hiredis() {
     assert_eq!(run(python_with_hiredis().arg(script("faults.py"))), "all faults ok\n");
 }
 
-/// By default, Linux sends its first probe after two hours. Until then, a client that has lost power during `BLPOP` could take a job.
+/// By default, Linux sends its first probe after two hours. Until then, a client that has lost power during
+/// `BLPOP` could take a job.
 #[test]
 fn the_proxy_probes_idle_clients_as_soon_as_a_server_does() {
     const KEEPALIVE_TIMER: &str = "02";

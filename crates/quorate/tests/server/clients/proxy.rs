@@ -1,5 +1,5 @@
-//! `quorate proxy`: ordinary clients see one server that is always there, while the servers behind it are killed, hang, and lose their
-//! connections.
+//! `quorate proxy`: ordinary clients see one server that is always there, while the servers behind it are
+//! killed, hang, and lose their connections.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -112,8 +112,9 @@ fn run_unchanged(mut program: Command) {
     let mut cluster = cluster_for_applications();
     let proxy = start(&cluster.addresses(), &[]);
     run_application(program.arg(proxy.port.to_string()), || {
-        // The proxy refuses a command if two of its servers crash within a second. It begins with the first server, but can move to any other
-        // during an election. So only one server dies before that one: the leader, if that is another one.
+        // The proxy refuses a command if two of its servers crash within a second. It begins with the first
+        // server, but can move to any other during an election. So only one server dies before that one: the
+        // leader, if that is another one.
         for server in [cluster.leader().max(1), 0] {
             cluster.take(server).kill();
             cluster.restart(server);
@@ -222,7 +223,8 @@ fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
     assert!(matches!(answer, Err(Unanswered::Late { .. })), "{answer:?}");
 }
 
-/// The proxy took the error for one about its own session. The client never heard of it, and so opened no other one.
+/// The proxy took the error for one about its own session. The client never heard of it, and so opened no
+/// other one.
 #[test]
 fn a_client_hears_that_the_session_of_its_command_has_ended() {
     let cluster = Cluster::start(1);

@@ -1,4 +1,5 @@
-//! The package for Python with each major version of redis-py: the rules that all clients share, and servers that break.
+//! The package for Python with each major version of redis-py: the rules that all clients share, and servers
+//! that break.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;

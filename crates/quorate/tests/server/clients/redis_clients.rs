@@ -251,7 +251,8 @@ fn node_scripts_keep_working_while_the_leader_dies() {
     run_while_the_leader_dies(Command::new("node").env("NODE_PATH", packages).arg(script("scripted.cjs")));
 }
 
-/// Runs a program that uses one of our packages, while connections are cut, and one server after the other is killed.
+/// Runs a program that uses one of our packages, while connections are cut, and one server after the other is
+/// killed.
 #[track_caller]
 pub(crate) fn run_while_all_servers_die(command: &mut Command) {
     let mut cluster = cluster_for_applications();

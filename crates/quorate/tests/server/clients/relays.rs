@@ -1,4 +1,5 @@
-//! What the relays do with real servers and libraries in rare situations. The scripts in `clients/rules` have the details.
+//! What the relays do with real servers and libraries in rare situations. The scripts in `clients/rules` have
+//! the details.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -15,7 +16,8 @@ fn call(client: &mut Client, line: &str) -> Frame {
     client.call(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// With these options, ioredis sends `SELECT` and the first commands together, and ignores an error for `SELECT`.
+/// With these options, ioredis sends `SELECT` and the first commands together, and ignores an error for
+/// `SELECT`.
 #[test]
 fn ioredis_keeps_its_database_if_it_starts_during_a_long_outage() {
     let mut cluster = Cluster::start(1);
@@ -81,7 +83,8 @@ impl Driver {
         self.relay.command(bytes.freeze(), &mut self.out);
     }
 
-    /// Uses a new connection until the relay has all answers, or until a reply comes at which the server seems to crash.
+    /// Uses a new connection until the relay has all answers, or until a reply comes at which the server
+    /// seems to crash.
     fn visit(&mut self, mut server: Client, crashes_at: impl Fn(&Frame) -> bool) {
         self.relay.connected(&[], &mut self.out);
         while !self.relay.is_idle() {
@@ -120,7 +123,8 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
     assert_eq!(driver.out.client[4..], replies.map(Answer::Reply));
 }
 
-/// A relay repeats the transaction on a new connection, without its `WATCH`. The answer nil would make the application run it again.
+/// A relay repeats the transaction on a new connection, without its `WATCH`. The answer nil would make the
+/// application run it again.
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {
     let folder = tempfile::TempDir::new().unwrap();

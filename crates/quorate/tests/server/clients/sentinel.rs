@@ -265,7 +265,8 @@ fn wrong_settings_are_refused() {
     assert!(plan.refused().1.contains("a name contains at least one letter, and no spaces"));
 }
 
-/// Runs a program that gets the ports of the Sentinels, and does something to the leader when the program prints "now".
+/// Runs a program that gets the ports of the Sentinels, and does something to the leader when the program
+/// prints "now".
 #[track_caller]
 fn run_with_sentinels(program: impl Fn() -> Command) {
     for signal in [Signal::KILL, Signal::TERM] {

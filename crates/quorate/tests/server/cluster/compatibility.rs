@@ -86,7 +86,8 @@ fn check_newer_types(client: &mut Client) {
     assert_eq!(client.call(&["FCALL", "double", "1", "counter"]), Frame::Integer(2));
 }
 
-/// The last entry of its log is a script that no server of that commit could finish: `#t`, with numbers up to 2^63 in `t`.
+/// The last entry of its log is a script that no server of that commit could finish: `#t`, with numbers up to
+/// 2^63 in `t`.
 #[test]
 fn a_folder_and_a_backup_of_186eaae_open() {
     let (_folder, path) = unpacked("186eaae");
@@ -162,8 +163,8 @@ fn opens_with_its_archive(commit: &str, level: &str) {
     }
 }
 
-/// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each log is a script without keys
-/// that appends the result of `DBSIZE` to that key, which level 12 refuses.
+/// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each
+/// log is a script without keys that appends the result of `DBSIZE` to that key, which level 12 refuses.
 #[test]
 fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
     let (_folder, path) = unpacked("4d840e8c-groups");
@@ -223,8 +224,8 @@ fn an_import_that_bcc8f6d5_has_begun_starts_again() {
     }
 }
 
-/// A server of that commit wrote the backup after `SET greeting hello`, `SET empty ""`, three times `APPEND list "item N;"`, and
-/// `quorate put clerk wrote`.
+/// A server of that commit wrote the backup after `SET greeting hello`, `SET empty ""`, three times
+/// `APPEND list "item N;"`, and `quorate put clerk wrote`.
 #[test]
 fn a_backup_of_8ad3ecf_is_restored() {
     let folder = TempDir::new().unwrap();

@@ -1,6 +1,6 @@
-//! Random commands run on Redis and on Quorate, and the answers must be equal, byte for byte. Three connections
-//! take turns, two of them with RESP3, and another one listens to the key events. If the answers or events differ, the test looks for
-//! a short sequence that shows it.
+//! Random commands run on Redis and on Quorate, and the answers must be equal, byte for byte. Three
+//! connections take turns, two of them with RESP3, and another one listens to the key events. If the answers
+//! or events differ, the test looks for a short sequence that shows it.
 //!
 //! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual.
 
@@ -229,8 +229,8 @@ struct Pair {
 }
 
 impl Pair {
-    /// Runs the steps on empty databases. Returns the number of the first step with different answers, and what
-    /// they are.
+    /// Runs the steps on empty databases. Returns the number of the first step with different answers, and
+    /// what they are.
     fn difference(&self, steps: &[Step]) -> Option<(usize, String)> {
         let connect = |port| {
             let mut clients: Vec<Client> = (0..CONNECTIONS).map(|_| Client::connect(port)).collect();

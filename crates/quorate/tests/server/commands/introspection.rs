@@ -87,7 +87,8 @@ fn commands_have_the_categories_and_keys_of_redis() {
     for (name, row) in &rows {
         let Some(other) = expected.get(name) else { continue };
         assert_eq!(row.categories, other.categories, "{name}");
-        // Redis Cluster looks for the server of a sharded channel as if it were a key, and for that of a key behind an option.
+        // Redis Cluster looks for the server of a sharded channel as if it were a key, and for that of a key
+        // behind an option.
         let others =
             ["spublish", "ssubscribe", "sunsubscribe", "georadius", "georadiusbymember", "sort", "sort_ro"];
         if row.specifications != other.specifications && !others.contains(&&**name) {

@@ -1,4 +1,5 @@
-//! One server has a small trouble for a long time, and another one restarts. The healthy ones must serve, and serve rightly.
+//! One server has a small trouble for a long time, and another one restarts. The healthy ones must serve, and
+//! serve rightly.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};

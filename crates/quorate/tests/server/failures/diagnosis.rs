@@ -1,7 +1,8 @@
-//! What operators see when something breaks, and whether the advice repairs it. `docs/guides/repair.md` has the same list.
+//! What operators see when something breaks, and whether the advice repairs it. `docs/guides/repair.md` has
+//! the same list.
 //!
-//! For each failure, the console, `/readyz` or the metrics, the log and `quorate status` must name the problem. After the repair,
-//! it must be gone everywhere.
+//! For each failure, the console, `/readyz` or the metrics, the log and `quorate status` must name the
+//! problem. After the repair, it must be gone everywhere.
 
 use std::io::Write as _;
 use std::net::TcpListener;

@@ -1,5 +1,5 @@
-//! A write that has ended every server twice. The records that such processes leave behind are written here, because no command
-//! is known that does it.
+//! A write that has ended every server twice. The records that such processes leave behind are written here,
+//! because no command is known that does it.
 
 use std::fs;
 use std::path::Path;

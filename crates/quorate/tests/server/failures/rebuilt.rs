@@ -110,7 +110,8 @@ fn a_server_with_an_older_copy_of_its_folder_is_refused_until_it_is_rebuilt() {
     );
 }
 
-/// As after a restore from volume snapshots: the copies reach the originals, and the originals reach each other.
+/// As after a restore from volume snapshots: the copies reach the originals, and the originals reach each
+/// other.
 #[test]
 fn copies_of_all_folders_that_run_elsewhere_do_not_disturb_the_originals() {
     let mut cluster = Cluster::start(3);

@@ -153,7 +153,8 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
             client
         })
         .collect();
-    // A socket thread reports that up to 100 ms later. The limit is enforced after each eighth of growth, so six of them may stay.
+    // A socket thread reports that up to 100 ms later. The limit is enforced after each eighth of growth, so
+    // six of them may stay.
     wait_for("the disconnects", || {
         let left = silent.len() - number(&server, "evicted_clients");
         (left <= 6 && number(&server, "mem_clients_normal") <= (64 + 8) << 20).then_some(())

@@ -145,8 +145,8 @@ fn a_server_stopped_while_loading_stops_at_once_and_loses_nothing() {
     assert!(client.call(&["GET", "k7"]) == bulk(&value(7)));
 }
 
-/// Other threads have loaded the keys. If the main thread could not reuse what it frees of their memory, the data would need up to twice
-/// as much after a start.
+/// Other threads have loaded the keys. If the main thread could not reuse what it frees of their memory, the
+/// data would need up to twice as much after a start.
 #[test]
 fn changes_after_a_start_reuse_the_memory_of_loaded_keys() {
     const KEYS: usize = 400_000;

@@ -1,5 +1,5 @@
-//! A write that takes longer than an election timeout costs no leader its office. This test counts elections instead of time, because other
-//! tests run on the same machine.
+//! A write that takes longer than an election timeout costs no leader its office. This test counts elections
+//! instead of time, because other tests run on the same machine.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,8 @@ const ELECTIONS_MAX: u64 = 2;
 /// A beginning, and what a script then repeats.
 type Work = [&'static str; 2];
 const COUNTING: Work = ["local n = 0", "n = n + 1"];
-/// Debug builds need several times as long for it as it pays for. Otherwise, its limit would end before an election timeout.
+/// Debug builds need several times as long for it as it pays for. Otherwise, its limit would end before an
+/// election timeout.
 const UNPACKING: Work = ["local t = {} for i = 1, 7900 do t[i] = i end", "local n = unpack(t)"];
 /// More would be refused. On a fast machine, they take less than [`LASTS`].
 const UNPACKING_MAX: u128 = 4_900;
@@ -33,7 +34,8 @@ fn run(client: &mut Client, [first, repeated]: Work, repetitions: u128) -> Durat
     begun.elapsed()
 }
 
-/// The same for a client of the leader, while no server works on anything else. Each of them answers a read when it has applied all earlier writes.
+/// The same for a client of the leader, while no server works on anything else. Each of them answers a read
+/// when it has applied all earlier writes.
 fn run_alone(cluster: &Cluster, repetitions: u128) -> Duration {
     (0..3).for_each(|at| drop(cluster.server(at).client().call(&["GET", "runs"])));
     run(&mut cluster.server(cluster.leader()).client(), UNPACKING, repetitions)

@@ -1,5 +1,5 @@
-//! Clients must not notice on which thread their socket is. `./check` also runs the tests of order, limits, TLS and shutdown with socket
-//! threads.
+//! Clients must not notice on which thread their socket is. `./check` also runs the tests of order, limits,
+//! TLS and shutdown with socket threads.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -15,7 +15,8 @@ use crate::support::{Client, Plan, Server, ok, wait_for};
 /// More than the first thread takes.
 const CLIENTS: u64 = 80;
 const COMMANDS: usize = 150;
-/// `K` is a key of the client, `V` a value. No command blocks: that would end a client which has closed its sending side.
+/// `K` is a key of the client, `V` a value. No command blocks: that would end a client which has closed its
+/// sending side.
 const LINES: [&str; 16] = [
     "set K V",
     "set K V get",

@@ -20,7 +20,8 @@ fn can_log_in(port: u16, name: &str, password: &str) -> bool {
     Client::connect(port).call(&["AUTH", name, password]) == ok()
 }
 
-/// An import has read the users, and sleeps until the switch is over. `flags` name the cluster, and `ports` has one server of each group.
+/// An import has read the users, and sleeps until the switch is over. `flags` name the cluster, and `ports`
+/// has one server of each group.
 pub(crate) fn sleep_through_the_switch(flags: &[&str], ports: &[u16]) {
     let (old, source) = redis();
     let (slow, mut theirs) = (Disguise::start(old.port, &[]), Client::connect(old.port));

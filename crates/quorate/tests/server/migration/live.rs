@@ -24,7 +24,8 @@ const CHANGES: &str = "SET sK N|SET sK N PX 1|SET sK N EX 5000|PEXPIRE sK 2|PEXP
     ZPOPMIN zK|XADD xK MAXLEN 5 * f N|DEL sK hK|GETDEL sK|RENAME sK s0|SINTERSTORE SK SK SK|LINSERT lK BEFORE N q|\
     EVAL redis.call('SET',KEYS[1],ARGV[1])redis.call('INCR',KEYS[1]) 1 eK N|MULTI|EXEC|SELECT 3|SELECT 0";
 
-/// Writes until it is told to stop, or refused, or disconnected. Returns how often `INCR sum` was acknowledged.
+/// Writes until it is told to stop, or refused, or disconnected. Returns how often `INCR sum` was
+/// acknowledged.
 pub(crate) fn write(port: u16, seed: u64, stops: &AtomicBool) -> i64 {
     let changes: Vec<&str> = CHANGES.split('|').collect();
     let mut client = Client::connect(port);
@@ -559,7 +560,8 @@ fn an_encrypted_redis_comes_with_its_users() {
     assert_eq!(ours.call(&["GET", "b"]), Frame::Null);
 }
 
-/// Redis 6.2 refuses only the writes outside of them. So they wait from the beginning, however long the switch takes.
+/// Redis 6.2 refuses only the writes outside of them. So they wait from the beginning, however long the
+/// switch takes.
 #[test]
 fn scripts_of_an_old_redis_cannot_write_after_the_switch() {
     for (version, pause, ends) in [("6.2.5", "31536000000", 0), ("7.0.0", "20000", 1)] {

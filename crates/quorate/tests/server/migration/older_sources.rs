@@ -120,7 +120,8 @@ fn an_address_can_end_with_a_database() {
     assert!(status == 1 && err.contains("x is no number of a database"), "{err}");
 }
 
-/// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`, `NAME-server.key`).
+/// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`,
+/// `NAME-server.key`).
 fn certify(folder: &Path, name: &str, hosts: &[&str]) {
     let write = |file: &str, text: String| fs::write(folder.join(format!("{name}{file}")), text).unwrap();
     let mut authority = rcgen::CertificateParams::default();

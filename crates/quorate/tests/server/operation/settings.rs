@@ -1,4 +1,5 @@
-//! Settings as people type and save them. Each is read as it was meant, or a message says how it was read and where it stands.
+//! Settings as people type and save them. Each is read as it was meant, or a message says how it was read and
+//! where it stands.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -406,7 +407,8 @@ fn a_proxy_checks_its_settings_and_can_have_no_limit_of_clients() {
 fn a_name_that_stands_for_a_loopback_address_causes_a_warning() {
     let machine = Machine::new();
     assert_eq!(machine.run("certs init", &[]).0, 0);
-    // Tests cannot edit /etc/hosts. But only the resolver knows that 127.1 is 127.0.0.1, and 0.0.0.0 is not a loopback address.
+    // Tests cannot edit /etc/hosts. But only the resolver knows that 127.1 is 127.0.0.1, and 0.0.0.0 is not a
+    // loopback address.
     let (listen, other) = (format!("127.1:{}", machine.plan.port), free_port());
     let configure = |host: &str| {
         let peers = format!("{},2={host}:{other}", machine.plan.peers);

@@ -1,4 +1,5 @@
-//! What stops people who set up or look after a cluster: settings and files as they write them, and a status that misleads.
+//! What stops people who set up or look after a cluster: settings and files as they write them, and a status
+//! that misleads.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;

@@ -20,7 +20,8 @@ fn new_key(folder: &Path, name: &str) -> PathBuf {
     key
 }
 
-/// Connects with the certificate in a folder, greets as node 2 of the cluster, and returns the server's answer.
+/// Connects with the certificate in a folder, greets as node 2 of the cluster, and returns the server's
+/// answer.
 fn greet_from(plan: &Plan, server: &Server, folder: &Path) -> Vec<u8> {
     let cluster = u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap();
     let mut peer = peer_tls::connect_from(plan.peer_port, folder);
@@ -71,7 +72,8 @@ fn only_servers_of_the_cluster_are_heard() {
     });
 }
 
-/// The certificates come from outside. They are replaced by those of another authority while the cluster runs.
+/// The certificates come from outside. They are replaced by those of another authority while the cluster
+/// runs.
 #[test]
 fn an_authority_is_replaced_without_a_restart() {
     let folder = TempDir::new().unwrap();

@@ -111,7 +111,8 @@ fn a_program_with_an_old_password_delays_no_other_user() {
     assert!(others.iter_mut().all(|client| client.receive() == Some(ok())));
 }
 
-/// The commands of a transaction were allowed when they came. What counts is whether they are allowed when they run.
+/// The commands of a transaction were allowed when they came. What counts is whether they are allowed when
+/// they run.
 #[test]
 fn a_transaction_does_not_outlive_a_permission() {
     let folder = TempDir::new().unwrap();
@@ -393,8 +394,8 @@ fn clients_on_other_machines_need_tls_and_a_password() {
     assert_eq!(found, Frame::Null);
 }
 
-/// From nothing to three servers that other machines can use, with TLS and a password: one command for the key, one for each
-/// server, and one for the password.
+/// From nothing to three servers that other machines can use, with TLS and a password: one command for the
+/// key, one for each server, and one for the password.
 #[test]
 fn five_commands_start_a_secure_cluster() {
     let Some(address) = outer_address() else { return eprintln!("skipped: this machine has no network") };

@@ -1,4 +1,5 @@
-//! The ports for clients of Redis Cluster. Such clients send a command without keys to several nodes, and combine the answers.
+//! The ports for clients of Redis Cluster. Such clients send a command without keys to several nodes, and
+//! combine the answers.
 
 mod differential;
 mod scenarios;
@@ -98,7 +99,8 @@ fn one_group() -> (Cluster, Nodes) {
 /// A script that deletes the keys that match a pattern, and counts them.
 const CLEAR: &str = "local keys = redis.call('KEYS', ARGV[1]) for _, key in ipairs(keys) do redis.call('DEL', key) end return #keys";
 
-/// With three groups, the keys `b`, `c` and `a` are in the groups 1, 2 and 3, and `d` is in another slot of group 3.
+/// With three groups, the keys `b`, `c` and `a` are in the groups 1, 2 and 3, and `d` is in another slot of
+/// group 3.
 #[test]
 fn a_script_clears_a_cache_or_gets_an_error() {
     let machines = Machines::start(1, 3, &[]);

@@ -49,7 +49,8 @@ fn a_file_with_three_times_what_one_process_holds_fits_into_four_groups() {
     assert!(machines.run(&["import", &machines.path("dump.rdb")]).1.contains("keys already"));
 }
 
-/// Applications write to these ports of the old side while the import is killed and servers die. They use keys of several groups together.
+/// Applications write to these ports of the old side while the import is killed and servers die. They use
+/// keys of several groups together.
 fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
     let (stops, servers, mut theirs) =
         (AtomicBool::new(false), machines.addresses(), Client::connect(ports[0]));

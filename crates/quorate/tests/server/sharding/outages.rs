@@ -1,4 +1,5 @@
-//! One group is frozen. Its commands end at their time limit, and those for the other group are not disturbed.
+//! One group is frozen. Its commands end at their time limit, and those for the other group are not
+//! disturbed.
 
 use rustix::process::Signal;
 

@@ -1,4 +1,5 @@
-//! What programs for one Redis server expect from the plain port of a proxy. The key `b` is in group 1; `a` and database 1 are in group 2.
+//! What programs for one Redis server expect from the plain port of a proxy. The key `b` is in group 1; `a`
+//! and database 1 are in group 2.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Scripts, sessions and commands for all groups on the plain port of a proxy. The key `b` is in group 1, and `a` in group 2.
+//! Scripts, sessions and commands for all groups on the plain port of a proxy. The key `b` is in group 1, and
+//! `a` in group 2.
 
 use rustix::process::Signal;
 
@@ -36,7 +37,8 @@ fn a_script_that_a_client_has_sent_works_in_every_group() {
         &[(&exists, "*2 :1 :0"), ("select 1", "+OK"), (&exists, "*2 :1 :0"), ("select 0", "+OK")],
     );
 
-    // The same from inside a transaction, for a user who may not load scripts, and in a session, whose numbers the proxy must leave alone.
+    // The same from inside a transaction, for a user who may not load scripts, and in a session, whose
+    // numbers the proxy must leave alone.
     answers(
         &mut other,
         &[("acl setuser app on >secret ~* +eval +evalsha +@transaction +@string +exists +session", "+OK")],
@@ -150,7 +152,8 @@ fn the_permission_to_use_a_session_is_enough_to_extend_it() {
     }
 }
 
-/// Group 1 answers only after the proxy has noticed that group 2 hangs, so these commands began while both groups served.
+/// Group 1 answers only after the proxy has noticed that group 2 hangs, so these commands began while both
+/// groups served.
 #[test]
 fn a_command_for_all_groups_goes_on_without_one_that_fails_meanwhile() {
     let machines = Machines::start(1, 2, &[]);

@@ -1,4 +1,5 @@
-//! A relay in front of a Redis that changes or delays its replies, so that it looks like another server, or like a slow one.
+//! A relay in front of a Redis that changes or delays its replies, so that it looks like another server, or
+//! like a slow one.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -7,7 +8,8 @@ use std::thread;
 
 use crate::support::SOON;
 
-/// Texts in replies, each with the text that takes its place. Inside of a bulk string, both must have the same length.
+/// Texts in replies, each with the text that takes its place. Inside of a bulk string, both must have the
+/// same length.
 pub(crate) type Replacements = &'static [(&'static str, &'static str)];
 
 /// A Redis that answers like another server. It ends with the process.

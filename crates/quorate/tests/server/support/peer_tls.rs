@@ -109,7 +109,8 @@ pub(crate) fn encrypt(stream: TcpStream, node: u64) -> StreamOwned<ServerConnect
     StreamOwned::new(ServerConnection::new(Arc::new(config)).unwrap(), stream)
 }
 
-/// Sends these bytes as this node, and returns everything that the server answers until it closes the connection.
+/// Sends these bytes as this node, and returns everything that the server answers until it closes the
+/// connection.
 pub(crate) fn exchange(peer_port: u16, node: u64, bytes: &[u8]) -> Vec<u8> {
     let mut peer = connect(peer_port, node);
     // The server may close the connection at any time.

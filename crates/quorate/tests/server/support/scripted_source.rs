@@ -1,4 +1,5 @@
-//! A server that speaks as much of the protocol of Redis as an import needs. A test decides what happens at which moment.
+//! A server that speaks as much of the protocol of Redis as an import needs. A test decides what happens at
+//! which moment.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -103,7 +104,8 @@ impl OldServer {
         Self { port, shared }
     }
 
-    /// An application changes keys of this database; `None` deletes. Replicas get these commands in a transaction.
+    /// An application changes keys of this database; `None` deletes. Replicas get these commands in a
+    /// transaction.
     pub(crate) fn change(&self, database: u8, keys: &[(&str, Option<Vec<u8>>)], commands: &[&str]) {
         let mut state = self.shared.lock();
         for (name, payload) in keys {
@@ -144,7 +146,8 @@ impl OldServer {
         self.change(first, &[], &[&format!("SWAPDB {first} {second}")]);
     }
 
-    /// The next command that begins with this text gets no answer until [`Self::release`], after this number of others that do.
+    /// The next command that begins with this text gets no answer until [`Self::release`], after this number
+    /// of others that do.
     pub(crate) fn hold(&self, command: &str, others: usize) {
         self.shared.lock().held = Some((command.to_owned(), others));
     }

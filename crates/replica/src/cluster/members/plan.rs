@@ -295,8 +295,8 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Stores the address and data directory of a new voter. The directory is that of the waiting server with this
-    /// id. If none waits, a learner keeps its directory.
+    /// Stores the address and data directory of a new voter. The directory is that of the waiting server with
+    /// this id. If none waits, a learner keeps its directory.
     fn info(&self, target: &mut Roster, id: NodeId, address: &str) -> Result<(), Refused> {
         let waiting = self.waiting.get(&id).map(|waiting| waiting.incarnation);
         let own = target.infos.get(&id).map(|info| info.incarnation);
@@ -367,7 +367,8 @@ impl View<'_> {
         }
     }
 
-    /// A member that is alive on its known directory needs no rebuild. One that is silent must be started first.
+    /// A member that is alive on its known directory needs no rebuild. One that is silent must be started
+    /// first.
     fn check_heard(&self, id: NodeId) -> Result<(), Refused> {
         match self.known.get(&id) {
             Some(Health::Up | Health::Behind) if !self.is_new => Ok(()),

@@ -13,8 +13,9 @@
 //!
 //! The encoder does not look at the level: it writes the import if there is one, and otherwise the
 //! migrations. That is correct only because the state never holds the kind that does not belong to its level.
-//! `Machine::begin_migrations` converts an open import when the level rises, and `Machine::join_import` refuses
-//! from then on. If that invariant breaks, the snapshot is written without an error, but cannot be loaded.
+//! `Machine::begin_migrations` converts an open import when the level rises, and `Machine::join_import`
+//! refuses from then on. If that invariant breaks, the snapshot is written without an error, but cannot be
+//! loaded.
 //!
 //! # Other fields that depend on the state
 //!

@@ -1,4 +1,5 @@
-//! Loads the keys of a snapshot in parallel: each [`LoadWorker`] takes the keys out of some of the blocks. The caller provides the threads.
+//! Loads the keys of a snapshot in parallel: each [`LoadWorker`] takes the keys out of some of the blocks.
+//! The caller provides the threads.
 
 use quorate_keyspace::Keyspace;
 use quorate_keyspace::load::{DatabaseHead, KeyLoader};

@@ -34,8 +34,8 @@ use crate::machine::users::Users;
 /// change that fills it.
 const CHANGES_BYTES_MAX: u64 = 16 << 20;
 
-/// The positions of the keys in a block. They are complete and within the limits, so a worker need not check them
-/// again.
+/// The positions of the keys in a block. They are complete and within the limits, so a worker need not check
+/// them again.
 #[derive(Debug, Default)]
 pub struct Keys {
     /// The seed of the key hashes.

@@ -1,5 +1,5 @@
-//! The rules of `ACL SETUSER`, and the text of `ACL LIST`. Passwords have been hashed before: a rule that begins with `$`
-//! adds such a hash, and one with `!$` removes it.
+//! The rules of `ACL SETUSER`, and the text of `ACL LIST`. Passwords have been hashed before: a rule that
+//! begins with `$` adds such a hash, and one with `!$` removes it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -71,7 +71,8 @@ pub(super) fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, 0 | b' ' | b'\t'..=b'\r'))
 }
 
-/// Puts together the rules of a selector that a client has sent as several arguments: `(+get ~a)`. `None` if one has no end.
+/// Puts together the rules of a selector that a client has sent as several arguments: `(+get ~a)`. `None` if
+/// one has no end.
 pub fn joined(rules: &[impl AsRef<[u8]>]) -> Option<Vec<Vec<u8>>> {
     let mut whole: Vec<Vec<u8>> = Vec::new();
     let mut is_open = false;

@@ -1,5 +1,6 @@
-//! The users in a snapshot: the number of changes (8 bytes, little-endian); then for each user the number of its last
-//! change (8), the length of its name (1), the name, the number of its rules (4), and for each its length (4) and its text.
+//! The users in a snapshot: the number of changes (8 bytes, little-endian); then for each user the number of
+//! its last change (8), the length of its name (1), the name, the number of its rules (4), and for each its
+//! length (4) and its text.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -12,8 +12,8 @@ const ROUND_EVERY: Micros = SECOND;
 /// A fault can make a server drop a report. After this many rounds, one of them must have reached the log.
 const ROUNDS_MAX: u32 = 5;
 
-/// In a *round*, a server answers a request with a report, and then acknowledges a write on the same connection. The server sends
-/// its writes in order, so the report is in the log by then.
+/// In a *round*, a server answers a request with a report, and then acknowledges a write on the same
+/// connection. The server sends its writes in order, so the report is in the log by then.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// The replicated time until which the archiver has everything.

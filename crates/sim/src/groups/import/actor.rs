@@ -18,7 +18,8 @@ enum Stage {
     LookAtFirst(Act, Option<Migration>),
     /// … and then the second one gets its step.
     Step(Act, MigrationStep),
-    /// This group gets the numbers up to this position of the old cluster; in place of all that it has, if that is true.
+    /// This group gets the numbers up to this position of the old cluster; in place of all that it has, if
+    /// that is true.
     Write(Act, usize, (usize, bool)),
 }
 
@@ -28,7 +29,8 @@ pub(super) struct Actor {
     stage: Stage,
     /// For each group, with the number of its last write.
     sessions: [(SessionKey, u64); 2],
-    /// The run that had the word in the old cluster when this one connected, and the number of this one there.
+    /// The run that had the word in the old cluster when this one connected, and the number of this one
+    /// there.
     exit: (u64, u64),
     /// Both groups have everything up to here, and the keys must be read again if that is true.
     position: (usize, bool),

@@ -1,8 +1,8 @@
 //! An application with one connection, and the two promises about its commands:
 //!
 //! - **Every command is answered within its time limit**, if only with an error.
-//! - **A command for a healthy group on an idle connection never fails**, whatever has happened before. It does not wait for other groups
-//!   either.
+//! - **A command for a healthy group on an idle connection never fails**, whatever has happened before. It
+//!   does not wait for other groups either.
 
 use std::collections::VecDeque;
 
@@ -18,12 +18,15 @@ use super::workload::{Expected, Request, Workload};
 use super::{Settings, proxies};
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// A time limit begins when the failure is noticed, and the last attempt can begin just before its end. This is the time for both.
+/// A time limit begins when the failure is noticed, and the last attempt can begin just before its end. This
+/// is the time for both.
 const NOTICING: Micros = 6 * SECOND;
-/// A command for a healthy group gets its answer within this time, even if one server or proxy fails meanwhile.
+/// A command for a healthy group gets its answer within this time, even if one server or proxy fails
+/// meanwhile.
 const FAILOVER: Micros = 5 * SECOND;
-/// A package leaves a frozen proxy only for one that answers its health check. No proxy does that until it has noticed the failure of any
-/// group, so the package may need a second round of checks, which takes this long.
+/// A package leaves a frozen proxy only for one that answers its health check. No proxy does that until it
+/// has noticed the failure of any group, so the package may need a second round of checks, which takes this
+/// long.
 const SECOND_ROUND: Micros = 4 * SECOND;
 
 pub(super) struct Application {
@@ -36,7 +39,8 @@ pub(super) struct Application {
     time_limit: Micros,
     connection: Option<Connection>,
     unanswered: VecDeque<Request>,
-    /// Since when the first of them is the first. The time limit of a command begins then, because it waits behind the earlier ones.
+    /// Since when the first of them is the first. The time limit of a command begins then, because it waits
+    /// behind the earlier ones.
     first_since: Micros,
     /// When the connection was last idle, and the groups of all commands since then.
     busy_since: Micros,
@@ -139,7 +143,8 @@ impl Application {
         }
         let Some(connection) = &mut self.connection else { return };
         self.first_since = network.now();
-        // Its subscriptions, and a session that it has opened for `ONCE`, can end in any outage since their beginning.
+        // Its subscriptions, and a session that it has opened for `ONCE`, can end in any outage since their
+        // beginning.
         if !self.workload.continues() {
             (self.busy_since, self.busy_groups) = (network.now(), GroupSet::default());
         }
@@ -238,8 +243,8 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // The timeout of a blocking command begins again if the command is sent again. A proxy also disconnects a package when it gives
-        // up an idle line to another group.
+        // The timeout of a blocking command begins again if the command is sent again. A proxy also
+        // disconnects a package when it gives up an idle line to another group.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {

@@ -1,5 +1,5 @@
-//! What a server does with the words of a command. The real table of commands is part of the socket code, so this is a model of the rows
-//! that the applications, relays and routers of this scene use.
+//! What a server does with the words of a command. The real table of commands is part of the socket code, so
+//! this is a model of the rows that the applications, relays and routers of this scene use.
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
@@ -10,8 +10,8 @@ use quorate_replica::machine::entry::LoggedWrite;
 
 use crate::groups::text;
 
-/// Sessions live this many times shorter than their clients ask, and proxies extend them this many times more often. So an outage that
-/// is longer than the life of a session needs few ticks.
+/// Sessions live this many times shorter than their clients ask, and proxies extend them this many times more
+/// often. So an outage that is longer than the life of a session needs few ticks.
 pub(super) const SESSION_FACTOR: u64 = 20;
 
 pub(super) enum Handling {

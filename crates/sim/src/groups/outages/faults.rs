@@ -14,7 +14,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 const FIRST_FAULT_AT: Micros = 4 * SECOND;
 /// No outage begins after this time.
 const LAST_OUTAGE_AT: Micros = 45 * SECOND;
-/// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed that.
+/// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed
+/// that.
 const SETTLING: Micros = 4 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -94,7 +95,8 @@ pub(super) enum State {
     Dead,
 }
 
-/// The failures of the servers and proxies so far. Only the checks know them; the processes have to find them out.
+/// The failures of the servers and proxies so far. Only the checks know them; the processes have to find them
+/// out.
 #[derive(Default)]
 pub(super) struct Record {
     /// The state of each process, and since when it has been in that state.
@@ -143,8 +145,8 @@ impl Record {
         self.states.get(&process).is_some_and(|(state, since)| *state == State::Running && *since <= begin)
     }
 
-    /// Whether commands that began at this time have had all that they need until now. Other groups may fail in any way. A process
-    /// that the commands need may fail, too, if that is the only failure.
+    /// Whether commands that began at this time have had all that they need until now. Other groups may fail
+    /// in any way. A process that the commands need may fail, too, if that is the only failure.
     pub(super) fn is_healthy_since(&self, begin: Micros, needs: Needs<'_>) -> bool {
         let Some(settled) = begin.checked_sub(SETTLING) else { return false };
         let runs = |process: &&Process| self.runs_since(settled, **process);

@@ -1,5 +1,5 @@
-//! Health checks: one question on a connection of its own, and how a proxy chooses a server with such questions. This is a model of
-//! `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
+//! Health checks: one question on a connection of its own, and how a proxy chooses a server with such
+//! questions. This is a model of `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
 
 use bytes::BytesMut;
 use quorate_client::relay::{RawReplies, Relay, Reply as _};
@@ -90,7 +90,8 @@ pub(super) struct Health {
     pub(super) server: Process,
     /// Since when no server answers.
     pub(super) down_since: Option<Micros>,
-    /// The checks that are under way: first that of the server in use, and if that fails, those of all servers.
+    /// The checks that are under way: first that of the server in use, and if that fails, those of all
+    /// servers.
     probes: Vec<Probe>,
     asks_all: bool,
     next_check_at: Micros,

@@ -1,5 +1,5 @@
-//! How a proxy serves one client of one group. This is a model of `client.rs` in `quorate-proxy`, around the real relay and the real time
-//! limit.
+//! How a proxy serves one client of one group. This is a model of `client.rs` in `quorate-proxy`, around the
+//! real relay and the real time limit.
 
 use bytes::Bytes;
 use quorate_client::relay::Answer;
@@ -79,7 +79,8 @@ impl GroupConnection {
         self.is_down = !health.is_well();
     }
 
-    /// Tells the time limit if the server was well for long enough to have passed a health check during this connection.
+    /// Tells the time limit if the server was well for long enough to have passed a health check during this
+    /// connection.
     fn credit_link(&mut self, network: &Network) {
         if !self.is_down && self.uplink.link_age(network).is_some_and(|age| age > SILENCE) {
             self.uplink.limit.server_is_well();
@@ -100,7 +101,8 @@ impl GroupConnection {
             return;
         }
         if let Some(since) = health.down_since {
-            // The commands for other groups wait behind this one, so the time counts from the failure of the group.
+            // The commands for other groups wait behind this one, so the time counts from the failure of the
+            // group.
             limit.server_failed(if self.has_several_groups { since } else { network.now() } / MS);
         }
         if limit.is_over(network.now() / MS) {

@@ -83,7 +83,8 @@ impl Network {
         self.backlogs.insert(process, Vec::new());
     }
 
-    /// Whether a connection to this process would be accepted. The kernel does that also for a frozen process.
+    /// Whether a connection to this process would be accepted. The kernel does that also for a frozen
+    /// process.
     pub(super) fn is_listening(&self, process: Process) -> bool {
         self.backlogs.contains_key(&process)
     }

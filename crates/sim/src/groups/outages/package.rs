@@ -1,5 +1,6 @@
-//! A client library of Quorate: a model of its sockets and health checks, around the real relay and the real time limit. Like the package
-//! for Python, it reads its socket only while the application waits for an answer.
+//! A client library of Quorate: a model of its sockets and health checks, around the real relay and the real
+//! time limit. Like the package for Python, it reads its socket only while the application waits for an
+//! answer.
 
 use bytes::Bytes;
 use quorate_raft::sabotage::is_on;
@@ -38,8 +39,8 @@ impl Package {
         self.uplink.relay.is_over()
     }
 
-    /// Whether the relay has ended the connection after the last subscription. The pool of a library looks at a connection before it hands
-    /// that out again, and replaces such a one.
+    /// Whether the relay has ended the connection after the last subscription. The pool of a library looks at
+    /// a connection before it hands that out again, and replaces such a one.
     pub(super) fn has_ended_after_subscribing(&mut self, network: &mut Network) -> bool {
         if self.uplink.relay.is_waiting() {
             self.uplink.read(network);
@@ -125,7 +126,8 @@ impl Package {
     }
 
     fn peer_has(&mut self, condition: Condition, network: &mut Network) {
-        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an
+        // error after its own limit.
         if condition == Condition::Well
             || condition == Condition::LacksGroups && self.uplink.relay.is_blocked()
         {

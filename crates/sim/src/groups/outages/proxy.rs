@@ -1,5 +1,5 @@
-//! A proxy: each client has a line to each group that it uses, and the real [`Router`] if there are several groups. This is a model of
-//! `routed.rs` in `quorate-proxy`.
+//! A proxy: each client has a line to each group that it uses, and the real [`Router`] if there are several
+//! groups. This is a model of `routed.rs` in `quorate-proxy`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};

@@ -1,5 +1,5 @@
-//! One server of a group: the real [`Replica`] and the real [`Clients`], with a log in memory. Damaged disks and snapshots are left to
-//! the main simulation.
+//! One server of a group: the real [`Replica`] and the real [`Clients`], with a log in memory. Damaged disks
+//! and snapshots are left to the main simulation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,8 +24,8 @@ use crate::world::schedule::{MS, Micros};
 
 /// The servers of one group.
 pub(super) const GROUP_SIZE: usize = 3;
-/// A replica ticks this many times less often than in a real server, because idle ticks are most of the work of a run. The timeouts that
-/// count ticks are shortened to match.
+/// A replica ticks this many times less often than in a real server, because idle ticks are most of the work
+/// of a run. The timeouts that count ticks are shortened to match.
 const TICK_FACTOR: u64 = 10;
 /// The time between two ticks of the scene.
 pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;

@@ -1,4 +1,5 @@
-//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and packages differ in how they choose the other end.
+//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and packages differ in how
+//! they choose the other end.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};

@@ -214,7 +214,8 @@ impl Workload {
         }
     }
 
-    /// Takes an answer. Returns whether it is the expected one, or else a failure that can happen during an outage.
+    /// Takes an answer. Returns whether it is the expected one, or else a failure that can happen during an
+    /// outage.
     ///
     /// # Errors
     /// If no outage can explain it.

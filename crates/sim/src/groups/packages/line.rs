@@ -49,7 +49,8 @@ impl GroupConnection {
         self.numbering.is_some()
     }
 
-    /// The group has been down for too long. The relay of the line gives up, unless the client counts by itself.
+    /// The group has been down for too long. The relay of the line gives up, unless the client counts by
+    /// itself.
     pub(super) fn give_up(&mut self) {
         if !self.is_numbered() {
             self.replies.extend(self.commands.drain(..).map(|_| format!("-{UNSENT}\r\n").into()));

@@ -58,8 +58,8 @@ impl Actor {
         }
     }
 
-    /// Sends one request. With `late`, a step for the cluster is put there instead, and gets no answer. Returns a line for the trace, as an error if the
-    /// command has ended.
+    /// Sends one request. With `late`, a step for the cluster is put there instead, and gets no answer.
+    /// Returns a line for the trace, as an error if the command has ended.
     pub(super) fn step(
         &mut self,
         sides: &mut Sides,

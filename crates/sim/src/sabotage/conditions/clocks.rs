@@ -13,8 +13,8 @@ pub(in crate::sabotage) fn wrong_clocks(options: &mut Options, prng: &mut Prng) 
     options.faults.clock_jump = Some(2 * SECOND);
 }
 
-/// About two of four servers are members, and others join all the time. If the leader restarts meanwhile, perhaps only a server that
-/// is about to leave knows how much time has passed.
+/// About two of four servers are members, and others join all the time. If the leader restarts meanwhile,
+/// perhaps only a server that is about to leave knows how much time has passed.
 pub(in crate::sabotage) fn short_memberships(options: &mut Options, prng: &mut Prng) {
     wrong_clocks(options, prng);
     (options.nodes, options.spares) = (2, 2);
@@ -49,7 +49,8 @@ pub(in crate::sabotage) fn corrected_clocks(options: &mut Options, _: &mut Prng)
     options.faults.transfer = Some(3 * SECOND);
 }
 
-/// One of two servers restarts while the other one is frozen. Then only the frozen one knows how much time has passed.
+/// One of two servers restarts while the other one is frozen. Then only the frozen one knows how much time
+/// has passed.
 pub(in crate::sabotage) fn frozen_servers(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.nodes = 2;

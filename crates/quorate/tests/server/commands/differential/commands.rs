@@ -1,6 +1,7 @@
 //! The commands that are compared.
 
-/// Commands with placeholders; see [`Random::word`](super::Random). A word in brackets appears in half of the cases.
+/// Commands with placeholders; see [`Random::word`](super::Random). A word in brackets appears in half of the
+/// cases.
 pub(super) const COMMANDS: &[&str] = &[
     "get K",
     "set K V",
@@ -218,7 +219,8 @@ pub(super) const COLLECTIONS: &[&str] = &[
     "watch K",
 ];
 
-/// The same for streams. R stands for a group or a consumer, E for an id, Z for an end of a range, J for a small number.
+/// The same for streams. R stands for a group or a consumer, E for an id, Z for an end of a range, J for a
+/// small number.
 pub(super) const STREAMS: &[&str] = &[
     "xadd K E N V",
     "xadd K E N V N V",
@@ -283,7 +285,8 @@ pub(super) const STREAMS: &[&str] = &[
     "copy K K replace",
 ];
 
-/// The same for places, `SORT`, `HyperLogLog`s and the values of other keys. Q stands for a coordinate, H for a distance, A for a pattern.
+/// The same for places, `SORT`, `HyperLogLog`s and the values of other keys. Q stands for a coordinate, H for
+/// a distance, A for a pattern.
 pub(super) const OTHERS: &[&str] = &[
     "geoadd K Q Q N",
     "geoadd K Q Q N Q Q N",

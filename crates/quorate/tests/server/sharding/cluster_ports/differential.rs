@@ -1,5 +1,6 @@
-//! Every command without keys goes to every node of a real Redis Cluster, and to every node of Quorate. The combined answers must agree, or the
-//! manual must list the difference. The names of the commands come from Redis, so that none is forgotten.
+//! Every command without keys goes to every node of a real Redis Cluster, and to every node of Quorate. The
+//! combined answers must agree, or the manual must list the difference. The names of the commands come from
+//! Redis, so that none is forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +151,8 @@ struct Outcome {
     combined: String,
 }
 
-/// Sends all scenarios to the masters, and then to the replicas. Each outcome is found under the same text for all clusters.
+/// Sends all scenarios to the masters, and then to the replicas. Each outcome is found under the same text
+/// for all clusters.
 fn observe(nodes: &Nodes, known: &BTreeMap<String, Described>) -> BTreeMap<String, Outcome> {
     let (sha, slot) = (fill(nodes), slot_of(b"key:1").to_string());
     let master = text(&call(&mut Client::connect(nodes.masters[0]), "cluster myid"));
@@ -245,7 +247,8 @@ fn key_events(nodes: &Nodes) -> String {
     sorted(events.into_iter())
 }
 
-/// The commands without keys that no scenario sends. Quorate answers those of Redis 7.4, so newer ones do not count.
+/// The commands without keys that no scenario sends. Quorate answers those of Redis 7.4, so newer ones do not
+/// count.
 fn unsent(known: &BTreeMap<String, Described>) -> Vec<&String> {
     let of_redis_7_4 = include_str!("../../../../../server/src/commands/redis_commands.txt");
     let lines = READS.iter().chain(WRITES).flat_map(|scenario| scenario.split("; "));
@@ -255,7 +258,8 @@ fn unsent(known: &BTreeMap<String, Described>) -> Vec<&String> {
     names.filter(|name| counts(name) && !sent.contains(*name)).collect()
 }
 
-/// Commands that would stop Redis or change its cluster have no scenario. They must be listed as missing, and every node must refuse them.
+/// Commands that would stop Redis or change its cluster have no scenario. They must be listed as missing, and
+/// every node must refuse them.
 fn check_unsent(nodes: &Nodes, known: &BTreeMap<String, Described>, manual: &Manual) {
     let unsent = unsent(known);
     for port in nodes.all() {

@@ -13,9 +13,11 @@ pub(super) const LIBRARY: &str = "#!lua name=sizes\nredis.register_function{func
                                   callback=function() return redis.call('dbsize') end}";
 pub(super) const SCRIPT: &str = "return(redis.call('dbsize'))";
 
-/// Each line has commands for one connection to each node. All nodes get one command before any gets the next one.
+/// Each line has commands for one connection to each node. All nodes get one command before any gets the next
+/// one.
 ///
-/// `{master}` is the id of the first master, `{slot}` the slot of `key:1`, `{sha}` the name of [`SCRIPT`], and `{last}` the node's last answer.
+/// `{master}` is the id of the first master, `{slot}` the slot of `key:1`, `{sha}` the name of [`SCRIPT`],
+/// and `{last}` the node's last answer.
 pub(super) const READS: &[&str] = &[
     "ping; echo text; time; lolwut; lastsave; select 0; asking; readonly; readwrite; auth wrong; reset; quit",
     "dbsize; keys *; scan 0 count 100000; randomkey; info",
@@ -53,7 +55,8 @@ pub(super) const WRITES: &[&str] = &[
     "function dump; function restore {last} replace; function delete sizes; function list; function load {library}; function flush",
 ];
 
-/// What a client learns from the answers of several nodes to this command. It does not depend on the number of nodes.
+/// What a client learns from the answers of several nodes to this command. It does not depend on the number
+/// of nodes.
 pub(super) fn combine(name: &str, answers: Vec<(u16, Frame)>, nodes: &Nodes) -> String {
     let (errors, answers): (Vec<_>, Vec<_>) =
         answers.into_iter().partition(|(_, it)| matches!(it, Frame::Error(_)));
