@@ -1,7 +1,12 @@
 //! `BACKUP`: a consistent copy of all data, which clients read in pieces. `docs/guides/backup.md` shows these
 //! commands. The archiver also uses:
 //!
-//! ```text BACKUP LOG <index> <term> <count> <stored> → [log, index, term, cluster, time, digest, entries]: up to 1 MiB of the log after this position, as an archive keeps it → [gone, index, term, cluster]: the server has these entries no more; begin at this position, and take a backup
+//! ```text
+//! BACKUP LOG <index> <term> <count> <stored>
+//!     → [log, index, term, cluster, time, digest, entries]
+//!       up to 1 MiB of the log after this position, as an archive keeps it
+//!     → [gone, index, term, cluster]
+//!       the server no longer has these entries: begin at this position, and take a backup
 //! ```
 //!
 //! The id of a backup is valid on this server, on any connection, until `END`, until 2 minutes pass without a
