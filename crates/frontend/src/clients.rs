@@ -1,24 +1,27 @@
 //! [`Clients`], the state of all clients, and [`Clients::step`], which applies one input to it.
 
+mod answers;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use quorate_keyspace::{self as keyspace, DATABASES, Events, Flags, Reply as Data, Spec, Wanted};
+use quorate_keyspace::{self as keyspace, DATABASES, Events, Flags, Spec, Wanted};
 use quorate_replica::command::{Operation, Reply};
 use quorate_replica::replica::{Answer, ConnectionId};
 use quorate_resp::{Encoder, parse_integer};
 
+use self::answers::finish;
 use crate::arrived::FairShare;
-use crate::channels::{Channels, SEARCH_STEPS_MAX};
+use crate::channels::{Channels, Kind, SEARCH_STEPS_MAX};
 use crate::client::{Client, OK, Replies};
 use crate::message::Message;
-use crate::messages::{ClientCommand, ClientRequest, Closed, Done, Exec, Input, News, Output, Then};
+use crate::messages::{ClientCommand, ClientRequest, Closed, Exec, Input, Output, Then};
 use crate::notices::Notices;
 use crate::offered::{Around, Offered};
-use crate::outbox::{Content, Expected, QUEUED};
+use crate::outbox::QUEUED;
 use crate::pause::Pause;
 use crate::tracking::Tracking;
 use crate::transaction::{Multi, Queued, operation};
@@ -398,13 +401,7 @@ impl Clients {
                 Ok(None)
             }
             ClientRequest::Unsubscribe(kind) => {
-                let answer = self.channels.end(call.from, client.protocol, kind, &arguments[1..]);
-                self.channels.tell_others(None, out);
-                self.want(out);
-                if let Some(client) = self.by_id.get_mut(&call.from) {
-                    client.confirm(answer);
-                }
-                out.answered.push(call.from);
+                self.unsubscribe(call.from, kind, &arguments[1..], out);
                 Ok(None)
             }
             ClientRequest::Track => {
@@ -422,6 +419,17 @@ impl Clients {
                 Ok(Some(Bytes::from_static(OK)))
             }
         }
+    }
+
+    fn unsubscribe(&mut self, from: ConnectionId, kind: Kind, names: &[Bytes], out: &mut Output) {
+        let Some(client) = self.by_id.get_mut(&from) else { return };
+        let answer = self.channels.end(from, client.protocol, kind, names);
+        self.channels.tell_others(None, out);
+        self.want(out);
+        if let Some(client) = self.by_id.get_mut(&from) {
+            client.confirm(answer);
+        }
+        out.answered.push(from);
     }
 
     fn exec(
@@ -475,91 +483,6 @@ impl Clients {
         if finish(client, &mut self.channels, (id, tag), expected, reply, out) {
             self.want(out);
         }
-    }
-}
-
-/// Gives a client the answer to its command. Returns whether it subscribes.
-fn finish(
-    client: &mut Client,
-    channels: &mut Channels,
-    (id, tag): (ConnectionId, u64),
-    Expected { then, asked, .. }: Expected,
-    mut reply: Reply,
-    out: &mut Output,
-) -> bool {
-    client.is_held &= !then.holds();
-    let is_error = matches!(reply, Reply::Error(_));
-    let errors = if asked.is_some() { errors_in(&reply, matches!(then, Then::Exec(_))) } else { Vec::new() };
-    let is_hit = !is_error && !matches!(reply, Reply::Data(Data::Nil | Data::Integer(0)));
-    let mut subscribes = false;
-    let content = match then {
-        Then::Count(receivers) if matches!(reply, Reply::Data(Data::Integer(_))) => {
-            Content::Reply(Reply::Data(Data::count(receivers)))
-        }
-        Then::Exec(Some(executed)) if matches!(reply, Reply::Data(Data::Array(_))) => {
-            client.database = executed.database;
-            if let Reply::Data(Data::Array(answers)) = &mut reply {
-                for (at, receivers) in executed.counts {
-                    if let Some(answer @ Data::Integer(_)) = answers.get_mut(at) {
-                        *answer = Data::count(receivers);
-                    }
-                }
-            }
-            match (reply, executed.answers) {
-                (Reply::Data(Data::Array(answers)), Some(own)) => Content::Transaction(own, answers),
-                (reply, _) => Content::Reply(reply),
-            }
-        }
-        Then::Watch(keys) => Content::Reply(client.watched.add(keys, reply)),
-        Then::Subscribe(kind, names) if !is_error => {
-            out.news.push((id, News::Subscribed));
-            subscribes = true;
-            Content::Encoded(channels.begin(id, client.protocol, kind, &names))
-        }
-        // A transaction whose keys were watched on another connection has not run.
-        Then::Exec(_) if reply == Reply::OK => Content::Reply(Reply::Data(Data::NilArray)),
-        // For `Count` and `Exec`: the reply is an error, or the transaction has not run.
-        Then::Send | Then::Take | Then::Count(_) | Then::Exec(_) | Then::Subscribe(..) => {
-            Content::Reply(reply)
-        }
-        Then::OpenSession => {
-            if !matches!(reply, Reply::Session(_)) {
-                out.news.push((id, News::SessionEnded));
-            }
-            Content::Reply(reply)
-        }
-        Then::CloseSession if reply == Reply::OK => {
-            out.news.push((id, News::SessionEnded));
-            Content::Reply(reply)
-        }
-        // Closing a closed session is no error.
-        Then::CloseSession => Content::Reply(if reply == Reply::NIL { Reply::OK } else { reply }),
-        Then::Tell => {
-            let result = if let Reply::Error(error) = reply { Err(error) } else { Ok(()) };
-            out.news.push((id, News::UpToDate(result)));
-            Content::Encoded(Bytes::new())
-        }
-    };
-    client.outbox.answer(tag, content);
-    out.answered.push(id);
-    out.done.extend(asked.map(|asked| Done { from: id, asked, is_error, errors, is_hit }));
-    subscribes
-}
-
-/// The errors that a client gets with this answer.
-fn errors_in(reply: &Reply, is_transaction: bool) -> Vec<String> {
-    let text = |data: &Data| {
-        if let Data::Error(error) = data {
-            return Some(error.to_string());
-        }
-        let Data::OtherError(text) = data else { return None };
-        Some(String::from_utf8_lossy(text).into_owned())
-    };
-    match reply {
-        Reply::Error(error) => vec![error.to_string()],
-        Reply::Data(Data::Array(answers)) if is_transaction => answers.iter().filter_map(text).collect(),
-        Reply::Data(data) => text(data).into_iter().collect(),
-        Reply::Session(_) | Reply::Members(_) => Vec::new(),
     }
 }
 
