@@ -66,6 +66,7 @@ pub use router::{Output, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
 pub use subscriber_counts::SubscriberCounts;
+pub use target::goes_to_any_group;
 
 /// The name and the arguments of a command.
 pub type Words = Vec<bytes::Bytes>;

@@ -1,5 +1,10 @@
-//! The groups that get a command. This depends only on the command and its database, so a command that is
-//! sent again reaches the same group.
+//! Decides which groups get a command. The decision depends only on the command and its database, so a retry
+//! reaches the same group.
+//!
+//! A command on data is routed by its row in `quorate-keyspace`, which says where its keys are. The rows of
+//! the other commands are in `quorate-server`, on which this crate cannot depend, so their rules are here. A
+//! command without a rule goes to any one group. Its row must declare that with `in_any_group`, or a test in
+//! `server/src/commands/table/rows.rs` fails.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
@@ -31,27 +36,36 @@ const WORDS_OF_ROUNDS: [&str; 9] =
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
 const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with several groups: use RESP3";
 
-/// See the module.
+/// Whether the router sends this command to whichever group serves, because it has no rule for the command.
+#[must_use]
+pub fn goes_to_any_group(words: &[Bytes]) -> bool {
+    matches!(Target::of(words, 0, GROUPS_MAX), Target::Any)
+}
+
+/// The groups that get a command, or what the router does with the command instead.
 #[derive(Debug)]
 pub(crate) enum Target {
-    /// The group that has its keys. `blocks`: it may wait for an element.
+    /// The group that has the command's keys. `blocks`: the command may wait for an element.
     Keys {
         group: u8,
         blocks: bool,
     },
-    /// The group of its channel or of its whole database, unless it is part of a transaction.
+    /// A message, which goes to the group of its channel or of its whole database. In a transaction, the
+    /// message goes to the group of the transaction.
     Channel(u8),
     /// A script without keys in database 0. It runs in this group, unless a key of its transaction names
     /// another one.
     Script(u8),
-    /// Each group has the same answer, or one that is as good.
+    /// Any one group, because all groups give an equally good answer.
     Any,
     /// The group of the node, for a client of Redis Cluster. The node adapts the reply.
     OfNode(u8),
-    /// Each group refuses it.
+    /// An invalid command, which any group refuses with the right error.
     Invalid,
-    /// Any group, and the others before their next command.
+    /// A setting of the connection, such as `SELECT`. One group gets the setting now, and each other group
+    /// before its next command.
     Change(Vec<Change>),
+    /// All groups, one after the other. Their replies are merged in this way.
     All(Merge),
     Subscription {
         kind: Kind,
@@ -105,7 +119,7 @@ impl Target {
         }
     }
 
-    /// The group in which it runs, if it has keys or is a script.
+    /// The group in which the command runs, if the command has keys or is a script.
     pub(crate) fn group(&self) -> Option<u8> {
         if let Self::Keys { group, .. } | Self::Script(group) | Self::Once { group } = self {
             Some(*group)

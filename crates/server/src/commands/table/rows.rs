@@ -13,6 +13,10 @@ use crate::commands::{
 pub(super) struct Row {
     pub(super) spec: Spec,
     pub(super) run: Handler,
+    /// In a sharded cluster, the answer of any one group is right. The router cannot read this table, so a
+    /// test compares its rules with this field.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only that test reads it"))]
+    is_for_any_group: bool,
 }
 
 /// The flags of a command that Redis does not call fast.
@@ -46,6 +50,7 @@ const fn row(
     Row {
         spec: Spec::server(name, arity).group(group).since(since).with(flags.and(Flags::NOT_IN_SCRIPTS)),
         run,
+        is_for_any_group: false,
     }
 }
 
@@ -53,6 +58,11 @@ impl Row {
     /// The arguments and one sentence for the documentation.
     const fn about(self, syntax: &'static str, summary: &'static str) -> Self {
         Self { spec: self.spec.about(syntax, summary), ..self }
+    }
+
+    /// Declares that a proxy may send the command to any one group of a sharded cluster.
+    const fn in_any_group(self) -> Self {
+        Self { is_for_any_group: true, ..self }
     }
 
     /// Adds ACL categories that also grant the permission to run the command.
@@ -77,24 +87,24 @@ pub(super) static ROWS: &[Row] = &[
     row("pubsub", OF_SUBSCRIBERS, "punsubscribe", -1, "2.0.0", |_| channels::unsubscribe(Kind::Pattern))
         .about("[pattern [pattern ...]]", "Ends subscriptions."),
     row("pubsub", SLOW, "pubsub|channels", -2, "2.8.0", |call| channels::names(call, Kind::Channel))
-        .about("[pattern]", "Lists the channels that have subscribers."),
+        .about("[pattern]", "Lists the channels that have subscribers.").in_any_group(),
     row("pubsub", SLOW, "pubsub|shardchannels", -2, "7.0.0", |call| channels::names(call, Kind::Shard))
-        .about("[pattern]", "Lists the sharded channels that have subscribers."),
+        .about("[pattern]", "Lists the sharded channels that have subscribers.").in_any_group(),
     row("pubsub", SLOW, "pubsub|numsub", -2, "2.8.0", |call| channels::counts(call, Kind::Channel))
-        .about("[channel [channel ...]]", "Returns how many clients receive the messages of channels."),
+        .about("[channel [channel ...]]", "Returns how many clients receive the messages of channels.").in_any_group(),
     row("pubsub", SLOW, "pubsub|shardnumsub", -2, "7.0.0", |call| channels::counts(call, Kind::Shard)).about(
         "[shardchannel [shardchannel ...]]",
         "Returns how many clients receive the messages of sharded channels.",
-    ),
+    ).in_any_group(),
     row("pubsub", SLOW, "pubsub|numpat", 2, "2.8.0", channels::patterns)
-        .about("", "Returns the number of patterns that have subscribers."),
+        .about("", "Returns the number of patterns that have subscribers.").in_any_group(),
     row("connection", NO_LOGIN.and(NOT_IN_MULTI), "auth", -2, "1.0.0", acl::auth)
         .about("[username] password", "Logs in."),
-    row("connection", FAST, "echo", 2, "1.0.0", connection::echo).about("message", "Returns its argument."),
+    row("connection", FAST, "echo", 2, "1.0.0", connection::echo).about("message", "Returns its argument.").in_any_group(),
     row("connection", NO_LOGIN.and(NOT_IN_MULTI), "hello", -1, "6.0.0", connection::hello)
         .about("[protover [AUTH username password] [SETNAME clientname]]", "Selects the protocol version."),
     row("connection", FAST.and(FOR_SUBSCRIBERS), "ping", -1, "1.0.0", connection::ping)
-        .about("[message]", "Returns PONG or its argument."),
+        .about("[message]", "Returns PONG or its argument.").in_any_group(),
     row("connection", NO_LOGIN.and(AT_ONCE).and(FOR_SUBSCRIBERS), "quit", -1, "1.0.0", connection::quit)
         .about("", "Closes the connection."),
     row("connection", NO_LOGIN.and(AT_ONCE).and(FOR_SUBSCRIBERS), "reset", 1, "6.2.0", connection::reset)
@@ -102,55 +112,55 @@ pub(super) static ROWS: &[Row] = &[
     row("connection", FAST.and(AT_ONCE), "select", 2, "1.0.0", connection::select)
         .about("index", "Selects a database."),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|cat", -2, "6.0.0", acl::cat)
-        .about("[category]", "Lists the categories, or the commands of one."),
+        .about("[category]", "Lists the categories, or the commands of one.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|deluser", -3, "6.0.0", acl::deluser)
         .about("username [username ...]", "Deletes users."),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|dryrun", -4, "7.0.0", acl::dryrun).about(
         "username command [arg [arg ...]]",
         "Returns whether a user may run a command, without running it.",
-    ),
+    ).in_any_group(),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|genpass", -2, "6.0.0", acl::genpass)
-        .about("[bits]", "Returns a random password."),
+        .about("[bits]", "Returns a random password.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|getuser", 3, "6.0.0", acl::getuser)
-        .about("username", "Describes a user."),
+        .about("username", "Describes a user.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|list", 2, "6.0.0", acl::list)
-        .about("", "Lists the rules of all users."),
+        .about("", "Lists the rules of all users.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|load", 2, "6.0.0", acl::no_file)
-        .about("", "Always an error: there is no file."),
+        .about("", "Always an error: there is no file.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|log", -2, "6.0.0", acl::log)
-        .about("[count | RESET]", "Lists the latest failed logins and refused commands on this server."),
+        .about("[count | RESET]", "Lists the latest failed logins and refused commands on this server.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|save", 2, "6.0.0", acl::no_file)
-        .about("", "Always an error: there is no file."),
+        .about("", "Always an error: there is no file.").in_any_group(),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|setuser", -3, "6.0.0", acl::setuser)
         .about("username [rule [rule ...]]", "Creates or changes a user."),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|users", 2, "6.0.0", acl::users)
-        .about("", "Lists the names of all users."),
+        .about("", "Lists the names of all users.").in_any_group(),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|whoami", 2, "6.0.0", acl::whoami)
-        .about("", "Returns the user of the connection."),
+        .about("", "Returns the user of the connection.").in_any_group(),
     row("connection", SLOW.and(NOT_IN_MULTI), "client|caching", 3, "6.0.0", tracking::client_caching)
         .about("YES | NO", "Says whether the client keeps what its next command reads."),
     row("connection", SLOW, "client|getname", 2, "2.6.9", connection::client_getname)
-        .about("", "Returns the name of the connection."),
+        .about("", "Returns the name of the connection.").in_any_group(),
     row("connection", SLOW, "client|getredir", 2, "6.0.0", tracking::client_getredir)
-        .about("", "Returns the client that is told of changed keys instead of this one."),
+        .about("", "Returns the client that is told of changed keys instead of this one.").in_any_group(),
     row("connection", SLOW, "client|id", 2, "5.0.0", connection::client_id)
-        .about("", "Returns the id of the connection."),
+        .about("", "Returns the id of the connection.").in_any_group(),
     row("connection", SLOW, "client|info", 2, "6.2.0", connection::client_info)
-        .about("", "Describes the connection."),
+        .about("", "Describes the connection.").in_any_group(),
     row("connection", CHANGES, "client|kill", -3, "2.4.0", connection::client_kill).about(
         "ip:port | [ID client-id] [TYPE type] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME \
              yes/no]",
         "Closes connections.",
-    ),
+    ).in_any_group(),
     row("connection", ADMIN, "client|list", -2, "2.4.0", connection::client_list)
-        .about("[TYPE type] [ID client-id [client-id ...]]", "Describes all connections."),
+        .about("[TYPE type] [ID client-id [client-id ...]]", "Describes all connections.").in_any_group(),
     row("connection", ADMIN, "client|no-evict", 3, "7.0.0", connection::client_no_evict)
         .about("ON | OFF", "Protects the connection when clients use too much memory."),
     row("connection", SLOW, "client|maint_notifications", -3, OURS, maintenance_notices::client_maint_notifications)
         .about(
             "ON | OFF [moving-endpoint-type type]",
             "Tells the client before this server stops where it should go.",
-        ),
+        ).in_any_group(),
     row("connection", SLOW, "client|no-touch", 3, "7.2.0", connection::client_no_touch)
         .about("ON | OFF", "Has no effect: reading a key never changes it."),
     row("connection", ADMIN.and(AUDITED), "client|pause", -3, "3.0.0", connection::client_pause)
@@ -169,7 +179,7 @@ pub(super) static ROWS: &[Row] = &[
              memory.",
         ),
     row("connection", SLOW, "client|trackinginfo", 2, "6.2.0", tracking::client_trackinginfo)
-        .about("", "Returns which changed keys this client wants to know."),
+        .about("", "Returns which changed keys this client wants to know.").in_any_group(),
     row("connection", CHANGES, "client|unblock", -3, "5.0.0", connection::client_unblock)
         .about("client-id [TIMEOUT | ERROR]", "Ends the waiting of a client of this server."),
     row("connection", ADMIN.and(AUDITED), "client|unpause", 2, "6.2.0", connection::client_unpause)
@@ -183,71 +193,71 @@ pub(super) static ROWS: &[Row] = &[
     row("transactions", FAST.and(AT_ONCE), "unwatch", 1, "2.2.0", transaction::unwatch)
         .about("", "Forgets the keys of WATCH."),
     row("scripting", SLOW, "script|kill", 2, "2.6.0", scripting::kill)
-        .about("", "Does nothing: every script ends by itself, or by its budget."),
+        .about("", "Does nothing: every script ends by itself, or by its budget.").in_any_group(),
     row("scripting", SLOW, "function|kill", 2, "7.0.0", scripting::kill)
-        .about("", "Does nothing: every function ends by itself, or by its budget."),
+        .about("", "Does nothing: every function ends by itself, or by its budget.").in_any_group(),
     row("scripting", SLOW, "script|debug", 3, "3.2.0", scripting::debug)
-        .about("<YES | SYNC | NO>", "Refuses to debug scripts."),
+        .about("<YES | SYNC | NO>", "Refuses to debug scripts.").in_any_group(),
     row("server", ADMIN.and(AUDITED), "bgsave", -1, "1.0.0", server::bgsave)
         .about("[SCHEDULE]", "Takes a snapshot on this server, in the background."),
     row("server", SLOW, "history", -1, OURS, servers::history)
         .also(Categories::DANGEROUS)
-        .about("[last]", "Returns the last hour of this server as JSON."),
+        .about("[last]", "Returns the last hour of this server as JSON.").in_any_group(),
     row("server", SLOW, "servers", 1, OURS, servers::servers)
         .also(Categories::DANGEROUS)
-        .about("", "Returns what this server knows about all servers, as JSON."),
+        .about("", "Returns what this server knows about all servers, as JSON.").in_any_group(),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
         .about("[VERDICT]", "Returns the number of this server's group, that of all groups, its cluster, whether it leads, and the level of its log; or how the group is."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
-        .about("[count]", "Returns the latest lines of this server's log."),
+        .about("[count]", "Returns the latest lines of this server's log.").in_any_group(),
     row("server", SLOW, "info", -1, "1.0.0", info::info)
         .also(Categories::DANGEROUS)
-        .about("[section [section ...]]", "Describes the state of the server."),
+        .about("[section [section ...]]", "Describes the state of the server.").in_any_group(),
     row("server", FAST, "lastsave", 1, "1.0.0", server::lastsave)
         .also(Categories::FOR_ADMINS)
-        .about("", "Returns the time of this server's newest snapshot."),
+        .about("", "Returns the time of this server's newest snapshot.").in_any_group(),
     row("server", CHANGES, "monitor", 1, "1.0.0", monitor::monitor)
         .about("", "Shows the commands of all clients of this server."),
     row("server", FAST, "role", 1, "2.8.12", server::role)
         .also(Categories::FOR_ADMINS)
-        .about("", "Returns this server's role in the cluster."),
+        .about("", "Returns this server's role in the cluster.").in_any_group(),
     row("server", FAST, "time", 1, "2.6.0", server::time)
-        .about("", "Returns the time of this server's clock."),
+        .about("", "Returns the time of this server's clock.").in_any_group(),
     row("server", SLOW, "wait", 3, "3.0.0", server::wait)
         .also(Categories::CONNECTION)
-        .about("numreplicas timeout", "Returns how many other servers have stored every acknowledged write."),
+        .about("numreplicas timeout", "Returns how many other servers have stored every acknowledged write.").in_any_group(),
     row("server", SLOW, "waitaof", 4, "7.2.0", server::waitaof).also(Categories::CONNECTION).about(
         "numlocal numreplicas timeout",
         "Returns on how many disks every acknowledged write is stored.",
-    ),
+    ).in_any_group(),
     row("server", ADMIN, "slowlog|get", -2, "2.2.12", server::slowlog_get)
-        .about("[count]", "Returns the latest slow commands."),
+        .about("[count]", "Returns the latest slow commands.").in_any_group(),
     row("server", ADMIN, "slowlog|len", 2, "2.2.12", server::slowlog_len)
-        .about("", "Counts the stored slow commands."),
+        .about("", "Counts the stored slow commands.").in_any_group(),
     row("server", CHANGES, "slowlog|reset", 2, "2.2.12", server::slowlog_reset)
-        .about("", "Forgets the slow commands."),
+        .about("", "Forgets the slow commands.").in_any_group(),
     row("server", SLOW, "command", -1, "2.8.13", documentation::command)
         .also(Categories::CONNECTION)
-        .about("", "Describes all commands."),
+        .about("", "Describes all commands.").in_any_group(),
     row("server", SLOW, "command|count", 2, "2.8.13", documentation::count)
         .also(Categories::CONNECTION)
-        .about("", "Counts the commands."),
+        .about("", "Counts the commands.").in_any_group(),
     row("server", SLOW, "command|docs", -2, "7.0.0", documentation::docs)
         .also(Categories::CONNECTION)
-        .about("[command-name [command-name ...]]", "Documents commands."),
+        .about("[command-name [command-name ...]]", "Documents commands.").in_any_group(),
     row("server", SLOW.and(TAKES_COMMAND), "command|getkeys", -3, "2.8.13", documentation::getkeys)
         .also(Categories::CONNECTION)
-        .about("command [arg [arg ...]]", "Finds the keys of a command."),
+        .about("command [arg [arg ...]]", "Finds the keys of a command.").in_any_group(),
     row("server", SLOW, "command|info", -2, "2.8.13", documentation::info)
         .also(Categories::CONNECTION)
-        .about("[command-name [command-name ...]]", "Describes commands."),
+        .about("[command-name [command-name ...]]", "Describes commands.").in_any_group(),
     row("server", SLOW, "command|list", -2, "7.0.0", documentation::list)
         .also(Categories::CONNECTION)
-        .about("[FILTERBY PATTERN pattern]", "Lists the names of all commands."),
+        .about("[FILTERBY PATTERN pattern]", "Lists the names of all commands.").in_any_group(),
     row("server", ADMIN, "config|get", -3, "2.0.0", configuration::get)
-        .about("parameter [parameter ...]", "Returns the settings that match a pattern."),
+        .about("parameter [parameter ...]", "Returns the settings that match a pattern.").in_any_group(),
     row("server", CHANGES, "config|resetstat", 2, "2.0.0", configuration::resetstat)
-        .about("", "Sets the counters of INFO to zero."),
+        .about("", "Sets the counters of INFO to zero.").in_any_group(),
     row("server", CHANGES, "config|set", -4, "2.0.0", configuration::set)
         .about("parameter value [parameter value ...]", "Changes settings until the server restarts."),
     row("session", Flags::FAST.and(AT_ONCE).and(TAKES_COMMAND), "once", -5, OURS, session::once)
@@ -319,26 +329,26 @@ pub(super) static ROWS: &[Row] = &[
     row("server", MEMBERS, "members|transfer", -2, OURS, members::transfer)
         .about("[id] [FORCE]", "Transfers leadership to another member."),
     row("server", ADMIN, "latency|doctor", 2, "2.8.13", diagnostics::doctor)
-        .about("", "Lists the problems that this server knows."),
+        .about("", "Lists the problems that this server knows.").in_any_group(),
     row("server", ADMIN, "latency|histogram", -2, "7.0.0", diagnostics::histogram)
-        .about("[command [command ...]]", "Returns how long commands take on this server."),
+        .about("[command [command ...]]", "Returns how long commands take on this server.").in_any_group(),
     row("server", ADMIN, "latency|history", 3, "2.8.13", diagnostics::history)
-        .about("event", "Returns when commands were slow, and how long."),
+        .about("event", "Returns when commands were slow, and how long.").in_any_group(),
     row("server", ADMIN, "latency|latest", 2, "2.8.13", diagnostics::latest)
-        .about("", "Returns the latest slow command."),
+        .about("", "Returns the latest slow command.").in_any_group(),
     row("server", CHANGES, "latency|reset", -2, "2.8.13", diagnostics::reset)
-        .about("[event [event ...]]", "Forgets the slow commands, as SLOWLOG RESET."),
+        .about("[event [event ...]]", "Forgets the slow commands, as SLOWLOG RESET.").in_any_group(),
     row("server", FAST, "lolwut", -1, "5.0.0", diagnostics::lolwut)
         .also(Categories::READ)
-        .about("[VERSION version]", "Shows how many servers must agree."),
+        .about("[VERSION version]", "Shows how many servers must agree.").in_any_group(),
     row("server", SLOW, "memory|doctor", 2, "4.0.0", diagnostics::doctor)
-        .about("", "Lists the problems that this server knows."),
+        .about("", "Lists the problems that this server knows.").in_any_group(),
     row("server", SLOW, "memory|purge", 2, "4.0.0", diagnostics::memory_purge)
-        .about("", "Has no effect: memory is returned by itself."),
+        .about("", "Has no effect: memory is returned by itself.").in_any_group(),
     row("server", SLOW, "memory|stats", 2, "4.0.0", diagnostics::memory_stats)
-        .about("", "Describes how this server uses memory."),
+        .about("", "Describes how this server uses memory.").in_any_group(),
     row("server", ADMIN, "module|list", 2, "4.0.0", diagnostics::modules)
-        .about("", "Returns nothing: there are no modules."),
+        .about("", "Returns nothing: there are no modules.").in_any_group(),
     row(
         "server",
         SLOW.and(TAKES_COMMAND),
@@ -348,7 +358,38 @@ pub(super) static ROWS: &[Row] = &[
         documentation::getkeysandflags,
     )
     .also(Categories::CONNECTION)
-    .about("command [arg [arg ...]]", "Finds the keys of a command, and what it does with them."),
+    .about("command [arg [arg ...]]", "Finds the keys of a command, and what it does with them.").in_any_group(),
     row("server", ADMIN, "config|rewrite", 2, "2.8.0", configuration::no_file)
-        .about("", "Always an error: there is no file."),
+        .about("", "Always an error: there is no file.").in_any_group(),
 ];
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    /// The router sends a command for which it has no rule to any one group. That must be the decision of
+    /// the row, and not the result of a forgotten rule.
+    #[test]
+    fn the_router_has_a_rule_for_each_command_that_any_group_cannot_answer() {
+        for Row { spec, is_for_any_group, .. } in ROWS {
+            let least = spec.arity.unsigned_abs() as usize;
+            let counts = (least..=least + 1).filter(|count| spec.takes_words(*count));
+            // Some rules depend on the arguments. The last value is the id of a proxy's client.
+            let arguments = ["0", "on", "yes", "1099511627777"];
+            let mut examples = counts.flat_map(|count| {
+                arguments.map(|argument| {
+                    let words = spec.name.split('|').chain(std::iter::repeat(argument));
+                    words.take(count).map(Bytes::from).collect::<Vec<_>>()
+                })
+            });
+            assert_eq!(
+                examples.all(|words| quorate_routing::goes_to_any_group(&words)),
+                *is_for_any_group,
+                "{}: give it either a rule in routing/src/target.rs, or in_any_group() in its row",
+                spec.name
+            );
+        }
+    }
+}
