@@ -1,5 +1,11 @@
-//! Rules for the text of the repository: plain English, short files, links that lead somewhere. This crate
-//! contains only tests and what they need.
+//! Rules for the text of the repository. This crate contains only tests and what they need.
+//!
+//! | module | checks |
+//! |---|---|
+//! | `prose` | the manual and the comments use no retired phrase, and comments are wrapped |
+//! | `links` | every link leads to a file and a heading, in the repository and in the installed manual |
+//! | `reference` | the reference names every setting, metric, `INFO` field and error class |
+//! | this file | the length of source files, the layers of the server, and version numbers |
 
 #![forbid(unsafe_code)]
 
@@ -7,7 +13,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Extensions of the files that people read.
-const TEXT: [&str; 6] = ["html", "md", "py", "rs", "toml", "txt"];
+const TEXT: [&str; 9] = ["cjs", "html", "js", "md", "ts", "py", "rs", "toml", "txt"];
+
+/// Directories with files that tools write, and this crate, which quotes what it rejects.
+const SKIPPED: [&str; 5] = ["build", "corpus", "node_modules", "target", "tidy"];
 
 /// A text file of the repository.
 pub struct TextFile {
@@ -21,7 +30,10 @@ pub struct TextFile {
 pub fn text_files() -> Vec<TextFile> {
     let root = root();
     let mut files = Vec::new();
-    for name in ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "crates", "docs", "fuzz", "scripts"] {
+    for name in ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"]
+        .into_iter()
+        .chain(["clients", "crates", "docs", "fuzz", "scripts"])
+    {
         collect(&root, &root.join(name), &mut files);
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
@@ -34,7 +46,7 @@ fn root() -> PathBuf {
 
 fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
     if path.is_dir() {
-        if path.file_name().is_some_and(|name| name == "target" || name == "corpus" || name == "tidy") {
+        if path.file_name().is_some_and(|name| SKIPPED.iter().any(|skipped| name == *skipped)) {
             return;
         }
         for entry in fs::read_dir(path).expect("the folder is readable") {
@@ -51,60 +63,17 @@ fn collect(root: &Path, path: &Path, files: &mut Vec<TextFile>) {
 }
 
 #[cfg(test)]
+mod links;
+#[cfg(test)]
+mod prose;
+#[cfg(test)]
 mod reference;
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use regex::Regex;
 
     use super::*;
-
-    /// Phrases of a private dialect in which this repository was once written, and how often they occur
-    /// today. This number only goes down. If you removed some, lower it.
-    const DIALECT_MAX: usize = 35;
-
-    /// Each pattern is rare in plain technical English. `docs/` and the code say "if", "when" or "because"
-    /// instead of "where", and name the thing instead of "who" and "what".
-    const DIALECT: [&str; 12] = [
-        r"\banew\b",
-        r"\bfor ever\b",
-        r"\b(nobody|somebody|whoever|whomever)\b",
-        r"\bis to be had\b",
-        r"\bso many\b",
-        r"\b(is|are) no matter\b",
-        r"\baloud\b",
-        r"\bbut for (the|what|its|those|that)\b",
-        r", where (it|there|that|one|they|this|these|no|all) \w+",
-        r"(^|[.:;] )(Who|What) (has|is|does|was|waits|comes|asks|holds|leads|writes|reads|needs)\b[^?]*$",
-        r"(^|[.:;] )Where (it|there|that|one|they|a|an|the|no) \w+[^?]*$",
-        r"\b(says|tells) so\b",
-    ];
-
-    #[test]
-    fn the_old_dialect_does_not_come_back() {
-        let pattern = Regex::new(&DIALECT.join("|")).expect("a valid pattern");
-        let mut found = BTreeMap::new();
-        let mut examples = Vec::new();
-        for file in text_files() {
-            for (number, line) in file.text.lines().enumerate() {
-                let line = line.trim_start_matches(['/', '!', '#', '*', '-', ' ', '|', '>']);
-                let count = pattern.find_iter(line).count();
-                if count > 0 {
-                    *found.entry(file.path.clone()).or_insert(0) += count;
-                    examples.push(format!("{}:{}: {line}", file.path.display(), number + 1));
-                }
-            }
-        }
-        let total: usize = found.values().sum();
-        let list = examples.join("\n");
-        assert!(
-            total <= DIALECT_MAX,
-            "{list}\n{total} phrases that are not plain English; at most {DIALECT_MAX}"
-        );
-        assert!(total == DIALECT_MAX, "only {total} phrases are left: set DIALECT_MAX to {total}");
-    }
 
     #[test]
     fn a_source_file_has_at_most_600_lines_without_its_tests() {
@@ -153,38 +122,6 @@ mod tests {
             }
         }
         assert!(upward.is_empty(), "these files import a higher part: {upward:#?}");
-    }
-
-    /// The anchors of a document's headings.
-    fn anchors(text: &str) -> Vec<String> {
-        let headings = text.lines().filter(|line| line.starts_with('#'));
-        let titles = headings.map(|line| line.trim_start_matches('#').trim().to_lowercase());
-        let is_kept = |letter: &char| letter.is_alphanumeric() || [' ', '-', '_'].contains(letter);
-        titles.map(|title| title.chars().filter(is_kept).collect::<String>().replace(' ', "-")).collect()
-    }
-
-    #[test]
-    fn links_between_documents_lead_to_headings() {
-        let link = Regex::new(r"\]\(([^)#:\s]*)(?:#([^)]*))?\)").expect("a valid pattern");
-        let mut broken = Vec::new();
-        for file in
-            text_files().into_iter().filter(|file| file.path.extension().is_some_and(|end| end == "md"))
-        {
-            let folder = root().join(file.path.parent().expect("a file is in a folder"));
-            for target in link.captures_iter(&file.text) {
-                let page =
-                    if target[1].is_empty() { root().join(&file.path) } else { folder.join(&target[1]) };
-                let leads = match target.get(2) {
-                    None => page.exists(),
-                    Some(anchor) => fs::read_to_string(page)
-                        .is_ok_and(|text| anchors(&text).iter().any(|heading| heading == anchor.as_str())),
-                };
-                if !leads {
-                    broken.push(format!("{}: {}", file.path.display(), &target[0]));
-                }
-            }
-        }
-        assert!(broken.is_empty(), "links that lead nowhere: {broken:#?}");
     }
 
     /// Runs this function of `./check`, and returns the status and what it writes to standard error.
