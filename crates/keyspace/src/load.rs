@@ -165,7 +165,7 @@ impl KeyLoader {
             None => self.has_key_twice = true,
             Some(_) if self.keeps_nothing => (own.deadlines, own.field_deadlines) = (0, 0),
             Some(key_table) => {
-                self.has_key_twice |= !merge(own.database.key_table_mut(number), key_table, hasher)
+                self.has_key_twice |= !merge(own.database.key_table_mut(number), key_table, hasher);
             }
         }
         self.keys.clear();

@@ -103,7 +103,7 @@ async fn tell_living(
         proxies[machine] = None;
         tell(&proxies);
     }
-    pending().await
+    pending::<()>().await;
 }
 
 /// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only

@@ -137,6 +137,19 @@
 //! A snapshot is a separate file and becomes durable before the log refers to it. After a crash, the snapshot
 //! may therefore be ahead of the log; recovery then starts a new log at the snapshot ([`Restored`]).
 //!
+//! # Other modules
+//!
+//! | module | content |
+//! |---|---|
+//! | `input` | everything that the caller can tell a node |
+//! | `limits` | the timeouts and limits of a node |
+//! | `fan_out` | which followers get new entries at once |
+//! | `keepalive` | the messages that another thread sends while the caller applies a long entry |
+//! | `clocks` | the voters' clocks, from which the caller computes the replicated time |
+//! | `prng` | the random numbers for election timeouts |
+//! | `state_encoder` | a node's state as numbers, for the simulator's exhaustive search |
+//! | `sabotage` | deliberate bugs, which the simulator must find |
+//!
 //! # Not included
 //!
 //! - **Priorities among candidates.** Any up-to-date voter can become leader.

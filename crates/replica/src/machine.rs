@@ -48,9 +48,9 @@ const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
 /// Expired keys that are removed for each millisecond by which an entry advances the time. If many keys
 /// expire together, this takes a small part of each server's time. Those that remain count as missing.
 const EXPIRED_KEYS_PER_MS: u64 = 100;
-/// Of a longer pause between two entries, only this much counts, so that no entry takes long.
+/// A longer pause between two entries counts as this long for that rate, so that no entry takes long.
 const EXPIRY_PAUSE_MS_MAX: u64 = 50;
-/// Expired keys that are removed for each command, because a command gives at most one key a lifetime.
+/// Expired keys that are removed for each command, because a command gives at most one key a TTL.
 const EXPIRED_KEYS_PER_COMMAND: u64 = 2;
 
 /// Is told what happens to each command while an entry is applied. The gateway uses this to answer its
@@ -58,7 +58,7 @@ const EXPIRED_KEYS_PER_COMMAND: u64 = 2;
 pub trait ApplyObserver {
     /// A gateway's session was opened. `boot_nonce` and `opening` identify the request.
     fn opened(&mut self, node: NodeId, boot_nonce: u64, opening: u64, session: SessionKey);
-    /// This write runs next: if the process ends before [`Self::has_run`], the write may be the reason.
+    /// This write runs next: if the process crashes before [`Self::has_run`], the write may be the reason.
     fn runs(&mut self, _: WritePlace) {}
     /// The write has run.
     fn has_run(&mut self) {}
@@ -102,10 +102,10 @@ pub struct Machine {
     /// `None` while the members are the founding ones.
     membership: Option<Arc<Membership>>,
     users: Arc<Users>,
-    /// See [`crate::cluster::versions`].
+    /// The format level at which entries are applied.
     pub(crate) level: u16,
     applied: Position,
-    /// See [`Machine::take_work`].
+    /// The work of all writes since the last call of [`Machine::take_work`].
     work: u64,
     pub(crate) past_work: PastWork,
     pub(crate) import: Option<Import>,
@@ -135,8 +135,8 @@ impl Machine {
 
     /// The first state of a new cluster that is restored from this one. Keys, values, users and limits stay.
     /// Sessions do not: a command that a client sends again under an old session must be refused as expired,
-    /// not run as new. The time begins again with the clocks of the new servers, because a wrong one must not
-    /// survive.
+    /// not run as new. The time begins again with the clocks of the new servers, because a wrong time must
+    /// not survive.
     #[must_use]
     pub(crate) fn into_new_cluster(mut self, cluster: ClusterId) -> Self {
         self.keyspace.forget_time();
@@ -173,7 +173,7 @@ impl Machine {
         &self.users
     }
 
-    /// The level at which the cluster works ([`crate::cluster::versions`]).
+    /// The format level at which the cluster works ([`crate::cluster::versions`]).
     pub fn level(&self) -> u16 {
         self.level
     }
@@ -201,8 +201,8 @@ impl Machine {
     }
 
     /// 1 if the millisecond of the latest timestamp counts as the current one, and not as past. So a key
-    /// still exists at its deadline, as in Redis: a lifetime that began late in a millisecond must not end
-    /// early in another one.
+    /// still exists at its deadline, as in Redis: a TTL that began late in a millisecond must not end
+    /// early in a later millisecond.
     fn current_ms(&self) -> u64 {
         u64::from(self.level >= LEVEL_OF_DATA_BUDGETS)
     }
@@ -229,8 +229,8 @@ impl Machine {
         }
     }
 
-    /// The current state for a snapshot. Copies only pointers to the shards; a shard is copied when it
-    /// changes.
+    /// The current state for a snapshot. Copies only pointers to the key tables; a key table is copied
+    /// when it changes.
     pub fn snapshot(&self) -> MachineSnapshot {
         sabotage!(snapshot(self));
         let (clients, gateways) = self.sessions.parts();
@@ -253,7 +253,7 @@ impl Machine {
         }
     }
 
-    /// These are the last changes, as far as they belong to this cluster.
+    /// Takes over the change feed of a snapshot, as far as its changes belong to this cluster.
     pub(crate) fn remember(&mut self, changes: Vec<Chunk>) {
         let cluster = mix(self.cluster.get() as u64 ^ (self.cluster.get() >> 64) as u64) as u32;
         *self.keyspace.history_mut() = History::loaded(cluster, self.applied.index.0, changes);
@@ -576,7 +576,7 @@ impl Machine {
         self.work
     }
 
-    /// The same, and the next call begins again.
+    /// Returns [`Self::work`], and resets it to 0.
     pub(crate) fn take_work(&mut self) -> u64 {
         std::mem::take(&mut self.work)
     }

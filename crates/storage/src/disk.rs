@@ -1,16 +1,16 @@
-//! The only access to a disk: a data folder without subfolders, and files that are written at offsets. The
-//! server implements it with a real file system, and `SimDisk` in memory.
+//! The only access to a disk: a data directory without subdirectories, and files that are written at offsets.
+//! The server implements it with a real file system, and `SimDisk` in memory.
 
 use std::fmt;
 use std::io;
 
-/// A data folder. Names contain no separators, and there are no subfolders.
+/// A data directory. Names contain no separators, and there are no subdirectories.
 ///
 /// All methods block until they are done. An implementation must not retry a failed operation, and must not
 /// report success before the operating system does: all guarantees of this crate depend on it.
 pub trait Disk: Send + Sync {
     /// Creates an empty file, open for reading and writing. Returns [`io::ErrorKind::AlreadyExists`] if the
-    /// name is taken. The **name** is durable only after [`Disk::sync_folder`].
+    /// name is taken. The **name** is durable only after [`Disk::sync_directory`].
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
 
     /// Opens an existing file for reading and writing. Returns [`io::ErrorKind::NotFound`] if there is none.
@@ -24,20 +24,20 @@ pub trait Disk: Send + Sync {
     /// Whether this file exists.
     fn exists(&self, name: &str) -> Result<bool, DiskError>;
 
-    /// The names of all files in the folder, in any order.
+    /// The names of all files in the directory, in any order.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Removes a file. Durable only after [`Disk::sync_folder`].
+    /// Removes a file. Durable only after [`Disk::sync_directory`].
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
     /// Renames a file and atomically replaces an existing one: after a crash, `to` is the old file or the new
-    /// one. Durable only after [`Disk::sync_folder`]. Does not sync the content.
+    /// one. Durable only after [`Disk::sync_directory`]. Does not sync the content.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
-    /// Makes all creations, removals and renames so far durable (`fsync` of the folder).
+    /// Makes all creations, removals and renames so far durable (`fsync` of the directory).
     fn sync_folder(&self) -> Result<(), DiskError>;
 
-    /// Locks the folder for this process. The operating system must release the lock when the process ends
+    /// Locks the directory for this process. The operating system must release the lock when the process ends
     /// for any reason (`flock` on the file [`LOCK_FILE`]). Does not wait: if another process has the lock, it
     /// returns [`io::ErrorKind::WouldBlock`], see [`DiskError::is_in_use`].
     fn lock(&self) -> Result<Box<dyn FolderLock>, DiskError>;
@@ -79,7 +79,7 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&mut self) -> Result<(), DiskError>;
 }
 
-/// The folder is locked until this is dropped.
+/// The directory is locked until this is dropped.
 pub trait FolderLock: Send {}
 
 /// The file that a real disk locks. It remains when the lock is released.
@@ -111,7 +111,7 @@ pub enum DiskOperation {
     Remove,
     /// [`Disk::rename`].
     Rename,
-    /// [`Disk::sync_folder`].
+    /// [`Disk::sync_directory`].
     SyncFolder,
     /// [`Disk::lock`].
     Lock,
@@ -150,7 +150,7 @@ impl fmt::Display for DiskOperation {
 pub struct DiskError {
     /// The operation that failed.
     pub operation: DiskOperation,
-    /// The file name, or "the data folder" if the error concerns the folder itself.
+    /// The file name, or the name for the whole directory if the error concerns the directory itself.
     pub file: String,
     /// The offset of a failed read or write.
     pub offset: Option<u64>,
@@ -164,7 +164,7 @@ impl DiskError {
         Self { operation, file: file.to_owned(), offset: None, source }
     }
 
-    /// An error that concerns the folder itself.
+    /// An error that concerns the directory itself.
     pub fn folder(operation: DiskOperation, source: io::Error) -> Self {
         Self::new(operation, "the data folder", source)
     }
@@ -181,7 +181,7 @@ impl DiskError {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Another process has locked the folder.
+    /// Another process has locked the directory.
     pub fn is_in_use(&self) -> bool {
         self.operation == DiskOperation::Lock && self.source.kind() == io::ErrorKind::WouldBlock
     }

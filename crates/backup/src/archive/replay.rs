@@ -244,7 +244,7 @@ impl<'a> Replay<'a> {
                     return Ok(Some(entry));
                 }
                 PointInTime::At(_) | PointInTime::Before(_) | PointInTime::Latest => {
-                    self.apply_entry(&entry, watcher)?
+                    self.apply_entry(&entry, watcher)?;
                 }
             }
         }

@@ -135,7 +135,7 @@ impl Scene {
                 self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
             }
             280..290 if self.gives_up => {
-                self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.3)
+                self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.3);
             }
             _ => self.pass_on(group)?,
         }

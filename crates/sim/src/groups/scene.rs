@@ -172,7 +172,7 @@ impl Scene {
                     .commands
                     .extend(commands_in(&mut command.into())),
                 ToGroups::Close(group) => {
-                    application.lines[usize::from(group - 1)] = GroupConnection::default()
+                    application.lines[usize::from(group - 1)] = GroupConnection::default();
                 }
             }
         }
