@@ -1,5 +1,5 @@
-//! One attempt to get a connection to a server for a client. The client's loop goes on meanwhile, so that it
-//! can pass on answers and notice the end of `--wait`.
+//! One attempt to get a connection to a server for a client. The client's loop continues meanwhile, so that
+//! it can pass on answers and notice the end of `--wait`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::Shared;
 use crate::spare::Left;
 
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// Pauses between attempts.
+/// The bounds of the exponential backoff between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -20,17 +20,18 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(crate) type Attempt = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 pub(crate) enum Outcome {
-    /// A connection that another client has left, with its session.
+    /// A spare connection of a client that has left, with its session.
     Spare(Left),
     Connected {
         socket: Box<dyn Socket>,
         server: usize,
     },
-    /// With the reason.
+    /// The attempt has failed for this reason.
     Failed(String),
 }
 
-/// Pauses according to the number of earlier failures, waits until a server is well, and connects to it.
+/// Pauses according to the number of earlier failures, waits until a server is healthy, and connects to that
+/// server.
 pub(crate) fn begin(shared: Arc<Shared>, failures: u32, may_use_spare: bool) -> Attempt {
     Box::pin(async move {
         if failures > 0 {
@@ -49,7 +50,7 @@ pub(crate) fn begin(shared: Arc<Shared>, failures: u32, may_use_spare: bool) -> 
                 Outcome::Failed(format!("the login of the proxy was refused: {}", refusal.text))
             }
             Ok(Err(_)) | Err(_) => {
-                // The next attempt then knows a better server.
+                // Run a health check, so that the next attempt gets a better server.
                 shared.health.is_well(server).await;
                 Outcome::Failed(format!("no connection to {}", shared.health.server(server)))
             }
@@ -57,7 +58,7 @@ pub(crate) fn begin(shared: Arc<Shared>, failures: u32, may_use_spare: bool) -> 
     })
 }
 
-/// The outcome of the attempt. It never comes if there is no attempt.
+/// Waits for the outcome of the attempt. Never returns if there is no attempt.
 pub(crate) async fn outcome_of(attempt: &mut Option<Attempt>) -> Outcome {
     match attempt {
         Some(attempt) => attempt.await,

@@ -1,4 +1,5 @@
-//! One client: moves bytes between it, its relay, and a server.
+//! Serves one client of one group: passes bytes between the client, its relay, and a server. In a sharded
+//! cluster, the "client" is one group connection of a router.
 
 use std::io;
 use std::sync::Arc;
@@ -20,15 +21,17 @@ use crate::health::Choice;
 use crate::memory::Share;
 use crate::spare::Left;
 
-/// Commands that may wait for an answer. Above this limit, the client waits.
+/// The bytes of commands that may wait for an answer. Above this limit, the proxy stops reading from the
+/// client.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 << 20;
-/// Memory for a command, besides its bytes.
+/// The memory that a command needs in addition to its bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
-/// How long the last answers may take.
+/// How long writing the last answers may take before the client is disconnected.
 pub(crate) const LAST_WAIT: Duration = Duration::from_secs(3);
-/// A command that makes servers close the connection, or crash, does so soon.
+/// A command that makes a server close the connection, or crash, does so within this time after connecting.
 const CLOSED_SOON: Duration = Duration::from_secs(1);
-/// Free space for each read: little as long as little comes, because most clients are idle.
+/// The least and the most free space for one read. The buffer stays small while little arrives, because most
+/// clients are idle.
 const READ_BYTES: (usize, usize) = (512, 64 << 10);
 
 type Reader = ReadHalf<Box<dyn Socket>>;
@@ -51,17 +54,17 @@ impl Input {
     }
 }
 
-/// The bytes from a server.
+/// The reading half of a connection to a server.
 struct Replies {
     reader: Reader,
     input: Input,
     replies: RawReplies,
 }
 
-/// What goes to a server.
+/// The writing half of a connection to a server.
 struct Commands {
     writer: Writer,
-    /// Encrypted bytes may wait after they were written.
+    /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
 }
 
@@ -76,11 +79,11 @@ struct ServerConnection {
 /// Why a connection to a server has ended.
 #[derive(Clone, Copy)]
 enum End {
-    /// The server has failed a health check, or another one is better.
+    /// The server has failed a health check, or the proxy has chosen another server.
     Left,
     /// The server runs, but has answered with a temporary error, or has closed the connection.
     Refused,
-    /// The server is well, and has closed it instead of an answer.
+    /// The server is healthy, and has closed the connection instead of answering a command.
     ClosedByCommand,
     /// The server has crashed.
     Crashed { is_soon: bool },
@@ -97,27 +100,27 @@ struct Client {
     out: Output<RawReply>,
     commands: CommandDecoder,
     input: Input,
-    /// Commands whose answers the client does not have, in bytes.
+    /// The bytes of the commands that have no answer yet.
     pending_bytes: usize,
     answers: BytesMut,
     share: Arc<Share>,
     link: Option<ServerConnection>,
-    /// The client sends nothing any more.
+    /// The client will send nothing more.
     is_leaving: bool,
     attempt: Option<Attempt>,
-    /// Failed attempts since the last answer. The pause before the next one grows with them.
+    /// Failed attempts since the last answer. The pause before the next attempt grows with this number.
     failures: u32,
     limit: TimeLimit,
     /// When the client sent its last commands.
     used_at: Instant,
     /// No server has passed the last health check.
     is_down: bool,
-    /// The client has asked for `CLIENT TRACKING`. The relay does not know that if it only passes the
-    /// commands on.
+    /// The client has asked for `CLIENT TRACKING`. The relay does not know that while it only forwards
+    /// commands.
     may_cache: bool,
     /// Why the last attempt has failed.
     reason: String,
-    /// The client must connect again, because it has missed something.
+    /// The client must reconnect, because it may have missed invalidations.
     has_missed: bool,
 }
 
@@ -151,7 +154,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, socket: Box<dyn Socket>) {
     let (mut reader, mut writer) = split(socket);
     // An error means that the client is gone.
     while let Ok(()) = client.step(&mut reader, &mut writer).await {}
-    // It only becomes less.
+    // Releasing memory never evicts a client, so the result does not matter.
     let _ = shared.memory.count(&client.share, 0);
     client.leave();
     shared.metrics.clients.dec();
@@ -176,8 +179,8 @@ impl Client {
         } else if self.attempt.is_none() {
             self.attempt = Some(attempt::begin(self.shared.clone(), self.failures, self.relay.is_new()));
         }
-        // Commands that were read must reach a server before the client's end is noticed, or they would never
-        // run.
+        // Commands that were read must reach a server before the proxy notices that the client has left, or
+        // they would never run.
         let may_read = self.attempt.is_none() || self.relay.is_idle();
         let ends_link = self.is_leaving && self.relay.has_sent_all() && self.out.server.is_empty();
         let has_room = may_read && !self.is_leaving && self.pending_bytes < self.room();
@@ -209,25 +212,25 @@ impl Client {
             // The sender lives as long as the proxy.
             _ = self.choice.changed() => self.on_choice(),
             outcome = attempt::outcome_of(&mut self.attempt) => self.on_attempt(outcome),
-            // The next step gives up.
+            // The next step gives up the commands.
             () = until(deadline) => {}
         }
         Ok(())
     }
 
-    // ----
-    // time -------------------------------------------------------------------------------------------------
+    // ---- time limit ----
 
-    /// Gives up the commands if their time is over. Otherwise, returns when it will be.
+    /// Gives up the commands if their time limit has passed. Otherwise, returns the deadline.
     fn check_time(&mut self) -> Option<Instant> {
-        // A subscriber and a client with its own session are always waiting: the relay does not count their
-        // answers.
+        // A subscriber and a client with its own session always count as waiting, because the relay does not
+        // count their answers.
         if self.relay.is_idle() && !self.relay.is_waiting() {
             self.limit.restart();
             return None;
         }
         if self.is_down {
-            // The commands for other groups wait behind this one, so each of many must not wait for long.
+            // Commands for other groups wait behind this command. So the time limit counts from the failure
+            // of the group, and a series of commands does not wait once for each command.
             let since = self.shared.health.group_is_down_since().unwrap_or_else(Instant::now);
             self.limit.server_failed(self.shared.clock_ms(since));
         }
@@ -248,7 +251,8 @@ impl Client {
         None
     }
 
-    /// The health check has found another server, or none. If the proxy stops, the next step notices it.
+    /// Reacts to a health check that has chosen another server, or found none. If the proxy is stopping, the
+    /// next step notices that.
     fn on_choice(&mut self) {
         let choice = *self.choice.borrow_and_update();
         match self.link.as_ref().map(|link| link.server) {
@@ -256,25 +260,25 @@ impl Client {
             Some(server) if choice.is_well && server != choice.server => self.end_link(End::Left),
             Some(_) if choice.is_well && self.is_down => self.limit.server_is_well(),
             Some(_) if choice.is_well => {}
-            // The other servers may go on without this proxy, and the client would not hear of their changes.
+            // The other servers may continue without this proxy, and a caching client would miss the
+            // invalidations.
             Some(_) if self.may_cache => self.end_link(End::Left),
             Some(_) => self.credit_link(),
         }
         self.is_down = !choice.is_well;
     }
 
-    /// Tells the time limit if the server was well for long enough to have passed a health check during this
-    /// connection.
+    /// Tells the time limit that the server is healthy, if this connection has lasted long enough for the
+    /// server to pass a health check.
     fn credit_link(&mut self) {
         if !self.is_down && self.link.as_ref().is_some_and(|link| link.since.elapsed() > SILENCE) {
             self.limit.server_is_well();
         }
     }
 
-    // ----
-    // memory -----------------------------------------------------------------------------------------------
+    // ---- memory ----
 
-    /// Counts what the proxy keeps for this client, and ends it if that is too much.
+    /// Accounts for the memory that the proxy uses for this client. Fails if the client is evicted.
     fn count_bytes(&mut self) -> Result<(), Over> {
         let incomplete = self.input.bytes.capacity() + self.commands.memory_bytes();
         let replies = self.link.as_ref().map_or(0, |link| link.replies.input.bytes.capacity());
@@ -294,8 +298,7 @@ impl Client {
         if self.shared.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX }
     }
 
-    // ---- the
-    // client -------------------------------------------------------------------------------------------
+    // ---- the client's side ----
 
     fn on_commands(&mut self) -> Result<(), Over> {
         let now = Instant::now();
@@ -330,7 +333,7 @@ impl Client {
         }
     }
 
-    /// Translates what the relay answers.
+    /// Encodes the relay's answers for the client.
     fn answer(&mut self) {
         let wait = self.shared.settings.wait;
         for answer in self.out.client.drain(..) {
@@ -345,9 +348,10 @@ impl Client {
                 Answer::Forget if self.relay.knows_messages() => {
                     self.answers.extend_from_slice(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
                 }
-                // Another connection would get the message, but that is not known here.
+                // The invalidation would have to go to another connection of the client, which is unknown
+                // here.
                 Answer::Forget => self.has_missed = true,
-                // Libraries repeat a command after some errors, but not after these.
+                // Redis libraries retry a command after some errors, but not after these two.
                 Answer::Unknown => {
                     let doubt = "INDOUBT the command may have run, or may still run";
                     self.answers.extend_from_slice(no_answer(doubt, wait, &self.reason).as_bytes());
@@ -364,7 +368,7 @@ impl Client {
         }
     }
 
-    /// Keeps what the next client can use.
+    /// Keeps the connection and its session for the next client, if they can be reused.
     fn leave(&mut self) {
         let session = self.relay.leave_session();
         if let (Some(session), Some(link)) = (session, self.link.take())
@@ -377,8 +381,7 @@ impl Client {
         }
     }
 
-    // ---- the
-    // server -------------------------------------------------------------------------------------------
+    // ---- the server's side ----
 
     fn on_attempt(&mut self, outcome: Outcome) {
         self.attempt = None;
@@ -397,7 +400,7 @@ impl Client {
         }
     }
 
-    /// Commands after which a used connection is like a new one.
+    /// The commands that reset a used connection to the state of a new connection.
     fn clean_up(&self) -> Vec<Bytes> {
         let mut commands = vec![Bytes::from_static(b"*1\r\n$5\r\nRESET\r\n")];
         if let Some(login) = &self.shared.health.upstream().login {
@@ -434,7 +437,7 @@ impl Client {
         while let Some(ServerConnection { replies, .. }) = &mut self.link
             && let Some(reply) = replies.replies.decode(&mut replies.input.bytes)?
         {
-            // Its old password was removed. The next connection uses the new one.
+            // The proxy's previous password was removed. The next connection uses the current password.
             let is_outdated = reply.0.starts_with(b"-NOAUTH")
                 && !self.relay.has_login()
                 && self.shared.health.upstream().login.is_some();
@@ -451,8 +454,8 @@ impl Client {
         Ok(())
     }
 
-    /// The connection has ended. Finds out whether the server is well before the client's commands are sent
-    /// again.
+    /// Handles the end of the connection. Finds out whether the server is healthy before the client's
+    /// commands are retried.
     async fn lose(&mut self) {
         let Some(link) = &self.link else { return };
         let is_soon = link.since.elapsed() < CLOSED_SOON;
@@ -478,8 +481,8 @@ impl Client {
             End::Left | End::Crashed { .. } => self.limit.server_failed(now_ms),
             End::Refused | End::ClosedByCommand => self.limit.server_refused(now_ms),
         }
-        // A client that caches connects again at once, also without a command. It must pause, too, if it is
-        // refused again and again.
+        // A caching client reconnects at once, even without a command. So it must also back off if it is
+        // refused repeatedly.
         if !self.relay.is_idle() || matches!(end, End::Refused) {
             self.count_failure();
         }
@@ -506,7 +509,7 @@ async fn until(deadline: Option<Instant>) {
 }
 
 fn no_answer(text: &str, wait: Duration, reason: &str) -> String {
-    // A line end would end the answer.
+    // A line break would end the error reply early.
     let reason = reason.replace(['\r', '\n'], " ");
     format!("-{text}: no server has answered within {wait:?}. The last attempt ended with: {reason}\r\n")
 }
@@ -518,7 +521,8 @@ async fn read_from(replies: Option<&mut Replies>) -> io::Result<usize> {
     }
 }
 
-/// Writes, then flushes, then closes this direction if it is the last time, and then never ends.
+/// Does one step per call: writes `output`, or else flushes. With nothing left to do, shuts down the writing
+/// half if `is_last`, and never returns.
 async fn write_to(commands: Option<&mut Commands>, output: &mut BytesMut, is_last: bool) -> io::Result<()> {
     let Some(Commands { writer, is_flushed }) = commands else { return std::future::pending().await };
     if !output.is_empty() {

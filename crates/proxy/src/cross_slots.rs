@@ -1,6 +1,6 @@
-//! Commands that were refused because their keys are in several slots. Some applications ignore that error
-//! and report success, so the operator must hear of it. Only the names of the commands are kept: the page of
-//! the proxy needs no login.
+//! Counts the commands that were refused because their keys are in several slots. Some applications ignore
+//! that error and report success, so the operator must be told. Only the names of the commands are kept,
+//! because the proxy's status page needs no login.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,18 +11,18 @@ use tracing::warn;
 
 /// The log has at most one line for each command in this time.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// Names that are kept. Fewer commands take keys.
+/// The limit for the number of command names. Fewer commands than this take keys.
 const NAMES_MAX: usize = 500;
 
 pub(crate) const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \
      the application use one of the databases 1 to 15, which need no tags";
 
-/// For each command, how often it was refused since the proxy started, and when that was last in the log.
+/// For each command, how often it was refused since the proxy started, and when that was last logged.
 #[derive(Default)]
 pub(crate) struct CrossSlots(Mutex<BTreeMap<String, (u64, Instant)>>);
 
 impl CrossSlots {
-    /// A command with this name was refused.
+    /// Records that a command with this name was refused.
     pub(crate) fn note(&self, name: &str) {
         let (mut all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
         if all.len() >= NAMES_MAX && !all.contains_key(name) {

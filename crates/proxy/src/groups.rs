@@ -1,5 +1,5 @@
-//! The groups behind this proxy. Each is served as if it were the only one; `routed` makes one server of
-//! them.
+//! The groups behind this proxy. Each group is served as if it were the only group, and `routed` makes them
+//! look like one server.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,22 +21,23 @@ use crate::questions::KnownGroup;
 use crate::spare::Spare;
 use crate::{CONNECTING_MAX, Secrets, Settings, Shared, client, routed};
 
-/// What all clients of several groups must know.
+/// The changing state that all clients of a sharded cluster watch.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct News {
     pub(crate) serving: GroupSet,
-    /// For each machine its proxy, if that answers, and has a port for clients of Redis Cluster.
+    /// For each machine, its proxy, if that proxy answers and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
     /// The groups for which [`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group) is
     /// known to hold.
     pub(crate) accepting_whole_group: GroupSet,
-    /// The proxy is about to end. Clients leave when they have their answers.
+    /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
     pub(crate) is_stopping: bool,
 }
 
-/// See the module.
+/// The state of the whole proxy: all groups, and what their clients share. A cluster without sharding has one
+/// group.
 pub(crate) struct Groups {
-    /// In the order of their numbers. Never empty.
+    /// The groups in the order of their numbers. Never empty.
     pub(crate) all: Vec<Arc<Shared>>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) metrics: Metrics,
@@ -44,9 +45,9 @@ pub(crate) struct Groups {
     pub(crate) scripts: SharedScripts,
     pub(crate) client_ids: ClientIds,
     pub(crate) cross_slots: CrossSlots,
-    /// See [`Proxy::id`].
+    /// The random id of this proxy, which is [`Proxy::id`] for other proxies.
     pub(crate) id: String,
-    /// What other proxies hear about this one.
+    /// The text with which this proxy describes itself in its answer to `GROUP`.
     pub(crate) description: String,
     /// Only if there are ports for clients of Redis Cluster.
     pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
@@ -101,7 +102,7 @@ impl Groups {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// From now on, connections use these.
+    /// Makes future connections use these certificates and this password.
     pub(crate) fn renew(&self, secrets: &Secrets) {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&secrets.for_clients);
         self.all.iter().for_each(|shared| shared.health.renew(secrets.clone()));
@@ -115,7 +116,7 @@ impl Groups {
         self.news.send_modify(|news| news.accepting_whole_group.set(group, true));
     }
 
-    /// Lets the clients of several groups look whether they must leave.
+    /// Wakes the clients of a sharded cluster, so that each checks whether it must be disconnected.
     pub(crate) fn wake_clients(&self) {
         self.news.send_modify(|_| {});
     }
@@ -133,7 +134,7 @@ impl Groups {
         self.news.subscribe()
     }
 
-    /// See [`Health::begin`].
+    /// Runs the first health check of all groups in parallel, with [`Health::begin`].
     pub(crate) async fn begin(&self) -> anyhow::Result<()> {
         let mut begun = JoinSet::new();
         for shared in self.all.iter().cloned() {
@@ -150,7 +151,7 @@ impl Groups {
         self.news.send_if_modified(|news| std::mem::replace(&mut news.serving, serving) != serving);
     }
 
-    /// Looks after all groups, and never ends.
+    /// Runs the health checks of all groups, and wakes the clients after an eviction. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         for shared in self.all.iter().cloned() {
             let (groups, mut choice) = (self.clone(), shared.health.choice());
@@ -166,7 +167,7 @@ impl Groups {
         }
         loop {
             self.memory.has_evicted.notified().await;
-            // Each client looks whether it must leave.
+            // Each client checks whether it was evicted.
             self.all.iter().for_each(|shared| shared.health.wake_all());
             self.news.send_modify(|_| {});
         }
@@ -180,17 +181,17 @@ impl Groups {
         }
     }
 
-    /// Tells all clients that the proxy ends.
+    /// Tells all clients that the proxy is stopping.
     pub(crate) fn stop(&self) {
         match &self.all[..] {
             [only] => only.health.stop(),
-            // An idle line must stay while its client waits for another group.
+            // An idle group connection must stay open while its client waits for another group.
             _ => self.news.send_modify(|news| news.is_stopping = true),
         }
     }
 
-    /// Whether clients can be served, and a line for each group. One group is enough: otherwise a load
-    /// balancer would give up all proxies at once.
+    /// Whether clients can be served, and a line of text for each group. One serving group is enough:
+    /// otherwise the failure of one group would make a load balancer drop all proxies at once.
     pub(crate) fn readiness(&self) -> (bool, String) {
         let (mut is_ready, mut text) = (false, String::new());
         for (group, Shared { health, .. }) in (1..).zip(self.all.iter().map(|shared| &**shared)) {

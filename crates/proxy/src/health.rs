@@ -1,5 +1,6 @@
-//! Which server to use. A server is silent if it does not answer an easy question on a connection of its own;
-//! a command may take as long as it wants. All clients leave it together, and only if another server answers.
+//! Health checks, which choose the server to use. A server counts as failed if it does not answer a cheap
+//! request on a separate connection. A client's command may therefore take any time. All clients leave a
+//! failed server together, and only if another server answers.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,46 +18,46 @@ use tracing::{info, warn};
 use crate::questions::{self, KnownGroup};
 use crate::{Address, Secrets, Shared};
 
-/// Time between two questions.
+/// Time between two health checks.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// How long the server in use may take to answer before all are asked. With the time between two questions,
-/// clients of a server that hangs wait for less than a second.
+/// How long the server in use may take to answer before all servers are checked. Together with [`ASK_EVERY`],
+/// this makes the clients of a hanging server wait for less than a second.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// By so much, another server must answer sooner. All of them wait for the end of an election, and then
-/// clients need not move.
+/// Another server replaces the server in use only if it answers this much sooner. During an election, all
+/// servers answer when the election ends, and the clients then need not change servers.
 const LEAD: Duration = Duration::from_millis(50);
 
 /// The server to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Choice {
-    /// Its place in the settings.
+    /// The server's index in the settings.
     pub(crate) server: usize,
-    /// Whether it answers. If not, no other one does either.
+    /// Whether the server answers. If not, no other server answers either.
     pub(crate) is_well: bool,
-    /// The proxy is about to end. Clients leave when they have their answers.
+    /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
     pub(crate) is_stopping: bool,
 }
 
 pub(crate) struct Health {
     servers: Vec<Arc<str>>,
     upstream: Mutex<Arc<Upstream>>,
-    /// If this is one of several groups.
+    /// The identity of the group. Only in a sharded cluster.
     claim: Option<Arc<KnownGroup>>,
     /// Since when no server answers.
     down_since: Mutex<Option<Instant>>,
     /// Why clients cannot be served; empty if they can.
     trouble: Mutex<String>,
     choice: watch::Sender<Choice>,
-    /// Questions that have begun, …
+    /// The number of health checks that have begun.
     begun: AtomicU64,
-    /// … and the last one that has ended.
+    /// The number of the last health check that has ended.
     ended: watch::Sender<u64>,
     hurry: Notify,
 }
 
 impl Health {
     pub(crate) fn new(upstream: Upstream, claim: Option<KnownGroup>) -> Self {
-        // Many proxies share the servers.
+        // Begin with a random server, so that many proxies spread over the servers.
         let server = fastrand::usize(..upstream.servers.len().max(1));
         Self {
             servers: upstream.servers.clone(),
@@ -71,7 +72,7 @@ impl Health {
         }
     }
 
-    /// Tells all clients that the proxy ends.
+    /// Tells all clients that the proxy is stopping.
     pub(crate) fn stop(&self) {
         self.choice.send_modify(|choice| choice.is_stopping = true);
     }
@@ -80,7 +81,7 @@ impl Health {
         self.choice.subscribe()
     }
 
-    /// Waits until a server answers, and returns its place.
+    /// Waits until a server answers, and returns its index.
     pub(crate) async fn well_server(&self) -> usize {
         let mut choice = self.choice();
         choice.wait_for(|choice| choice.is_well).await.expect("the sender is part of `self`").server
@@ -95,7 +96,7 @@ impl Health {
         self.upstream.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Connects to a server and logs in. The second result is the refusal of the login.
+    /// Connects to a server and logs in. The inner error is the refusal of the login.
     pub(crate) async fn connect(&self, server: usize) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
         let mut connected = self.upstream().connect(self.server(server)).await?;
         if let (Some(claim), Ok(socket)) = (&self.claim, &mut connected) {
@@ -104,17 +105,17 @@ impl Health {
         Ok(connected)
     }
 
-    /// Whether the servers are one of several groups.
+    /// Whether the servers are a group of a sharded cluster.
     pub(crate) fn is_of_group(&self) -> bool {
         self.claim.is_some()
     }
 
-    /// Since when no server answers, if this is one of several groups.
+    /// Since when no server answers. Always `None` without sharding.
     pub(crate) fn group_is_down_since(&self) -> Option<Instant> {
         self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Asks one server whether it is well. The result is its refusal of the login.
+    /// Checks the health of one server. `Ok(Some(_))` means that the server answers, but refuses the login.
     fn check(
         &self,
         server: usize,
@@ -133,7 +134,7 @@ impl Health {
         }
     }
 
-    /// From now on, connections use these.
+    /// Makes future connections use these certificates and this login.
     pub(crate) fn renew(&self, Secrets { tls, login, .. }: Secrets) {
         let upstream = Upstream { servers: self.servers.clone(), tls, login };
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
@@ -145,13 +146,13 @@ impl Health {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Lets all clients look whether they must leave.
+    /// Wakes all clients, so that each checks whether it must be disconnected.
     pub(crate) fn wake_all(&self) {
         self.choice.send_modify(|_| {});
     }
 
-    /// Says in the log whether the proxy can serve. A wrong password is an error at once; a cluster that is
-    /// not there yet is none.
+    /// Runs the first health check, and logs whether the proxy can serve. A wrong password is an error, but a
+    /// cluster that does not answer yet only causes a warning.
     pub(crate) async fn begin(&self, listen: &[Address]) -> anyhow::Result<()> {
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let listen = listen.join(", ");
@@ -170,7 +171,7 @@ impl Health {
         Ok(())
     }
 
-    /// Asks for as long as the proxy runs.
+    /// Repeats the health check for as long as the proxy runs, and logs each change.
     pub(crate) async fn watch(&self, shared: &Shared) {
         loop {
             tokio::select! {
@@ -200,7 +201,7 @@ impl Health {
         }
     }
 
-    /// Chooses a server that answers. Returns why the others were not chosen.
+    /// Runs one health check, and chooses a server that answers. Returns why other servers were not chosen.
     async fn ask(&self) -> String {
         let question = self.begun.fetch_add(1, Ordering::Relaxed) + 1;
         let mut reason = String::new();
@@ -248,11 +249,11 @@ impl Health {
         reason
     }
 
-    /// Asks all servers at once. The second result is the refusal of the login.
+    /// Checks all servers at once. The second result is the chosen server's refusal of the login, if any.
     ///
-    /// One of several groups prefers its leader, which saves a hop: a pipeline waits for an answer whenever
-    /// the group changes. That is no reason to leave a server that is well, because subscribers would be
-    /// disconnected.
+    /// In a sharded cluster, the group's leader is preferred. That saves a hop, which matters because a
+    /// pipeline waits for an answer whenever the group changes. But the proxy never leaves a healthy server
+    /// for the leader, because subscribers would be disconnected.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
         for server in 0..self.servers.len() {
@@ -289,7 +290,7 @@ impl Health {
         format!("{}: {error}", self.server(server))
     }
 
-    /// Asks now, and returns whether this server is the one to use.
+    /// Starts a health check at once, waits for its end, and returns whether this server is the one to use.
     pub(crate) async fn is_well(&self, server: usize) -> bool {
         let question = self.begun.load(Ordering::Relaxed) + 1;
         let mut ended = self.ended.subscribe();

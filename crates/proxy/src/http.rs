@@ -1,4 +1,4 @@
-//! Health checks, metrics, and the page for several groups.
+//! The HTTP port: `/livez`, `/readyz`, `/metrics`, and the status page of a sharded cluster.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -54,8 +54,8 @@ async fn answer(groups: &Groups, request: Request<Incoming>) -> Response<Full<By
     }
     let (status, text) = match (request.method(), request.uri().path()) {
         (&Method::GET | &Method::HEAD, path) => match path {
-            // It concerns the process alone. If it asked the cluster, an outage would restart all proxies,
-            // and clients would send again.
+            // Liveness concerns only this process. If it depended on the cluster, an outage would restart all
+            // proxies, and their clients would send commands again.
             "/livez" => (StatusCode::OK, "alive\n".to_owned()),
             "/readyz" => match groups.readiness() {
                 (true, text) => (StatusCode::OK, text),

@@ -1,23 +1,27 @@
-//! A Redis server that is always there. It runs beside an application, which connects to it with any client
-//! in any language. The proxy passes the commands on to a Quorate cluster. When a server dies or hangs, it
-//! continues on another one, so that each write runs once and the application sees no error.
+//! `quorate proxy`: a process that looks like one Redis server, and hides the failures of servers. The proxy
+//! runs beside an application, which connects with any Redis client in any language, and passes the commands
+//! on to a Quorate cluster. When a server crashes or hangs, the proxy continues on another server. Each write
+//! runs exactly once, and the application sees no error.
 //!
 //! | module | task |
 //! |---|---|
-//! | `client` | one client: moves bytes between it, its [`Relay`], and a server |
-//! | `attempt` | connects to a server for one client |
-//! | `groups`, `routed` | several groups, and one client of them |
-//! | `cross_slots` | tells the operator about commands whose keys are in several slots |
-//! | `questions` | what servers and other proxies say about themselves |
-//! | `nodes` | the proxies that clients of Redis Cluster are told about |
-//! | `health` | finds out which server to use |
-//! | `memory` | what all clients need together |
-//! | `secrets` | reads the certificates and the password again when they change |
-//! | `spare` | connections and sessions of clients that have left, for the next ones |
 //! | `listener` | accepts clients |
-//! | `http`, `metrics`, `overview` | health checks, figures, and the page for several groups |
+//! | `client` | serves one client of one group: passes bytes between the client, its [`Relay`], and a server |
+//! | `attempt` | connects to a server for one client |
+//! | `health` | checks the servers, and chooses the server to use |
+//! | `spare` | keeps the connections and sessions of clients that have left, for later clients |
+//! | `memory` | limits the memory of all clients together |
+//! | `groups` | holds the state of all groups, and what their clients share |
+//! | `routed` | serves one client of a sharded cluster, with a router |
+//! | `questions` | asks servers and other proxies to describe themselves, with `GROUP` |
+//! | `nodes` | finds the proxies that clients of Redis Cluster see as nodes |
+//! | `cross_slots` | tells the operator about commands whose keys are in several slots |
+//! | `secrets` | reloads the certificates and the password when their files change |
+//! | `http` | serves `/livez`, `/readyz`, `/metrics` and the status page |
+//! | `metrics` | defines the metrics for Prometheus |
+//! | `overview` | renders the status page of a sharded cluster |
 //!
-//! The [`Relay`] decides which commands are sent again, and when. The Rust client uses it, too.
+//! The [`Relay`] decides which commands are retried, and when. The Rust client library uses it too.
 //!
 //! [`Relay`]: quorate_client::relay::Relay
 
@@ -85,19 +89,21 @@ impl fmt::Display for Address {
 /// The settings of a proxy.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The cluster.
+    /// The servers of the cluster, and how to connect and log in to them.
     pub upstream: Upstream,
-    /// The servers of each group, in place of those of `upstream`. Empty if there is only one group.
+    /// The servers of each group of a sharded cluster, which replace the servers of `upstream`. Empty without
+    /// sharding.
     pub groups: Vec<Vec<Arc<str>>>,
     /// Where clients connect.
     pub listen: Vec<Address>,
-    /// With several groups, where clients of Redis Cluster connect. Each group adds its step to this port.
+    /// The address for clients of Redis Cluster, in a sharded cluster. Group `g` also listens on this port
+    /// plus `10 * g`.
     pub cluster_listen: Option<HostAndPort>,
-    /// With several groups, how the connections of clients are encrypted.
+    /// The TLS settings for the connections of clients, in a sharded cluster.
     pub for_clients: Option<Arc<ServerConfig>>,
-    /// How long a command is sent again if no server answers.
+    /// How long a command is retried if no server answers.
     pub wait: Duration,
-    /// Clients at the same time. Others wait until one leaves.
+    /// The limit for connected clients. Further clients wait until a client leaves.
     pub clients_max: usize,
     /// Memory for the commands and answers of all clients, in bytes. 0 is no limit.
     pub client_memory_max: u64,
@@ -111,30 +117,30 @@ struct Shared {
     health: Health,
     spare: Spare,
     metrics: Metrics,
-    /// Places for clients that connect to a server now: more at once than it accepts would wait for a second
-    /// and longer.
+    /// Limits how many clients connect to a server at the same time. Connections beyond what the server
+    /// accepts at once would wait for a second or longer.
     connecting: Semaphore,
     memory: Arc<Memory>,
     started_at: Instant,
 }
 
 impl Shared {
-    /// A time as the time limits of the clients count it.
+    /// Converts a time to milliseconds since the start, the unit of the clients' time limits.
     fn clock_ms(&self, time: Instant) -> u64 {
         milliseconds(time - self.started_at)
     }
 }
 
-/// Clients that connect to a server at the same time.
+/// How many clients may be connecting to a server at the same time.
 const CONNECTING_MAX: usize = 100;
-/// How long the clients may need for their last answers when the proxy ends.
+/// How long a stopping proxy waits until the clients have their last answers.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 
-/// Serves until `stop` is ready, and until each client has its answers then. `renew` looks whether the files
-/// with the certificates and the password have changed.
+/// Serves until `stop` is ready, and then waits until each client has its answers. `renew` is called
+/// regularly to reload the certificates and the password if their files have changed.
 ///
 /// # Errors
-/// If it cannot listen, or the cluster refuses the login.
+/// If the proxy cannot listen, or the cluster refuses the login.
 pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
     let mut listeners = Vec::new();
     for address in &settings.listen {
@@ -162,7 +168,7 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
         tokio::spawn(http::serve(groups.clone(), http));
     }
     tokio::spawn(secrets::watch(groups.clone(), renew));
-    // Also after `stop`: if a server dies then, the clients need another one.
+    // The health checks continue after `stop`: if a server crashes then, the clients need another server.
     tokio::spawn(groups.clone().watch());
     if settings.cluster_listen.is_some() {
         nodes::learn_levels(&groups).await;
@@ -175,7 +181,7 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
     stop.await;
     accepting.abort_all();
     groups.stop();
-    // All places are free when the last client has left.
+    // All permits are free when the last client has left.
     let all = u32::try_from(settings.clients_max).unwrap_or(u32::MAX);
     if timeout(STOP_WAIT, places.acquire_many(all)).await.is_err() {
         warn!("stopped while commands had no answer after {STOP_WAIT:?}");

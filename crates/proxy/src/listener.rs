@@ -24,11 +24,11 @@ use crate::nodes::NodePort;
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Clients that wait to be accepted. Others would try again after a second.
+/// How many clients may wait to be accepted. Further clients would try again only after a second.
 const BACKLOG: u32 = 4_096;
-/// How long a client may take to begin encryption, and to finish that.
+/// How long a client may take to begin the TLS handshake, and again to finish it.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
-/// The first byte of an encrypted connection. No command begins with it.
+/// The first byte of a TLS connection. No command begins with this byte.
 const HANDSHAKE: u8 = 0x16;
 const NOT_ENCRYPTED: &[u8] =
     b"-ERR this proxy has a certificate, so clients on other machines must use TLS\r\n";
@@ -44,7 +44,7 @@ impl Listener {
             Address::Tcp(address) => listen(address).await.map(Self::Tcp),
             Address::Unix(path) => {
                 remove_old_socket(path).await?;
-                // Who can open it has the rights of the proxy.
+                // A process that can open the socket has the rights of the proxy.
                 let usual = umask(Mode::from_raw_mode(0o177));
                 let listener = UnixListener::bind(path);
                 umask(usual);
@@ -53,7 +53,8 @@ impl Listener {
         }
     }
 
-    /// `node`: this is a port for clients of Redis Cluster.
+    /// Accepts clients while `places` has permits. `node` is set if this is a port for clients of Redis
+    /// Cluster.
     pub(crate) async fn accept(self, groups: Arc<Groups>, places: Arc<Semaphore>, node: Option<NodePort>) {
         // The semaphore is never closed.
         while let Ok(place) = places.clone().acquire_owned().await {
@@ -78,8 +79,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Without its TCP keepalive, a client that has lost power could take an element from a list
-                // two hours later.
+                // Without TCP keepalive, the blocking command of a client that has lost power could take an
+                // element from a list two hours later.
                 quorate_sockets::listener::prepare(&stream)?;
                 Ok(Arrival::Tcp(stream))
             }
@@ -131,13 +132,13 @@ async fn secure(mut stream: TcpStream, tls: Arc<ServerConfig>) -> io::Result<Box
 async fn listen(address: &str) -> io::Result<TcpListener> {
     let address = lookup_host(address).await?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Otherwise it could not start again as long as old connections are remembered.
+    // Otherwise a restarted proxy could not bind the port while earlier connections are in `TIME_WAIT`.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Removes what an earlier proxy has left, but nothing else.
+/// Removes the socket file that an earlier proxy has left behind, but no other file and no socket in use.
 async fn remove_old_socket(path: &Path) -> io::Result<()> {
     let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
     if !found.file_type().is_socket() {

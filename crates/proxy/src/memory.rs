@@ -8,14 +8,14 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// Time between two lines in the log.
+/// The least time between two log lines about evictions.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// The memory of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
     bytes: AtomicUsize,
-    /// The client uses most, and must be disconnected.
+    /// The client uses the most memory, and must be disconnected.
     is_evicted: AtomicBool,
 }
 
@@ -31,14 +31,14 @@ pub(crate) struct Memory {
     bytes_max: usize,
     bytes: AtomicUsize,
     shares: Mutex<Vec<Weak<Share>>>,
-    /// When the log has last said that a client was disconnected.
+    /// When an eviction was last logged.
     logged_at: Mutex<Option<Instant>>,
-    /// Signals that some clients must leave.
+    /// Signals that clients were evicted, and must be disconnected.
     pub(crate) has_evicted: Notify,
 }
 
 impl Memory {
-    /// 0 is no limit.
+    /// A `bytes_max` of 0 means no limit.
     pub(crate) fn new(bytes_max: u64) -> Self {
         let bytes_max = usize::try_from(bytes_max).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         Self {
@@ -50,7 +50,7 @@ impl Memory {
         }
     }
 
-    /// A client has come.
+    /// Registers a new client.
     pub(crate) fn share(&self) -> Arc<Share> {
         let share = Arc::new(Share::default());
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,7 +61,8 @@ impl Memory {
         share
     }
 
-    /// A client uses this much now. Returns whether others must leave, because all use too much together.
+    /// Records that a client uses `bytes`. Returns whether any clients were evicted, because all clients
+    /// together use too much.
     #[must_use]
     pub(crate) fn count(&self, share: &Share, bytes: usize) -> bool {
         let before = share.bytes.swap(bytes, Ordering::Relaxed);
@@ -81,18 +82,19 @@ impl Memory {
         must_leave
     }
 
-    /// Whether clients should send no more commands until others have their answers.
+    /// Whether more than half of the limit is in use. The proxy then reads from a client only while that
+    /// client has no commands pending.
     pub(crate) fn is_scarce(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max / 2
     }
 
-    /// Disconnects the largest clients until the others are within the limit.
+    /// Marks the largest clients as evicted until the remaining clients are within the limit.
     fn evict(&self) -> bool {
         let shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         let mut others: Vec<(usize, Arc<Share>)> = shares
             .iter()
             .filter_map(Weak::upgrade)
-            // Those that are about to leave free their memory soon.
+            // Clients that are already evicted free their memory soon.
             .filter(|share| !share.is_evicted())
             .map(|share| (share.bytes.load(Ordering::Relaxed), share))
             .collect();
@@ -115,7 +117,7 @@ impl Memory {
         must_leave
     }
 
-    /// Many clients may have to leave at once.
+    /// Limits the rate of log lines, because many clients may be evicted at once.
     fn must_log(&self) -> bool {
         let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = logged_at.is_none_or(|at| at.elapsed() > LOG_EVERY);
@@ -142,7 +144,7 @@ mod tests {
             shares.iter().map(|share| share.is_evicted()).collect::<Vec<_>>(),
             [false, true, false, false]
         );
-        // It has not left yet, but no other one must leave instead.
+        // The evicted client has not left yet, but no other client is evicted in its place.
         assert!(!memory.count(&shares[3], 40));
         assert!(!memory.count(&shares[1], 0) && !memory.count(&shares[2], 0) && !memory.count(&shares[0], 0));
         assert!(!memory.is_scarce());

@@ -1,4 +1,4 @@
-//! Figures for Prometheus.
+//! Metrics for Prometheus.
 
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// A clone counts in the same figures.
+/// The metrics of a proxy. A clone updates the same counters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
     pub(crate) clients: Gauge,
@@ -18,12 +18,13 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// For the lines to one of several groups. Their clients and commands are counted before they are routed.
+    /// The metrics for group connections in a sharded cluster. They leave out clients and commands, which are
+    /// counted before routing.
     pub(crate) fn for_lines(&self) -> Self {
         Self { clients: Gauge::default(), commands: Counter::default(), ..self.clone() }
     }
 
-    /// The figures as Prometheus reads them. `serving` says for each group whether it serves.
+    /// The metrics in the text format of Prometheus. `serving` says for each group whether it serves.
     pub(crate) fn text(&self, serving: &[bool]) -> String {
         let mut registry = Registry::with_prefix("quorate_proxy");
         registry.register("clients", "Connected clients", self.clients.clone());

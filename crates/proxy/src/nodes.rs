@@ -15,13 +15,13 @@ use tokio::time::sleep;
 use crate::groups::{Groups, News};
 use crate::questions;
 
-/// Time between two looks at the other proxies.
+/// Time between two queries of the other proxies.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// A proxy, and where such clients reach it.
+/// A proxy, and the address at which clients of Redis Cluster reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proxy {
-    /// 32 hexadecimal digits, which are others after a restart.
+    /// 32 hexadecimal digits, which change with each restart.
     pub(crate) id: String,
     pub(crate) address: Address,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Proxy {
 /// A port for clients of Redis Cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct NodePort {
-    /// The group of its node. The port in the settings belongs to group 1.
+    /// The group of the port's node. The port in the settings belongs to group 1.
     pub(crate) group: u8,
     /// The port in the settings, at the address which the client has used.
     pub(crate) address: Address,
@@ -47,7 +47,7 @@ impl NodePort {
     }
 }
 
-/// What a proxy with this id and this port for such clients says in its answer to `GROUP`.
+/// The text for a proxy's answer to `GROUP`, from its id and its port for clients of Redis Cluster.
 pub(crate) fn describe(id: &str, port: Option<u16>) -> String {
     port.map_or_else(String::new, |port| format!("{id} {port}"))
 }
@@ -59,11 +59,11 @@ fn parse(machine: &str, description: &[u8]) -> Option<Proxy> {
         .then(|| Proxy { id: id.to_owned(), address })
 }
 
-/// Asks the machines for as long as the proxy runs.
+/// Queries the proxies of all machines, for as long as this proxy runs.
 pub(crate) async fn watch(groups: Arc<Groups>) {
     loop {
         let first = &groups.all[0];
-        // The others have the same settings, so they encrypt if this one does.
+        // The other proxies have the same settings, so they use TLS if this proxy does.
         let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
         let machines = Upstream { tls, ..first.settings.upstream.clone() };
         let answers = questions::ask_all(&machines, [0, groups.count()]).await;
@@ -81,10 +81,10 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
     }
 }
 
-/// Tells the proxies, and tells them again whenever the connection to one of them ends. Never returns.
+/// Passes the list of proxies to `tell`, and again whenever the connection to a proxy ends. Never returns.
 ///
-/// The death of a proxy must be known before the next question: redis-py asks for the nodes ten times without
-/// a pause, and fails the command if all answers name the dead proxy.
+/// The crash of a proxy must be known before the next query: redis-py asks for the nodes ten times without a
+/// pause, and fails the command if all answers name the crashed proxy.
 async fn tell_living(
     mut proxies: Vec<Option<Proxy>>,
     sockets: Vec<Option<Box<dyn Socket>>>,
@@ -106,8 +106,8 @@ async fn tell_living(
     pending().await
 }
 
-/// Asks the groups that serve for the level of their logs. A level never falls, so a group is asked only
-/// until it has the one that nodes need.
+/// Asks the groups that serve for their format levels. A format level never falls, so a group is asked only
+/// until it has the format level that nodes need.
 pub(crate) async fn learn_levels(groups: &Groups) {
     for (group, shared) in (1..).zip(&groups.all) {
         let choice = *shared.health.choice().borrow();
@@ -122,14 +122,16 @@ pub(crate) async fn learn_levels(groups: &Groups) {
     }
 }
 
-/// What the client of `own` is told on the port for this group. `machines` has the proxy of each machine, if
-/// it answers. A proxy that is not among them runs beside its application, and names only itself.
+/// The map that a client of the proxy `own` gets on the port for this group. `machines` has the proxy of each
+/// machine, if that proxy answers. A proxy that is not in `machines` runs beside its application, and names
+/// only itself.
 fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
     let alone = [Some(own.clone())];
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };
     let id = |proxy: &Proxy, group: u8| format!("{}{group:08x}", proxy.id);
     let shard = |group: u8| {
-        // The groups begin with different machines, and the failure of one changes only its own.
+        // Each group's list begins with a different machine, its master. A failed machine thus changes only
+        // the masters that were on that machine.
         let in_turn = machines.iter().cycle().skip(usize::from(group - 1)).take(machines.len()).flatten();
         let node = |proxy: &Proxy| {
             let Address { host, port } = proxy.address.of_group(group).ok()?;

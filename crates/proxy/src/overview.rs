@@ -1,5 +1,5 @@
-//! The page with one verdict for all groups, and a link to the console of each. It needs no login, so it says
-//! no more than a health check.
+//! The status page of a sharded cluster: one verdict for all groups, and a link to the console of each group.
+//! The page needs no login, so it reveals no more than a health check.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::cross_slots::ADVICE;
 use crate::groups::Groups;
 use crate::{Shared, questions};
 
-/// The servers are not asked more often.
+/// How long the page is cached, so that the servers are not asked more often.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 const PAGE: &str = include_str!("overview.html");
 
@@ -41,7 +41,7 @@ impl Overview {
     }
 }
 
-/// How the verdict about a group begins, and the address of its console.
+/// Returns the beginning of a group's verdict, such as `Healthy`, and the address of the group's console.
 async fn state(shared: Arc<Shared>) -> (String, Option<Address>) {
     let (health, choice) = (&shared.health, *shared.health.choice().borrow());
     if !choice.is_well {

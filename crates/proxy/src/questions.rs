@@ -1,4 +1,4 @@
-//! `GROUP`: what servers and other proxies say about themselves. It needs no login.
+//! Asks servers and other proxies to describe themselves, with the command `GROUP`, which needs no login.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// No answer is longer.
+/// No valid answer is longer than this.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// The answer to `GROUP`.
@@ -20,17 +20,17 @@ pub(crate) struct Said {
     /// The id of a server's cluster, or what a proxy says about itself.
     pub(crate) name: Bytes,
     leads: bool,
-    /// The level of the server's log. 0 if the server is too old to say it.
+    /// The server's format level. 0 if the server's version is too old to report it.
     pub(crate) level: u16,
 }
 
 /// An answer to `GROUP`, and the connection on which it has come.
 pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
 
-/// One of several groups, and the cluster that it is.
+/// A group of a sharded cluster, and the cluster id that the proxy accepts for that group.
 #[derive(Debug)]
 pub(crate) struct KnownGroup {
-    /// Its number, and that of all groups.
+    /// The number of this group, and the number of groups.
     numbers: [u8; 2],
     claim: Claim,
 }
@@ -40,8 +40,8 @@ impl KnownGroup {
         Self { numbers: [group, groups], claim: Claim::default() }
     }
 
-    /// Asks all servers, unless the cluster is known. Fails unless those that answer agree. Returns the place
-    /// of the leader, if it has answered.
+    /// Learns the cluster id by asking all servers, unless the id is known. Fails if no server answers, or if
+    /// the answers disagree. Returns the index of the leader, if the leader has answered.
     pub(crate) async fn learn(&self, upstream: &Upstream) -> Result<Option<usize>, String> {
         if self.claim.is_known() {
             return Ok(None);
@@ -95,7 +95,7 @@ async fn hear(upstream: &Upstream, server: &Arc<str>, numbers: [u8; 2]) -> Heard
     timeout(SILENCE, question).await?
 }
 
-/// [`said_by`] for all these servers, in their order.
+/// Sends `GROUP` to all servers of `upstream` in parallel. Returns the answers in the order of the servers.
 pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<str>, Heard)> {
     let mut questions = JoinSet::new();
     for (place, server) in upstream.servers.iter().cloned().enumerate() {
@@ -110,7 +110,8 @@ pub(crate) async fn ask_all(upstream: &Upstream, numbers: [u8; 2]) -> Vec<(Arc<s
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
 
-/// Fails unless the group of the server and the number of groups are these. A proxy is group 0.
+/// Sends `GROUP`, and fails unless the server reports this group and this number of groups. A proxy is group
+/// 0.
 async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::Result<Said> {
     match &ask(socket, &["GROUP"]).await?[..] {
         [Frame::Integer(own), Frame::Integer(all), Frame::Bulk(name), rest @ ..]
@@ -130,14 +131,14 @@ async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::
     }
 }
 
-/// How the server's verdict about its group begins, and the address of its console.
+/// Returns the beginning of the server's verdict about its group, and the address of the server's console.
 pub(crate) async fn verdict(socket: &mut Box<dyn Socket>) -> io::Result<(String, Option<Address>)> {
     let items = ask(socket, &["GROUP", "VERDICT"]).await?;
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());
     Ok((text(0).ok_or(io::ErrorKind::InvalidData)?, text(1).and_then(|address| address.parse().ok())))
 }
 
-/// The items of the answer.
+/// Sends a command, and returns the items of the array that the server replies with.
 async fn ask(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Vec<Frame>> {
     let (mut bytes, mut decoder) = (BytesMut::new(), ReplyDecoder::new(ReplyLimits::default()));
     encode_command(&mut bytes, question);

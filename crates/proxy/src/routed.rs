@@ -1,5 +1,6 @@
-//! One client of several groups: moves bytes between it, its [`Router`], and its lines. At the other end of
-//! each line is what serves a client of one group.
+//! Serves one client of a sharded cluster: passes bytes between the client, its [`Router`], and the router's
+//! group connections. Each group connection is an in-memory pipe. At its other end, the module `client`
+//! serves the router like an ordinary client of that group.
 
 use std::future::poll_fn;
 use std::io;
@@ -21,10 +22,10 @@ use crate::groups::Groups;
 use crate::memory::Share;
 use crate::nodes::NodePort;
 
-/// Bytes that are on their way in each direction of a line.
+/// The buffer size in each direction of a group connection.
 const LINE_BYTES: usize = 64 << 10;
 /// How long a client that has closed its side of the connection is kept without an answer. A group that
-/// serves answers sooner.
+/// serves answers sooner than this.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 
 struct GroupConnection {
@@ -38,21 +39,21 @@ struct Client {
     groups: Arc<Groups>,
     router: Router,
     out: Output,
-    /// Encrypted bytes may wait after they were written.
+    /// With TLS, written bytes may stay in a buffer until they are flushed.
     is_flushed: bool,
-    /// For each group. A line is opened for its first command.
+    /// The connection to each group, which is opened for the first command to that group.
     lines: Vec<Option<GroupConnection>>,
     commands: CommandDecoder,
     input: Input,
     share: Arc<Share>,
-    /// The client sends nothing any more.
+    /// The client will send nothing more.
     is_leaving: bool,
-    /// How many commands had no answer when it last made progress after that, and until when it must make
-    /// more.
+    /// For a client that has closed its side: the number of unanswered commands at the last progress, and the
+    /// deadline for further progress.
     patience: Option<(usize, Instant)>,
-    /// The client reads nothing any more. The commands that it has sent still run.
+    /// The client no longer reads. The commands that it has sent still run.
     is_deaf: bool,
-    /// It has broken the protocol, and gets this error after its answers.
+    /// The error for a client that has violated the protocol. The error follows the client's answers.
     last_words: Option<String>,
 }
 
@@ -104,7 +105,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
             },
         }
     }
-    // First of all, so that no element is taken for this client any more.
+    // Close the group connections first, so that no blocking command takes an element for this client.
     client.lines.clear();
     if !client.share.is_evicted() {
         client
@@ -114,7 +115,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         let last = async { writer.write_all_buf(&mut client.out.client).await.and(writer.shutdown().await) };
         let _ = timeout(LAST_WAIT, last).await;
     }
-    // It only becomes less.
+    // Releasing memory never evicts a client, so the result does not matter.
     let _ = groups.memory.count(&client.share, 0);
     groups.metrics.clients.dec();
 }
@@ -138,7 +139,7 @@ impl Client {
         let deadline = has_closed.then(|| self.deadline());
         let room = if self.groups.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX };
         let has_room = !self.is_leaving && pending_bytes < room;
-        // The end of a line tells the server that the client has gone.
+        // Closing the group connection tells the server that the blocked client has left.
         let ends_lines = has_closed && self.router.is_blocked();
         tokio::select! {
             biased;
@@ -156,22 +157,23 @@ impl Client {
         Ok(())
     }
 
-    /// Until when a client that sends nothing any more is kept, unless one of its commands is answered.
+    /// The time at which a client that has closed its side is dropped, unless one of its commands is
+    /// answered.
     fn deadline(&mut self) -> Instant {
         let unanswered = self.router.unanswered();
         self.patience.take_if(|(before, _)| *before != unanswered);
         self.patience.get_or_insert_with(|| (unanswered, Instant::now() + CLOSED_WAIT)).1
     }
 
-    /// Counts what the proxy keeps for this client besides its relays. Returns the bytes of the commands that
-    /// none of them has taken.
+    /// Accounts for the memory that the proxy uses for this client, apart from the client's relays. Returns
+    /// the bytes of the commands that no relay has taken yet.
     fn count_bytes(&mut self) -> Result<usize, Over> {
         let lines = || self.lines.iter().flatten();
         let unsent: usize = lines().map(|line| line.commands.len()).sum();
         let unread: usize = lines().map(|line| line.input.bytes.capacity()).sum();
         let incomplete = self.input.bytes.capacity() + self.commands.memory_bytes();
         let bytes = self.router.memory_bytes() + unsent + unread + incomplete + self.out.client.len();
-        // The others hear it from the memory.
+        // Other evicted clients are woken through `Memory::has_evicted`.
         let _ = self.groups.memory.count(&self.share, bytes);
         if self.share.is_evicted() {
             self.groups.metrics.evicted_clients.inc();
@@ -206,13 +208,13 @@ impl Client {
             self.router.received(group, reply, &mut self.out);
             self.follow();
         }
-        // Otherwise, the router has closed it.
+        // If the group connection is already gone, the router has closed it.
         if has_ended && self.lines[at].take().is_some() {
             self.router.lost(group);
         }
     }
 
-    /// Does what the router wants, apart from writing to the client.
+    /// Performs the router's output, apart from writing to the client.
     fn follow(&mut self) {
         self.out.cross_slots.drain(..).for_each(|name| self.groups.cross_slots.note(&name));
         if std::mem::take(&mut self.out.has_killed) {
@@ -254,7 +256,8 @@ async fn write(writer: &mut WriteHalf<Box<dyn Socket>>, answers: &mut BytesMut) 
     }
 }
 
-/// Writes the commands of all lines. `Ready` with the place of a line that has sent something, or has ended.
+/// Writes the commands of all group connections. `Ready` with the index of a group connection that has
+/// received bytes, or has ended.
 fn poll_lines(
     lines: &mut [Option<GroupConnection>],
     are_last: bool,

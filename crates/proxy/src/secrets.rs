@@ -1,5 +1,5 @@
-//! The certificates and the password of the proxy. Their files can be replaced while it runs, as those of the
-//! servers.
+//! The certificates and the password of the proxy. As with a server, their files can be replaced while the
+//! proxy runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use tracing::{info, warn};
 
 use crate::groups::Groups;
 
-/// Time between two looks at the files.
+/// Time between two checks of the files.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// How the proxy encrypts its connections to the servers, and logs in.
 #[derive(Debug, Clone)]
 pub struct Secrets {
-    /// `None` leaves the connections plain.
+    /// The TLS settings for the connections to servers. `None` leaves these connections unencrypted.
     pub tls: Option<Tls>,
-    /// `None` if each client logs in itself.
+    /// The proxy's own login. `None` if each client logs in itself.
     pub login: Option<Login>,
-    /// How it encrypts the connections of its clients, if it can.
+    /// The TLS settings for the connections of clients, if the proxy has a certificate.
     pub for_clients: Option<Arc<ServerConfig>>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, mut renew: Renew) {
     let mut last_error = String::new();
     loop {
         sleep(READ_EVERY).await;
-        // A file may be on a network.
+        // Reading may block, because a file may be on a network file system.
         let Ok((found, again)) = spawn_blocking(move || (renew(), renew)).await else { return };
         renew = again;
         let error = match found {

@@ -1,5 +1,5 @@
-//! Connections and sessions that clients have left. Some applications open a connection for each request, and
-//! a new session would cost each of them a write.
+//! Connections and sessions that clients have left behind, kept for later clients. Some applications open a
+//! connection for each request, and opening a session would cost each request an extra write.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -11,14 +11,14 @@ use quorate_resp::encode_command;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
-/// Connections that wait for a client.
+/// The limit for spare connections.
 const SPARE_MAX: usize = 1_000;
-/// For how long.
+/// How long a spare connection is kept.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How long the end of a session may take.
+/// How long closing a session may take.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
-/// A connection and the session that continues on it, with its last number.
+/// A spare connection, with its session and the session's last sequence number.
 pub(crate) struct Left {
     pub(crate) socket: Box<dyn Socket>,
     pub(crate) server: usize,
@@ -54,7 +54,7 @@ impl Spare {
     }
 }
 
-/// Ends the session. If that fails, it ends by itself, after ten minutes.
+/// Closes the session. If that fails, the session expires after ten minutes.
 async fn close(Left { mut socket, session, .. }: Left) {
     let mut bytes = BytesMut::new();
     encode_command(&mut bytes, &[&b"SESSION"[..], b"CLOSE", &session.0]);

@@ -1,4 +1,4 @@
-//! A proxy in this process, between clients and servers that break.
+//! Tests of a proxy that runs in this process, with mock servers that crash and clients that misbehave.
 
 #![expect(clippy::unwrap_used, reason = "a failure of a test server fails the test")]
 
@@ -18,10 +18,11 @@ use tokio::time::{sleep, timeout};
 
 const CLIENT_MEMORY_MAX: u64 = 50 << 20;
 
-/// The commands that servers have got, besides those about sessions and health.
+/// The commands that the servers have received, except session commands and health checks.
 type Received = Arc<Mutex<Vec<String>>>;
 
-/// Starts a server that ends with all its connections when it gets the command `CRASH`. Returns its address.
+/// Starts a mock server that stops and closes all its connections when it gets the command `CRASH`. Returns
+/// its address.
 async fn server(received: Received) -> Arc<str> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -67,7 +68,7 @@ async fn serve(mut stream: TcpStream, received: Received) -> bool {
     }
 }
 
-/// Starts a proxy of these servers, and returns a client of it.
+/// Starts a proxy for these servers, and returns a client of the proxy.
 async fn proxy(servers: Vec<Arc<str>>) -> Client {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
     let address = format!("127.0.0.1:{port}");
@@ -165,7 +166,8 @@ async fn half_sent_commands_do_not_fill_the_memory() {
     assert_eq!(client.call("INCR n").await, "done", "small clients stay");
 }
 
-/// After five starts within ten seconds, systemd gives up a service, unless its file says otherwise.
+/// After five starts within ten seconds, systemd stops restarting a service, unless the unit file says
+/// otherwise.
 #[test]
 fn systemd_never_gives_up_a_service() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");

@@ -1,24 +1,26 @@
-//! Which cluster is a group. A backup that was restored beside a living group claims the same keys, and
-//! writes must not go to both. So a proxy keeps to the cluster that it has found first.
+//! Ties a group to one cluster id. A backup that was restored beside a running group claims the same keys
+//! under a new cluster id, and writes must not go to both. So a proxy stays with the cluster id that it found
+//! first.
 
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-/// See the module.
+/// The cluster id that a proxy accepts for one group. Once known, the id never changes.
 #[derive(Debug, Default)]
 pub struct Claim(OnceLock<Bytes>);
 
 impl Claim {
-    /// Whether a cluster was found.
+    /// Whether a cluster id was found.
     pub fn is_known(&self) -> bool {
         self.0.get().is_some()
     }
 
-    /// These are all servers that answer, each with the id of its cluster.
+    /// Adopts the cluster id of the group, unless an id is already known. `answers` has all servers that
+    /// answered, each with its cluster id.
     ///
     /// # Errors
-    /// Two servers that disagree. Then neither is used.
+    /// Returns two servers with different cluster ids. Neither id is adopted.
     pub fn learn<'a, S>(&self, answers: &'a [(S, Bytes)]) -> Result<(), [&'a S; 2]> {
         let Some((first, cluster)) = answers.first() else { return Ok(()) };
         if let Some((second, _)) = answers.iter().find(|(_, other)| are_rivals(cluster, other)) {
@@ -28,7 +30,7 @@ impl Claim {
         Ok(())
     }
 
-    /// Whether a server of this cluster may be used.
+    /// Whether a server with this cluster id may be used.
     pub fn accepts(&self, cluster: &Bytes) -> bool {
         sabotage!(accepts());
         self.0.get() == Some(cluster)

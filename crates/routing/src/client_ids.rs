@@ -1,6 +1,6 @@
-//! One id for each client. A client has a connection to a server of each group, and each of those has another
-//! id, so the proxy gives out its own. They are far above those of servers, so that both kinds can be told
-//! apart.
+//! One id for each client. A client has a connection to a server of each group, and each server gives its
+//! connection a different id. So the proxy assigns ids of its own. These ids are far above the ids that
+//! servers assign, so that both kinds can be told apart.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,10 +11,10 @@ use quorate_resp::parse_integer;
 
 use crate::replies::head;
 
-/// The ids of a server stay far below this.
+/// The ids that a server assigns stay far below this number.
 const FIRST_ID: u64 = 1 << 40;
 
-/// Whether this word is an id that a proxy has given out.
+/// Parses this word if it is an id in the range of proxies.
 pub(crate) fn id_of_proxy(word: &[u8]) -> Option<u64> {
     parse_integer(word).and_then(|id| u64::try_from(id).ok()).filter(|id| *id >= FIRST_ID)
 }
@@ -32,8 +32,8 @@ struct Table {
 pub struct ClientIds(Arc<Mutex<Table>>);
 
 impl ClientIds {
-    /// With a random number, different proxies give out different ids. These stay below 2^53, so that
-    /// JavaScript can keep them as numbers.
+    /// Creates an empty table. `random` makes different proxies assign different ids. All ids stay below
+    /// 2^53, so that JavaScript can store them as numbers.
     pub fn new(random: u32) -> Self {
         Self(Arc::new(Mutex::new(Table { last: u64::from(random) << 20, is_killed: BTreeMap::new() })))
     }
@@ -43,7 +43,7 @@ impl ClientIds {
     }
 }
 
-/// The id of one client. It gets one when it first asks.
+/// The id of one client. The id is assigned when the client first asks for it.
 #[derive(Debug, Default)]
 pub(crate) struct ClientId {
     all: ClientIds,
@@ -63,7 +63,7 @@ impl ClientId {
         Self { all, own: None }
     }
 
-    /// `None` if the client has not asked for it.
+    /// The id, or `None` if the client has not asked for it.
     pub(crate) fn known(&self) -> Option<u64> {
         self.own
     }
@@ -82,8 +82,8 @@ impl ClientId {
         self.own.is_some_and(|id| self.all.table().is_killed.get(&id) == Some(&true))
     }
 
-    /// Marks the client that this command names if it is `CLIENT KILL ID id [SKIPME yes | no]`. Returns
-    /// whether there is one.
+    /// If the command is `CLIENT KILL ID id [SKIPME yes | no]`, marks the named client as killed. Returns
+    /// whether a client was marked.
     pub(crate) fn kill(&self, words: &[Bytes]) -> bool {
         let [name, verb, filters @ ..] = words else { return false };
         if !is_word(name, "client") || !is_word(verb, "kill") {
@@ -101,8 +101,8 @@ impl ClientId {
         self.all.table().is_killed.get_mut(&id).is_some_and(|is_killed| !std::mem::replace(is_killed, true))
     }
 
-    /// The reply of a server to this command, with this id in place of its own. `None` if the reply has no
-    /// id.
+    /// Returns a server's reply to this command, with the proxy's id of the client in place of the server's
+    /// id. `None` if the reply has no id.
     pub(crate) fn put_into(&mut self, words: &[Bytes], reply: &[u8]) -> Option<Bytes> {
         let is_client =
             |word| matches!(words, [name, second] if is_word(name, "client") && is_word(second, word));

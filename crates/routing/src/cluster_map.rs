@@ -1,4 +1,4 @@
-//! What clients of Redis Cluster are told about its nodes.
+//! The replies that describe the nodes to clients of Redis Cluster.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -7,25 +7,25 @@ use quorate_keyspace::Placement;
 use quorate_keyspace::slots::SLOTS;
 use quorate_resp::Encoder;
 
-/// An address at which such clients are served.
+/// An address at which clients of Redis Cluster are served.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterNode {
     /// 40 hexadecimal digits.
     pub id: String,
     /// A name or an IP address.
     pub host: String,
-    /// For encrypted and plain connections.
+    /// The port, for both encrypted and plain connections.
     pub port: u16,
 }
 
 impl ClusterNode {
-    /// Its name, if it is not found by its number.
+    /// The host, unless it is an IP address.
     fn host_name(&self) -> Option<&str> {
         Some(&*self.host).filter(|host| host.parse::<IpAddr>().is_err())
     }
 }
 
-/// See the module.
+/// The nodes of all groups, as the node that answers reports them.
 #[derive(Debug, Default)]
 pub struct ClusterMap {
     /// For each group its master, and then the replicas.
@@ -34,7 +34,7 @@ pub struct ClusterMap {
     pub myself: String,
     /// Grows when a master changes.
     pub epoch: u64,
-    /// How far the nodes have come.
+    /// The replication offset that is reported for all nodes.
     pub offset: u64,
 }
 
@@ -46,8 +46,8 @@ impl ClusterMap {
             .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
     }
 
-    /// The master and the replicas of the node that answers. A server that is missing in the map is a replica
-    /// of the only master.
+    /// The master and the replicas in the shard of the node that answers. A server that is missing from the
+    /// map is a replica of the only master.
     fn own_shard(&self) -> Option<(&ClusterNode, &[ClusterNode])> {
         let own = self.shards.iter().find(|nodes| nodes.iter().any(|node| node.id == self.myself));
         own.or(self.shards.first())?.split_first()
@@ -68,7 +68,7 @@ impl ClusterMap {
         self.shards.iter().flatten().find(|node| node.id == self.myself).map_or(0, |node| node.port)
     }
 
-    /// `ROLE`.
+    /// Writes the reply to `ROLE`.
     pub fn role(&self, reply: &mut Encoder<'_>) {
         let (shard, offset) = (self.own_shard(), self.offset.cast_signed());
         if let Some((master, _)) = shard.filter(|_| !self.is_master()) {
@@ -109,7 +109,7 @@ impl ClusterMap {
         text
     }
 
-    /// `CLUSTER SLOTS`.
+    /// Writes the reply to `CLUSTER SLOTS`.
     pub fn slots(&self, reply: &mut Encoder<'_>) {
         reply.array(self.shards.len());
         for (slots, nodes) in self.ranges() {
@@ -131,7 +131,7 @@ impl ClusterMap {
         }
     }
 
-    /// `CLUSTER SHARDS`.
+    /// Writes the reply to `CLUSTER SHARDS`.
     pub fn shards(&self, reply: &mut Encoder<'_>) {
         reply.array(self.shards.len());
         for (slots, nodes) in self.ranges() {
@@ -173,7 +173,7 @@ impl ClusterMap {
         format!("{id} {host}:{port}@{port}{name} {myself}{role} {above} 0 0 {epoch} connected{slots}")
     }
 
-    /// `CLUSTER NODES`.
+    /// Writes the reply to `CLUSTER NODES`.
     pub fn nodes(&self, reply: &mut Encoder<'_>) {
         let mut text = String::new();
         for (slots, nodes) in self.ranges() {
@@ -182,10 +182,10 @@ impl ClusterMap {
         reply.verbatim(*b"txt", text.as_bytes());
     }
 
-    /// `CLUSTER REPLICAS id`.
+    /// Writes the reply to `CLUSTER REPLICAS id`.
     ///
     /// # Errors
-    /// If that is no master.
+    /// If `of` is not the id of a master.
     pub fn replicas(&self, of: &[u8], reply: &mut Encoder<'_>) -> Result<(), String> {
         let is_it = |node: &ClusterNode| node.id.as_bytes() == of;
         let found = self.ranges().find(|(_, nodes)| nodes.iter().any(is_it));
@@ -198,8 +198,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// `CLUSTER INFO`, with the number of slots that are served. Some clients use no node of a cluster that
-    /// has failed, so one slot is enough.
+    /// Writes the reply to `CLUSTER INFO`. `served` is the number of slots that are served. One served slot
+    /// is enough for the state `ok`, because some clients use no node of a cluster in the state `fail`.
     pub fn info(&self, served: u16, reply: &mut Encoder<'_>) {
         let state = if served > 0 { "ok" } else { "fail" };
         let (nodes, size) =

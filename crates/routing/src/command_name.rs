@@ -1,17 +1,17 @@
-//! The name of a command that is under way, for the report about its error.
+//! The name of a command in flight, kept to report a `CROSSSLOT` error to the operator.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
 
 use crate::target::WRAPPED_AT;
 
-/// The beginning of its first word, filled up with zeros. It is a copy, because the word would keep a whole
-/// buffer in memory.
+/// The beginning of a command's first word, padded with zeros. It is a copy, because the word itself would
+/// keep a whole buffer in memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CommandName([u8; 24]);
 
 impl CommandName {
-    /// For `ONCE`, that of the wrapped command.
+    /// The name of this command. For `ONCE`, the name of the wrapped command.
     pub(crate) fn of(words: &[Bytes]) -> Self {
         let is_wrapped = words.len() > WRAPPED_AT && is_word(&words[0], "once");
         let mut name = Self::default();

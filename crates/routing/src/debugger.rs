@@ -1,5 +1,5 @@
 //! There is no debugger for scripts, so a server refuses `SCRIPT DEBUG YES` and the next script of that
-//! connection. With several groups, that script may go to another server, so the router applies the rule
+//! connection. In a sharded cluster, that script may go to another server, so the router applies the rule
 //! itself.
 
 use bytes::Bytes;

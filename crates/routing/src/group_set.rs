@@ -1,17 +1,17 @@
-//! Some of the groups.
+//! A set of groups.
 
 use std::fmt;
 
 use quorate_keyspace::slots::GROUPS_MAX;
 
-/// Their numbers begin with 1.
+/// A set of group numbers, which begin with 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet(u16);
 
 const _: () = assert!(GROUPS_MAX as u32 <= u16::BITS);
 
 impl GroupSet {
-    /// Whether this group is one of them.
+    /// Whether this group is in the set.
     pub fn contains(self, group: u8) -> bool {
         self.0 >> (group - 1) & 1 == 1
     }
@@ -21,7 +21,7 @@ impl GroupSet {
         self.0 = self.0 & !(1 << (group - 1)) | u16::from(is_in) << (group - 1);
     }
 
-    /// In ascending order.
+    /// The groups in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
         (1..=GROUPS_MAX).filter(move |group| self.contains(*group))
     }
@@ -41,7 +41,7 @@ impl FromIterator<u8> for GroupSet {
     }
 }
 
-/// `group 2`, `groups 1, 3`.
+/// Writes `group 2` or `groups 1, 3`.
 impl fmt::Display for GroupSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let numbers: Vec<String> = self.iter().map(|group| group.to_string()).collect();

@@ -1,24 +1,38 @@
-//! Makes several groups of servers look like one Redis server to one client. A [`Router`] takes the commands
-//! of that client, and passes each on to the group that has its keys.
+//! Makes a sharded cluster look like one Redis server to one client. A [`Router`] takes the commands of that
+//! client, and passes each command on to the group that has its keys.
 //!
-//! It has a *line* to each group: a connection that never fails over by itself, because a relay at its other
-//! end does that. So nothing here sends a command again, and nothing has a socket or a clock. `quorate proxy`
-//! connects it with real relays, and the simulator with models.
+//! A router has a *group connection* to each group that it uses (`line` in identifiers). The router never
+//! fails over by itself: the relay at the other end of each group connection does that. So this crate retries
+//! no command, and has no socket and no clock. `quorate proxy` connects the router to real relays, and the
+//! simulator connects it to models.
+//!
+//! Two more terms are used throughout:
+//!
+//! - A *round* is one command that goes to several groups, one after the other, such as `DBSIZE`. The replies
+//!   of the groups are merged into one answer.
+//! - A client's session consists of one session in each group, called the *part* of that group. The session
+//!   has no part in a group that was down when the session was opened.
 //!
 //! | module | content |
 //! |---|---|
-//! | `router` | the order of commands and answers |
-//! | `target` | where one command must go |
-//! | `settings` | login, database and protocol, which each line needs |
-//! | `transaction` | its first key decides the group |
-//! | `round` | commands for all groups, and how their answers become one |
-//! | `scripts` | a script that one group has got goes to the others |
-//! | `debugger` | the script after `SCRIPT DEBUG YES` is refused |
-//! | `client_ids` | one id for a client, although it has a connection to each group |
-//! | `subscriptions` | subscribers listen in all groups |
-//! | `session` | a client that numbers its commands itself, as the packages do |
-//! | `node`, `cluster_map`, `subscriber_counts` | what clients of Redis Cluster see |
-//! | `claim` | which cluster is a group |
+//! | `router` | the router, which keeps commands and answers in order |
+//! | `target` | decides which groups get a command |
+//! | `settings` | login, database, protocol and other state that each group connection needs |
+//! | `transaction` | the state between `MULTI` and `EXEC`; the first key decides the group |
+//! | `round` | commands for several groups, and how their replies are merged |
+//! | `session` | the session of a client that numbers its own commands, as the client libraries do |
+//! | `subscriptions` | the subscriptions of a client, which exist in all groups that serve |
+//! | `scripts` | records which groups have a script, so that `EVALSHA` works in every group |
+//! | `debugger` | refuses the script that follows `SCRIPT DEBUG YES` |
+//! | `client_ids` | one id for a client, although the client has a connection to each group |
+//! | `node` | the proxy as a node of Redis Cluster |
+//! | `cluster_map` | the replies that describe the nodes, such as `CLUSTER SLOTS` |
+//! | `subscriber_counts` | the subscribers of each node, for `PUBSUB` |
+//! | `claim` | ties each group to the cluster id that the proxy found first |
+//! | `group_set` | a set of group numbers |
+//! | `command_name` | the name of a command, kept to report `CROSSSLOT` errors |
+//! | `replies` | helpers that encode and inspect commands and replies |
+//! | `sabotage` | deliberate bugs for the simulator |
 
 #![forbid(unsafe_code)]
 

@@ -1,9 +1,9 @@
-//! A proxy as clients of Redis Cluster see it. It is one node for each group, with a port of its own. Each of
-//! these accepts every key, so no client is ever sent away. But commands without keys concern only that
-//! group, because such clients send them to every master.
+//! A proxy as clients of Redis Cluster see it: one node for each group, each with a port of its own. Every
+//! node accepts every key, so no client is ever redirected. But a command without keys concerns only the
+//! node's group, because such clients send that command to every master.
 //!
-//! This module turns the replies of servers into those of a node. `router/as_node.rs` decides which group
-//! gets a command.
+//! This module turns the replies of servers into the answers of a node. `router/as_node.rs` decides which
+//! group gets a command.
 
 use std::sync::Arc;
 
@@ -18,22 +18,22 @@ use crate::subscriber_counts::NodeCounts;
 use crate::subscriptions::Kind;
 use crate::{ClusterMap, GroupSet};
 
-/// See the module.
+/// The node of Redis Cluster that a proxy presents for one group.
 #[derive(Debug)]
 pub struct Node {
-    /// Its group. The port that clients know in advance is a second address of the node for group 1.
+    /// The node's group. The port that clients know in advance is a second address of the node for group 1.
     pub group: u8,
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
-    /// Whether the log of its group has the level for
-    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that level, scripts can see the
-    /// whole group without that word.
+    /// Whether the group has the format level for
+    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that format level, scripts can
+    /// see the whole group without that word.
     pub accepts_whole_group: bool,
 }
 
 impl Node {
-    /// The answer of this node to a command for which a server has sent this reply. For `CLUSTER`, the server
-    /// has got `PING`.
+    /// Turns a server's reply into the answer of this node. For `CLUSTER`, the server was sent `PING`
+    /// instead.
     pub(crate) fn answer(
         &self,
         words: &[Bytes],
@@ -46,7 +46,7 @@ impl Node {
         let mut bytes = BytesMut::new();
         let out = &mut Encoder::new(&mut bytes, protocol);
         match &name[..] {
-            // A user who may not run `PING` has logged in nevertheless.
+            // `NOPERM` also proves a login: the user only lacks the permission for `PING`.
             b"cluster" if words.len() > 1 && (!is_error(&reply) || reply.starts_with(b"-NOPERM")) => {
                 if let Err(why) = self.cluster(&subcommand, &words[2..], serving, out) {
                     return error(&format!("ERR {why}"));
@@ -106,13 +106,13 @@ impl Node {
         Ok(())
     }
 
-    /// `PUBSUB subcommand …`. The reply of the server counts all subscribers, and the answer of this node its
-    /// share of them.
+    /// Answers `PUBSUB subcommand …`. The server's reply counts all subscribers, and this node answers with
+    /// its share.
     ///
     /// If the nodes belong to several proxies, each node counts its own clients, as in Redis Cluster. The sum
-    /// then stays right for a client that has missed a change of masters. A proxy that names only itself can
-    /// be one of many, each beside its application. Its nodes divide all subscribers among them, by the slots
-    /// of the channels.
+    /// then stays right for a client that has missed a change of masters. A proxy whose map names only itself
+    /// can be one of many proxies, each beside its application. The nodes of such a proxy divide all
+    /// subscribers among themselves, by the slots of the channels.
     fn pubsub(&self, subcommand: &[u8], all: Frame, counts: Option<&NodeCounts>, reply: &mut Encoder<'_>) {
         let counts = counts.filter(|_| self.map.has_replicas());
         let kind = if subcommand.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };
@@ -165,7 +165,7 @@ impl Node {
     }
 }
 
-/// What this command on a whole database answers if there are no keys.
+/// Writes the answer that a command on a whole database gives if the database is empty.
 fn of_empty_database(name: &str, reply: &mut Encoder<'_>) {
     match name {
         "dbsize" => reply.integer(0),
@@ -176,7 +176,8 @@ fn of_empty_database(name: &str, reply: &mut Encoder<'_>) {
     }
 }
 
-/// A reply that consists of fields and their values, with another text for this field if it has that field.
+/// Replaces the value of `field` in a reply that consists of fields and values. A reply without that field
+/// stays unchanged.
 fn with_field(reply: &Bytes, field: &str, value: &str) -> Bytes {
     let name = format!("\n${}\r\n{field}\r\n", field.len());
     let start = reply.windows(name.len()).position(|some| some == name.as_bytes()).map(|at| at + name.len());
@@ -186,13 +187,13 @@ fn with_field(reply: &Bytes, field: &str, value: &str) -> Bytes {
     [&reply[..start], format!("${}\r\n{value}\r\n", value.len()).as_bytes(), rest].concat().into()
 }
 
-/// The text with which these items begin, and the items after it.
+/// Splits encoded items into the first item, a bulk string, and the rest.
 fn split_text(items: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = head(items, b'$')?;
     Some((rest.get(..length)?, rest.get(length + 2..)?))
 }
 
-/// Whether this message to a subscriber says what has happened to a key.
+/// Whether this message to a subscriber is a keyspace notification.
 pub(crate) fn is_key_event(message: &[u8]) -> bool {
     let channel = first_text(message).and_then(|(kind, items)| match kind {
         b"message" => split_text(items),

@@ -12,7 +12,7 @@ pub(crate) fn command(words: &[impl AsRef<[u8]>]) -> Bytes {
     bytes.freeze()
 }
 
-/// A reply that is the same in both protocols.
+/// Encodes a reply that is identical in RESP2 and RESP3.
 pub(crate) fn encoded(put: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
     let mut bytes = BytesMut::new();
     put(&mut Encoder::new(&mut bytes, Protocol::Resp2));
@@ -32,7 +32,7 @@ pub(crate) fn text_of(error: &[u8]) -> String {
     String::from_utf8_lossy(error.get(1..).unwrap_or_default()).trim_end().to_owned()
 }
 
-/// Only for small replies.
+/// Decodes a reply. Only for small replies.
 pub(crate) fn decoded(reply: &[u8]) -> Frame {
     ReplyDecoder::new(ReplyLimits::default()).decode(&mut reply.into()).ok().flatten().unwrap_or(Frame::Null)
 }

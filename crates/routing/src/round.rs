@@ -1,4 +1,5 @@
-//! A command for several groups. They get it one after the other, and their answers become one.
+//! A round: one command that goes to several groups, one after the other. The replies of the groups are
+//! merged into one answer. For example, `DBSIZE` asks each group and adds up the numbers.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::slots::GROUPS_MAX;
@@ -9,20 +10,20 @@ use crate::session::{SEPARATOR, part_of};
 use crate::target::WRAPPED_AT;
 use crate::{GroupSet, Words};
 
-/// The end of the error for a number that another command has.
+/// The end of the error for a sequence number that another command has used.
 const TAKEN: &[u8] = b"used for another command\r\n";
 
-/// How the answers become one.
+/// The kind of a round, which decides how the replies are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Merge {
-    /// A change that all groups must have.
+    /// A change that all groups must make, such as `ACL SETUSER`.
     Changed,
-    /// The same for a change of data or functions.
+    /// A write to the data or the functions of all groups, such as `FLUSHALL`.
     Written,
     /// `CLIENT PAUSE`, for the server that this proxy uses in each group.
     Paused,
-    /// Another change to these servers, which ends when they restart. So a group that is down does not need
-    /// it.
+    /// `CLIENT UNPAUSE` or `CONFIG SET`, for the server that this proxy uses in each group. The change ends
+    /// when the server restarts, so a group that is down does not need it.
     Configured,
     /// `CLIENT UNBLOCK`: the client waits in one group at most.
     Unblocked,
@@ -36,16 +37,16 @@ pub(crate) enum Merge {
     Loaded,
     /// `SCRIPT EXISTS`.
     Known,
-    /// `SESSION OPEN`. Its commands for a group that misses it are refused.
+    /// `SESSION OPEN`. If a group misses it, the session's commands for that group are refused.
     Opened,
     /// `SESSION CLOSE`.
     Closed,
-    /// `ONCE … DISCARD`: the command with this number has run in one group, or never will.
+    /// `ONCE … DISCARD`: the command with this sequence number has run in one group, or never will.
     Settled,
-    /// `ONCE … EXISTS`, with a key of the group `owner`. Relays ask with it whether a number is free, and any
-    /// group may have used the number.
+    /// `ONCE … EXISTS`, with a key of the group `owner`. Relays use it to ask whether a sequence number is
+    /// free, and any group may have used the number.
     Free { owner: u8 },
-    /// Each group confirms this many subscriptions, or their ends.
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` or a variant. Each group sends this number of confirmations.
     Confirmed(usize),
 }
 
@@ -65,8 +66,8 @@ impl Merge {
         )
     }
 
-    /// Whether it is about the keys, the functions or the server of a group. A client of Redis Cluster sends
-    /// it to each node itself.
+    /// Whether the command concerns the keys, the functions or the server of a group. A client of Redis
+    /// Cluster sends such a command to each node itself.
     pub(crate) fn concerns_data(self) -> bool {
         matches!(
             self,
@@ -74,7 +75,7 @@ impl Merge {
         )
     }
 
-    /// Whether the answer is good without a group that fails meanwhile.
+    /// Whether the answer stays valid without a group that fails during the round.
     pub(crate) fn may_skip(self) -> bool {
         sabotage!(may_skip());
         matches!(
@@ -111,39 +112,39 @@ impl Merge {
     }
 }
 
-/// See the module.
+/// A command that is going to several groups one after the other, with the replies collected from them.
 #[derive(Debug)]
 pub(crate) struct Round {
     pub(crate) merge: Merge,
     pub(crate) words: Words,
     pub(crate) is_silent: bool,
-    /// Its number in the session of the client.
+    /// The command's sequence number in the client's session.
     pub(crate) number: u64,
     /// The groups that have not answered.
     left: GroupSet,
     replies: Vec<(u8, Bytes)>,
-    /// The confirmations of the current group so far.
+    /// The number and the bytes of the confirmations that the current group has sent.
     confirmed: (usize, BytesMut),
 }
 
-/// The groups in which `ONCE … EXISTS` has not found its number free. `ONCE … DISCARD` with the same number
-/// goes only to them, because the others would repeat their answers to `EXISTS`.
+/// The groups in which `ONCE … EXISTS` did not find its sequence number free. `ONCE … DISCARD` with the same
+/// number goes only to these groups, because the other groups would return their stored replies to `EXISTS`.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
-    /// The session and the number.
+    /// The session and the sequence number.
     name: Words,
     groups: GroupSet,
 }
 
 impl Unsettled {
-    /// `None` if this `ONCE` has another session or number.
+    /// The groups that get this `ONCE`, or `None` if it has another session or sequence number.
     pub(crate) fn groups_for(&self, words: &[Bytes]) -> Option<GroupSet> {
         (words[1..3] == self.name).then_some(self.groups)
     }
 }
 
-/// Whether this answer to `ONCE … EXISTS` says that the number was free. A group checks the number before the
-/// keys.
+/// Whether this reply to `ONCE … EXISTS` says that the sequence number was free. A group checks the number
+/// before the keys.
 fn is_free(reply: &[u8]) -> bool {
     !is_error(reply) || reply.starts_with(b"-WRONGGROUP") || reply.starts_with(b"-CROSSSLOT")
 }
@@ -195,13 +196,13 @@ impl Round {
         if let Some(at) = self.merge.session_at() {
             words[at] = part_of(&words[at], group).unwrap_or_default();
         }
-        // Without a part in the session, this group has used none of its numbers.
+        // A group without a part in the session has used none of the session's sequence numbers.
         let is_unwrapped = matches!(self.merge, Merge::Free { .. }) && words[1].is_empty();
         command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
     }
 
-    /// The round goes on without this group, which has failed. The client gets an error only if no group has
-    /// answered.
+    /// Continues the round without this group, which has failed. The client gets an error only if no group
+    /// has answered.
     pub(crate) fn skip(&mut self, group: u8) {
         self.left.set(group, false);
         self.confirmed = Default::default();
@@ -210,7 +211,7 @@ impl Round {
         }
     }
 
-    /// For [`Merge::Free`]. `None` if the number was free in all groups.
+    /// The outcome of a [`Merge::Free`] round. `None` if the sequence number was free in all groups.
     pub(crate) fn unsettled(&self) -> Option<Unsettled> {
         let groups: GroupSet =
             self.replies.iter().filter(|(_, reply)| !is_free(reply)).map(|(group, _)| *group).collect();
@@ -232,7 +233,7 @@ impl Round {
         least_free.map_or(OK, |(_, reply)| reply.clone())
     }
 
-    /// Returns whether this group has sent all of its answer.
+    /// Records a reply of this group. Returns whether the group's answer is complete.
     pub(crate) fn answered(&mut self, group: u8, mut reply: Bytes) -> bool {
         if let (Merge::Confirmed(count), false) = (self.merge, is_error(&reply)) {
             self.confirmed.0 += 1;
@@ -247,7 +248,7 @@ impl Round {
         true
     }
 
-    /// The groups that have not answered with an error, and those that have.
+    /// The groups that have succeeded, and the groups that have replied with an error.
     pub(crate) fn outcome(&self) -> [GroupSet; 2] {
         let with = |fails| {
             self.replies.iter().filter(|(_, it)| is_error(it) == fails).map(|(group, _)| *group).collect()
@@ -255,14 +256,15 @@ impl Round {
         [false, true].map(with)
     }
 
-    /// The answer for the client. `turn` differs from call to call.
+    /// Merges the replies into the answer for the client. `turn` differs from call to call, and picks the
+    /// group whose key answers `RANDOMKEY`.
     pub(crate) fn finish(self, groups: u8, turn: usize) -> Bytes {
         let [done, failed] = self.outcome();
         let (errors, good): (Vec<_>, Vec<_>) = self.replies.iter().partition(|(_, reply)| is_error(reply));
         let replies = || good.iter().map(|(_, reply)| reply);
         match (self.merge, errors.first()) {
             (Merge::Free { owner }, _) => self.answer_of_owner(owner),
-            // Every other error says that nothing has run.
+            // Prefer `INDOUBT`, because every other error says that nothing has run.
             (_, Some(first)) if done.is_empty() => {
                 errors.iter().find(|(_, reply)| reply.starts_with(b"-INDOUBT")).unwrap_or(first).1.clone()
             }
@@ -271,8 +273,8 @@ impl Round {
                 .or(errors.first().map(|(_, first)| first))
                 .cloned()
                 .unwrap_or(OK),
-            // Not `ERR`, which says that nothing has run, and not `INDOUBT`, after which relays send the
-            // command again.
+            // Not `ERR`, which says that nothing has run, and not `INDOUBT`, after which relays retry the
+            // command.
             (Merge::Changed | Merge::Written | Merge::Paused | Merge::Configured, Some((_, first))) => {
                 error(&format!(
                     "PARTIAL this has run in {done}, and perhaps not in {failed}. Send it again when this is repaired: {}",
@@ -317,7 +319,7 @@ impl Round {
     }
 }
 
-/// Each reply is a list of 0 and 1.
+/// Merges the replies to `SCRIPT EXISTS`, each a list of 0 and 1. A script exists if all groups have it.
 fn known_to_all<'a>(replies: impl Iterator<Item = &'a Bytes>) -> Bytes {
     let mut known: Vec<bool> = Vec::new();
     for reply in replies {

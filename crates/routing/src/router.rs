@@ -1,9 +1,11 @@
-//! The order of commands and answers.
+//! The router, which keeps the commands of one client and their answers in order.
 //!
 //! Invariants:
-//! - All commands without an answer are on one line. Otherwise a worker could find a job before its data.
-//! - Nothing follows a command whose answer decides where the next one goes, or what it does there.
-//! - Each command gets one answer, in the order in which the client has sent them.
+//! - All commands in flight are on one group connection. Otherwise commands could take effect out of order: a
+//!   worker could find a job in one group before the job's data is in another group.
+//! - If an answer decides where the next command goes, or what that command does there, the next command
+//!   waits for the answer.
+//! - Each command gets one answer, in the order in which the client sent the commands.
 
 mod as_node;
 mod given_up;
@@ -36,35 +38,36 @@ use crate::target::Target;
 use crate::transaction::Transaction;
 use crate::{GroupSet, Words};
 
-/// Memory of a word of a command besides its bytes.
+/// The memory that a word of a command needs in addition to its bytes.
 const WORD_BYTES: usize = 64;
 
 /// What a router wants to send.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// To the groups, in this order.
+    /// Actions on the group connections, to be performed in this order.
     pub lines: Vec<ToGroups>,
-    /// To the client.
+    /// Bytes for the client.
     pub client: BytesMut,
     /// For the operator: the names of commands that were refused because their keys are in several slots.
     pub cross_slots: Vec<String>,
-    /// The client has sent `CLIENT KILL`, so the caller must call [`Router::check_killed`] of all routers.
+    /// The client has sent `CLIENT KILL`, so the caller must call [`Router::check_killed`] on all routers.
     pub has_killed: bool,
 }
 
-/// What happens with the lines.
+/// An action on a group connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ToGroups {
-    /// A command for this group. The caller opens the line if there is none.
+    /// Send a command to this group. The caller opens the group connection if there is none.
     Send(u8, Bytes),
-    /// The line to this group ends, and nothing that it still sends may reach the router.
+    /// Close the connection to this group. Nothing that still arrives on that connection may reach the
+    /// router.
     Close(u8),
 }
 
 /// A command of the client that was not sent yet.
 #[derive(Debug)]
 struct Waiting {
-    /// Or the error that it gets.
+    /// The command, or the error that the client gets for it.
     words: Result<Words, Bytes>,
     bytes: usize,
 }
@@ -76,35 +79,37 @@ impl Waiting {
     }
 }
 
-/// A command that the router has sent beside those of the client. The client does not get its answer.
+/// A command that the router has sent on its own, without an entry in [`Router::sent`]. The client does not
+/// get the reply.
 #[derive(Debug)]
 struct Aside {
     group: u8,
-    /// The text, if the command is `SCRIPT REMEMBER`.
+    /// The text of the script, if the command is `SCRIPT REMEMBER`.
     script: Option<Bytes>,
 }
 
-/// What an answer is for.
+/// What the router does with the reply to a command in flight.
 #[derive(Debug)]
 enum Expected {
-    /// The client gets it, …
+    /// The client gets the reply unchanged.
     Answer {
         blocks: bool,
     },
-    /// … and this changes if it says that a transaction has run.
+    /// The client gets the reply. The changes take effect if the reply says that the transaction has run.
     Exec(Vec<Change>),
-    /// Each group could answer this command. The changes take effect if the answer is no error.
+    /// Any group could answer this command. The changes take effect if the reply is no error.
     Any(Waiting, Vec<Change>),
-    /// If the answer is no error, this group has watched keys.
+    /// The client gets the reply. If `WATCH` has succeeded, the group has watched keys.
     Watch,
     Scan,
-    /// The client gets this instead.
+    /// The client gets these bytes instead of the reply.
     Replaced(Bytes),
-    /// The router has sent these itself.
+    /// The router has sent a setting that the group connection lacked.
     Setting(Setting),
     Use,
     Number,
-    /// It shows when a group serves that has no part in the session.
+    /// The router has sent `DBSIZE` to a group that has no part in the session. The reply shows when that
+    /// group serves.
     Probe,
     Multi,
     Ignored,
@@ -136,28 +141,31 @@ impl Expected {
     }
 }
 
-/// See the [crate].
+/// Routes the commands of one client to the groups, and returns the answers in order. A router does no I/O:
+/// the caller passes in commands and replies, and performs the resulting [`Output`].
 #[derive(Debug)]
 pub struct Router {
     groups: u8,
     serving: GroupSet,
     /// The answer to `GROUP`.
     description: Bytes,
-    /// For a client of Redis Cluster.
+    /// The node that the client has connected to, if it is a client of Redis Cluster.
     node: Option<Node>,
     waiting: VecDeque<Waiting>,
     waiting_bytes: usize,
-    /// The group that got the last command, and what its answers are for; with whether the client wants none.
+    /// The group that got the last command. `sent` has an item for each command in flight to that group: what
+    /// to do with the reply, and whether the client wants no answer.
     current: u8,
     sent: VecDeque<(Expected, bool)>,
     sent_bytes: usize,
-    /// The names of those among them that have keys.
+    /// The names of those commands in `sent` that have keys.
     names: VecDeque<CommandName>,
-    /// On each line, these are answered before the commands in `sent`.
+    /// The router's own commands in flight. On each group connection, they are answered before the commands
+    /// in `sent`.
     asides: VecDeque<Aside>,
     round: Option<Round>,
     rounds: usize,
-    /// What the last `ONCE … EXISTS` has found out.
+    /// The groups in which the last `ONCE … EXISTS` did not find its sequence number free.
     unsettled: Option<Unsettled>,
     scripts: SentScripts,
     debugger: Debugger,
@@ -165,23 +173,23 @@ pub struct Router {
     settings: Settings,
     subscriptions: Subscriptions,
     session: Option<Session>,
-    /// Whether the client has used its session since that was extended, and the last one that was opened or
-    /// extended here.
+    /// Whether the client has used its session since the last extension, and the id of the last session that
+    /// this router opened or extended.
     upkeep: (bool, Bytes),
     transaction: Option<Transaction>,
     /// The group of the watched keys.
     watched: Option<u8>,
-    /// `CLIENT CACHING`, which goes before the next command.
+    /// A pending `CLIENT CACHING`, which is sent right before the next command.
     caching: Option<Bytes>,
-    /// `CLIENT REPLY`: whether the client wants no answers, and not the next one.
+    /// The state of `CLIENT REPLY`: whether all answers are off, and whether the next answer is skipped.
     silence: (bool, bool),
-    /// No other command begins.
+    /// The client will be disconnected, so no further command begins.
     is_ending: bool,
 }
 
 impl Router {
-    /// For a new client of this many groups, of which these serve. `proxy` is what this proxy tells others
-    /// about itself.
+    /// Creates the router of a new client. The cluster has `groups` groups, and those in `serving` can serve.
+    /// `proxy` is the text with which the proxy describes itself in the answer to `GROUP`.
     pub fn new(groups: u8, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
         // A proxy is no group, so its number is 0.
         let description = encoded(|encoder| {
@@ -235,13 +243,13 @@ impl Router {
         self.waiting.len() + self.sent.len()
     }
 
-    /// Whether the client must be disconnected, after it has got what [`Output::client`] has.
+    /// Whether the client must be disconnected, after it has received the bytes in [`Output::client`].
     pub fn is_over(&self) -> bool {
         self.is_ending && self.sent.is_empty()
     }
 
-    /// Whether a command waits for an element. If its client has gone, the server must hear that, or the
-    /// element would be lost.
+    /// Whether a blocking command, such as `BLPOP`, waits for an element. If the client has disconnected, the
+    /// server must be told, or the element would be lost.
     pub fn is_blocked(&self) -> bool {
         self.sent.iter().any(|(expected, _)| matches!(expected, Expected::Answer { blocks: true }))
     }
@@ -251,7 +259,7 @@ impl Router {
         self.waiting_bytes
     }
 
-    /// All of its memory.
+    /// All memory that this router uses for its client.
     pub fn memory_bytes(&self) -> usize {
         let parts = self.round.as_ref().map_or(0, Round::bytes)
             + self.transaction.as_ref().map_or(0, Transaction::bytes)
@@ -259,20 +267,22 @@ impl Router {
         self.waiting_bytes + parts + self.sent_bytes + self.settings.bytes() + self.subscriptions.bytes()
     }
 
-    /// The client has sent this; or something that gets this error.
+    /// Takes the next command of the client. `Err` is the text of an error that the client gets for invalid
+    /// input.
     pub fn command(&mut self, words: Result<Words, String>, out: &mut Output) {
         let words = words
             .and_then(|words| self.debugger.refusal(&words).map_or(Ok(words), |text| Err(text.to_owned())));
         let command = Waiting::new(words.map_err(|text| error(&text)));
         self.waiting_bytes += command.bytes;
         self.waiting.push_back(command);
-        // Otherwise, the first one has to wait for an answer, and so has this one.
+        // If earlier commands are queued, the first of them waits for an answer, and this command must wait
+        // too.
         if self.waiting.len() == 1 {
             self.advance(out);
         }
     }
 
-    /// These groups serve now.
+    /// Tells the router which groups can serve.
     pub fn serving(&mut self, serving: GroupSet, out: &mut Output) {
         self.serving = serving;
         if self.subscriptions.has_gap(serving) {
@@ -282,8 +292,8 @@ impl Router {
         self.advance(out);
     }
 
-    /// The line to this group has ended: the client has missed messages, or a server has closed its
-    /// connection for a reason.
+    /// Tells the router that the connection to this group has ended, which also ends the client's connection.
+    /// Either the client has missed messages, or a server has closed the connection on purpose.
     pub fn lost(&mut self, group: u8) {
         if group == self.current {
             self.sent.clear();
@@ -291,17 +301,17 @@ impl Router {
         self.end();
     }
 
-    /// Commands that are under way still get their answers. Otherwise the client would not know whether they
-    /// have run.
+    /// Prepares to disconnect the client. Commands in flight still get their answers, because the client
+    /// would otherwise not know whether they have run.
     fn end(&mut self) {
         self.is_ending = true;
         if self.is_blocked() {
-            // An element that comes for it at this very moment is lost, as if it had left by itself.
+            // An element that arrives for the client right now is lost, as if the client had disconnected.
             self.sent.clear();
         }
     }
 
-    /// A group has sent this reply or message.
+    /// Takes a reply or a pushed message from this group.
     pub fn received(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         if self.subscriptions.is_message(&reply, group, || self.settings.is_resp3()) {
             if !self.is_for_other_node(group, &reply) {
@@ -319,7 +329,7 @@ impl Router {
         self.advance(out);
     }
 
-    /// What the client gets because of this reply.
+    /// Handles a reply, and returns the answer for the client, if there is one.
     fn answer_for(&mut self, expected: Expected, group: u8, reply: Bytes, out: &mut Output) -> Option<Bytes> {
         self.end_if_setting_is_given_up(&expected, &reply);
         if let Some(name) = self.names.pop_front_if(|_| expected.has_keys()) {
@@ -373,7 +383,8 @@ impl Router {
         out.client.extend((!is_silent).then_some(answer));
     }
 
-    /// This group has refused a setting, so what was about to go there gets that error.
+    /// This group has refused a setting or the session. The command that was about to go there gets the
+    /// refusal.
     fn cannot_use(&mut self, group: u8, refusal: Bytes, out: &mut Output) {
         let refusal = self.for_session(refusal);
         self.hold_back_after(group, &refusal);
@@ -411,8 +422,8 @@ impl Router {
         }
     }
 
-    /// Begins the next command. Like the functions that it calls, it returns false if that must wait for an
-    /// answer.
+    /// Begins the next command. Returns false if the command must wait for an answer, as do the functions
+    /// called here.
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
         match target {
@@ -441,7 +452,7 @@ impl Router {
             Target::Watch(group) => self.watch(group, out),
             Target::Unwatch => self.unwatch(out),
             Target::Refused(text) => self.answer(error(text), out),
-            // The router answers the rest itself, or needs all lines.
+            // The router answers the remaining commands itself, or needs all group connections for them.
             _ if !self.sent.is_empty() => false,
             Target::All(merge) => self.begin_round(merge, out),
             Target::Subscription { kind, begins } => self.begin_subscription(kind, begins),
@@ -489,12 +500,12 @@ impl Router {
         false
     }
 
-    /// The group for a command that each of them can answer.
+    /// Chooses the group for a command that any group can answer.
     fn any(&self) -> u8 {
         if self.sent.is_empty() { self.any_for(self.settings.database()) } else { self.current }
     }
 
-    /// Prefers the group that the next commands in this database are likely to need.
+    /// Chooses a group, and prefers the group that the next commands in this database are likely to need.
     fn any_for(&self, database: u8) -> u8 {
         let listening = self.subscriptions.groups();
         let silent = listening.without(self.serving);
@@ -517,14 +528,15 @@ impl Router {
         self.scripts.is_next_spread = false;
         self.session.iter_mut().for_each(|session| session.next += 1);
         let words = words.unwrap_or_default();
-        // `CLIENT CACHING` holds for one command, or for one transaction. A relay may put its own `SESSION`
+        // `CLIENT CACHING` applies to one command, or to one transaction. A relay may put its own `SESSION`
         // commands in between.
         let is_of_relay = words.first().is_some_and(|name| is_word(name, "session"));
         self.caching.take_if(|_| self.transaction.is_none() && !is_of_relay);
         (words, std::mem::take(&mut self.silence.1) || self.silence.0)
     }
 
-    /// Answers the next command itself.
+    /// Answers the next command without sending it to a group. Returns false if earlier commands are still in
+    /// flight.
     fn answer(&mut self, answer: Bytes, out: &mut Output) -> bool {
         if !self.sent.is_empty() {
             return false;

@@ -6,7 +6,7 @@ use quorate_raft::sabotage::is_on;
 use crate::round::Merge;
 use crate::settings::Setting;
 
-/// A command goes to another group before the last one has answered.
+/// A command goes to another group before the previous group has answered.
 pub(crate) fn must_wait() -> Option<bool> {
     is_on("next-group-at-once").then_some(false)
 }
@@ -25,12 +25,12 @@ pub(crate) fn next_group(merge: Merge, answers: usize) -> Option<Option<u8>> {
     (is_enough && answers > 0).then_some(None)
 }
 
-/// Users are changed in the groups that serve.
+/// Users are changed only in the groups that serve.
 pub(crate) fn needs_all() -> Option<bool> {
     is_on("change-without-a-group").then_some(false)
 }
 
-/// A subscriber stays although a group has returned in which it does not listen.
+/// A subscriber stays connected although it has no subscriptions in a group that has returned.
 pub(crate) fn has_gap() -> Option<bool> {
     is_on("returned-group-unheard").then_some(false)
 }
@@ -40,22 +40,22 @@ pub(crate) fn has_begun() -> Option<bool> {
     is_on("transaction-without-multi").then_some(true)
 }
 
-/// A group counts only the commands that it sees.
+/// A group is not told the sequence numbers, and counts only the commands that it sees.
 pub(crate) fn missing_number() -> Option<Option<Bytes>> {
     is_on("numbers-of-one-group").then_some(None)
 }
 
-/// Later commands run although the client will send them again in another session.
+/// Later commands run although the client will retry them in another session.
 pub(crate) fn note() -> Option<()> {
     is_on("on-after-expiry").then_some(())
 }
 
-/// A session lives on only in the groups that it uses.
+/// A session is extended only in the groups that the client uses.
 pub(crate) fn extend_session() -> Option<()> {
     is_on("used-session-extended").then_some(())
 }
 
-/// The group of a transaction does not hear that keys were watched on another connection.
+/// The group of a transaction is not told that keys were watched on another connection.
 pub(crate) fn has_lost_watch() -> Option<bool> {
     is_on("lost-watch-untold").then_some(false)
 }
@@ -85,13 +85,13 @@ pub(crate) fn missing_part() -> Option<Option<Bytes>> {
     is_on("flush-without-a-part").then_some(None)
 }
 
-/// Later commands run although a repeat of an earlier one can say that they have not.
+/// Later commands run although the retry of an earlier command can report that they have not run.
 pub(crate) fn hold_back() -> Option<()> {
     is_on("on-after-refusal").then_some(())
 }
 
-/// The client stays connected although its `SELECT` or login was given up. Proxies of version 0.2 do that,
-/// and only then does it matter whether a relay takes their refusal for an answer.
+/// The client stays connected although its `SELECT` or login was given up. Proxies of version 0.2 behave like
+/// that, and only with such a proxy does it matter whether a relay takes the refusal for an answer.
 pub(crate) fn end_if_setting_is_given_up() -> Option<()> {
     (is_on("on-after-given-up-setting") || is_on("unsent-is-an-answer")).then_some(())
 }
@@ -101,7 +101,7 @@ pub(crate) fn accepts() -> Option<bool> {
     is_on("any-cluster-accepted").then_some(true)
 }
 
-/// The same at its start, if two claim the group.
+/// A starting proxy takes the first cluster id, although two clusters claim the group.
 pub(crate) fn are_rivals() -> Option<bool> {
     is_on("first-claim-counts").then_some(false)
 }

@@ -1,13 +1,14 @@
-//! A script that a client has sent with `EVAL` must work in every group, because the client then sends only
-//! its SHA-1. Inside a transaction, `NOSCRIPT` would come too late: the other commands run anyway.
+//! Records which groups have which scripts. A script that a client has sent with `EVAL` must work in every
+//! group, because the client then sends only the script's SHA-1. Inside a transaction, `NOSCRIPT` would come
+//! too late: the other commands run anyway.
 //!
-//! So the router gives the text to the other groups with `SCRIPT REMEMBER`. Two lists keep it from doing that
-//! for each `EVAL`:
+//! So the router sends the text to the other groups with `SCRIPT REMEMBER`. Two lists avoid doing that for
+//! each `EVAL`:
 //!
-//! - [`SharedScripts`] says which groups have got a script from this proxy. It can be outdated, because a
-//!   group forgets scripts.
-//! - [`SentScripts`] says which groups have got a script on this connection. The others get it before the
-//!   connection may need it there.
+//! - [`SharedScripts`] records which groups have received a script from this proxy. The list can be outdated,
+//!   because a group forgets scripts.
+//! - [`SentScripts`] records which groups have received a script on this client connection. Any other group
+//!   gets the script before the connection may need it there.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -93,8 +94,8 @@ impl SharedScripts {
 pub(crate) struct SentScripts {
     own: ScriptList,
     pub(crate) shared: SharedScripts,
-    /// The script of the next command was sent to the other groups. That command does not wait for a second
-    /// attempt.
+    /// The script of the next command was sent to the other groups. If that failed, the command does not wait
+    /// for a second attempt.
     pub(crate) is_next_spread: bool,
 }
 
@@ -103,8 +104,8 @@ impl SentScripts {
         self.own.bytes + self.own.scripts.len() * size_of::<(Bytes, GroupSet)>()
     }
 
-    /// A copy of this text that can be kept, and the groups that have probably got it. `None` if no group
-    /// accepts so long a script.
+    /// Returns a copy of this text that can be kept, and the groups that probably have the script. `None` if
+    /// the script is too long for any group.
     pub(crate) fn look_up(&self, text: &[u8]) -> Option<(Bytes, GroupSet)> {
         if text.len() as u64 > SCRIPT_BYTES_MAX {
             return None;
@@ -122,8 +123,8 @@ impl SentScripts {
         missing.map(|(text, _)| text.clone()).collect()
     }
 
-    /// This group gets a text from [`Self::look_up`]. If it refuses the script, the connection does not try
-    /// again.
+    /// Records that a text from [`Self::look_up`] was sent to this group. If the group refuses the script,
+    /// this connection does not send it again.
     pub(crate) fn sent(&mut self, text: &Bytes, group: u8) {
         self.own.set(text, (group, true), SENT_BYTES_MAX);
     }
@@ -138,7 +139,8 @@ impl SentScripts {
         self.own.set(text, (group, false), SENT_BYTES_MAX);
     }
 
-    /// Groups have forgotten scripts, so each script goes to all of them when a client sends it again.
+    /// Clears both lists, because groups have forgotten scripts. Each script then goes to all groups when a
+    /// client sends it again.
     pub(crate) fn forget(&mut self) {
         self.own = ScriptList::default();
         *self.shared.list() = ScriptList::default();

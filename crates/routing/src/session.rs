@@ -1,8 +1,10 @@
-//! `SESSION USE`: the client numbers its commands by counting them, and sends them again through any proxy.
-//! Its session is one in each group, and a group that sees only some of the commands is told their numbers.
+//! The session of a client that has sent `SESSION USE`. Such a client numbers its commands by counting them,
+//! and can retry them through any proxy. Its session consists of one session in each group, the *part* of
+//! that group. A group sees only some of the commands, so the router tells it their sequence numbers with
+//! `SESSION AT`.
 //!
-//! The relay of a line does nothing for such a client: if its server fails, the client is disconnected, and
-//! continues by itself.
+//! The relay of a group connection does not retry for such a client. If the relay's server fails, the client
+//! is disconnected, and continues the session by itself.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
@@ -14,7 +16,7 @@ use crate::replies::command;
 /// How often [`Router::extend_session`](crate::Router::extend_session) must be called.
 pub const EXTEND_EVERY_MS: u64 = 60_000;
 
-/// The id of a session is those of all groups with this between them.
+/// Separates the parts of the groups in the id of a session.
 pub(crate) const SEPARATOR: u8 = b',';
 /// The longest id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
@@ -26,26 +28,28 @@ pub(crate) fn part_of(session: &Bytes, group: u8) -> Option<Bytes> {
     part.filter(|part| !part.is_empty()).map(|part| session.slice_ref(part))
 }
 
-/// See the module.
+/// The router's state for the session that the client named in `SESSION USE`.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) id: Bytes,
-    /// As in `SESSION USE`.
+    /// The arguments `first` and `latest` of `SESSION USE`.
     first: u64,
     latest: u64,
-    /// The number of the next command of the client.
+    /// The sequence number of the client's next command.
     pub(crate) next: u64,
-    /// For each line that continues this session, the number that its server gives to the next command.
+    /// For each group connection that uses this session, the sequence number that its server gives to the
+    /// next command.
     counted: [Option<u64>; GROUPS_MAX as usize],
-    /// The client has watched keys on a connection that has ended. The group of its next transaction must
-    /// hear that.
+    /// The client has watched keys on a connection that has ended. The group of the client's next transaction
+    /// must be told.
     pub(crate) has_lost_watch: bool,
-    /// The client will send everything again that follows this error, so none of it may run now.
+    /// An error after which the client will retry all later commands, so none of them may run on this
+    /// attempt.
     halt: Option<Bytes>,
 }
 
 impl Session {
-    /// From `SESSION USE <session> <first> <latest> [WATCHED]`.
+    /// Parses `SESSION USE <session> <first> <latest> [WATCHED]`.
     pub(crate) fn of(words: &[Bytes]) -> Option<Self> {
         let number = |word| parse_integer(word).and_then(|number| u64::try_from(number).ok());
         let [_, _, id, first, latest, rest @ ..] = words else { return None };
@@ -57,7 +61,7 @@ impl Session {
         Some(Self { id, first, latest, next: first, counted: Default::default(), has_lost_watch, halt: None })
     }
 
-    /// The command with which the line to this group continues the session, unless it does already.
+    /// The `SESSION USE` that the connection to this group still needs, if any.
     pub(crate) fn missing_use(&self, group: u8, has_watched: bool) -> Option<Bytes> {
         let part = part_of(&self.id, group)
             .filter(|_| has_watched || self.counted[usize::from(group - 1)].is_none())?;
@@ -66,28 +70,28 @@ impl Session {
         Some(command(&words[..5 + usize::from(has_watched)]))
     }
 
-    /// This group has accepted that command.
+    /// Records that this group has accepted `SESSION USE`.
     pub(crate) fn continues_in(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = Some(self.first);
     }
 
-    /// No line continues it any more.
+    /// Records that no group connection uses the session any more.
     pub(crate) fn forget_lines(&mut self) {
         self.counted = Default::default();
     }
 
-    /// The line to this group has ended.
+    /// Records that the connection to this group has ended.
     pub(crate) fn forget_line(&mut self, group: u8) {
         self.counted[usize::from(group - 1)] = None;
     }
 
-    /// This group gets any command.
+    /// Counts a command that is sent to this group, as the group's server does.
     pub(crate) fn count(&mut self, group: u8) {
         self.counted[usize::from(group - 1)].iter_mut().for_each(|next| *next += 1);
     }
 
-    /// The command that must come first, so that this group gives that number to the one after it. It must be
-    /// counted, too.
+    /// The `SESSION AT` that must come first, if the group would not give `number` to the next command by
+    /// itself. The `SESSION AT` must be passed to [`Self::count`] like any other command.
     pub(crate) fn missing_number(&mut self, group: u8, number: u64) -> Option<Bytes> {
         sabotage!(missing_number());
         let counted = self.counted[usize::from(group - 1)].as_mut().filter(|counted| **counted != number)?;
@@ -95,7 +99,8 @@ impl Session {
         Some(command(&["SESSION", "AT", &number.to_string()]))
     }
 
-    /// The client gets this answer.
+    /// Looks at an answer to the client, and halts the session if the client will retry because of that
+    /// answer.
     pub(crate) fn note(&mut self, answer: &Bytes) {
         sabotage!(note());
         if is_sent_again(answer) {
@@ -109,13 +114,13 @@ impl Session {
     }
 }
 
-/// Whether a client with a session sends a command again after this answer, and all commands behind it.
+/// Whether this answer makes a client with a session retry the command and all later commands.
 pub(crate) fn is_sent_again(answer: &[u8]) -> bool {
     let words: [&[u8]; 5] = [b"SESSIONEXPIRED", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
     answer.strip_prefix(b"-").is_some_and(|text| words.iter().any(|word| text.starts_with(word)))
 }
 
-/// Whether the relay of a line has given up a command before it was sent.
+/// Whether the relay of a group connection has given up a command before sending it.
 pub(crate) fn is_unsent(answer: &[u8]) -> bool {
     answer.starts_with(b"-ERR the command was not sent")
 }

@@ -1,6 +1,6 @@
-//! What describes the connection of the client. One group accepts a setting, and each other one gets it
-//! before its next command: a client can log in while a group is down, and has no connection to groups that
-//! it does not use.
+//! The state of the client's connection, such as login, protocol and database. One group accepts a setting,
+//! and each other group gets the setting before its next command. So a client can log in while a group is
+//! down, and has no connection to groups that it does not use.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use quorate_keyspace::commands::is_word;
 use crate::GroupSet;
 use crate::replies::command;
 
-/// In the order in which a line gets them.
+/// The kinds of settings, in the order in which a group connection gets them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setting {
     Login,
@@ -23,13 +23,14 @@ pub(crate) enum Setting {
     NoTouch,
     /// The id that the proxy has given to the client.
     Id,
-    /// Before the next one, because a server does not change from one mode of tracking to another.
+    /// Comes before `TrackingOn`, because a server does not change directly from one mode of tracking to
+    /// another.
     TrackingOff,
     TrackingOn,
 }
 
 impl Setting {
-    /// Whether a command would have another effect or answer without it.
+    /// Whether a command would have another effect or answer without this setting.
     pub(crate) fn is_needed(self) -> bool {
         matches!(self, Self::Login | Self::Protocol | Self::Database | Self::TrackingOff | Self::TrackingOn)
     }
@@ -39,7 +40,7 @@ impl Setting {
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Database(u8),
-    /// With the command that sets it.
+    /// Any other setting, with the command that sets it.
     Other(Setting, Bytes),
 }
 
@@ -48,7 +49,7 @@ impl Change {
         Self::Other(setting, command(words))
     }
 
-    /// `HELLO <protocol> [AUTH <user> <password>] [SETNAME <name>]`.
+    /// The changes of `HELLO <protocol> [AUTH <user> <password>] [SETNAME <name>]`.
     pub(crate) fn of_hello(words: &[Bytes]) -> Vec<Self> {
         let (mut changes, mut rest) =
             (vec![Self::of(Setting::Protocol, &[b"HELLO", &words[1][..]])], &words[2..]);
@@ -68,13 +69,14 @@ impl Change {
     }
 }
 
-/// See the module.
+/// The settings of one client, and which group connections have them.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     database: u8,
-    /// The command for each, and the groups that have got it.
+    /// For each setting, its command and the groups that have received the command.
     all: BTreeMap<Setting, (Bytes, GroupSet)>,
-    /// The client has switched on tracking at some time, so it would miss messages without one of its lines.
+    /// The client has switched on tracking at some time, so closing a group connection could lose
+    /// invalidations.
     pub(crate) tracks: bool,
 }
 
@@ -83,7 +85,7 @@ impl Settings {
         self.database
     }
 
-    /// Whether messages look different from answers.
+    /// Whether the client uses RESP3, in which pushed messages look different from replies.
     pub(crate) fn is_resp3(&self) -> bool {
         self.all.get(&Setting::Protocol).is_some_and(|(hello, _)| hello.ends_with(b"3\r\n"))
     }
@@ -108,18 +110,18 @@ impl Settings {
         self.all.insert(setting, (command, [group].into_iter().collect()));
     }
 
-    /// A setting of the router itself, which does not change. No group has it at first.
+    /// Adds a setting that the router itself makes, and that never changes. No group has it at first.
     pub(crate) fn add(&mut self, setting: Setting, command: impl FnOnce() -> Bytes) {
         self.all.entry(setting).or_insert_with(|| (command(), GroupSet::default()));
     }
 
-    /// The next one that this group must get.
+    /// The next setting that this group must get.
     pub(crate) fn missing(&self, group: u8) -> Option<(Setting, &Bytes)> {
         let mut missing = self.all.iter().filter(|(setting, (_, groups))| !has(**setting, *groups, group));
         missing.next().map(|(setting, (command, _))| (*setting, command))
     }
 
-    /// The line to this group has ended.
+    /// Records that the connection to this group has ended, and its settings with it.
     pub(crate) fn forget(&mut self, group: u8) {
         self.all.values_mut().for_each(|(_, groups)| groups.set(group, false));
     }

@@ -1,8 +1,8 @@
 //! The subscribers of one proxy, counted for each of its nodes.
 //!
 //! Clients of Redis Cluster send `PUBSUB` to every node and add up the answers, so each subscriber must count
-//! at exactly one node. The servers cannot tell which: a subscriber listens in all groups, and they do not
-//! know the port that it has used.
+//! at exactly one node. The servers cannot tell at which node: a subscriber listens in all groups, and the
+//! servers do not know to which port of the proxy it has connected.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,5 +1,5 @@
-//! A subscriber listens in all groups that serve, because transactions, scripts and keys send their messages
-//! in their own group.
+//! The subscriptions of a client. A subscriber listens in all groups that serve, because transactions,
+//! scripts and keyspace notifications publish their messages in their own group.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// For this name in lower case: the kind, and whether it begins subscriptions or ends them.
+    /// For a command name in lower case, returns the kind of subscription, and whether the command subscribes
+    /// or unsubscribes.
     pub(crate) fn of_command(name: &[u8]) -> Option<(Self, bool)> {
         Some(match name {
             b"subscribe" => (Self::Channel, true),
@@ -34,14 +35,14 @@ impl Kind {
     }
 }
 
-/// See the module.
+/// The subscriptions of one client, and the groups in which they exist.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     names: [BTreeSet<Bytes>; 3],
     name_bytes: usize,
     /// The groups in which the client listens, or is about to.
     groups: GroupSet,
-    /// The command that is under way, and whether it begins subscriptions.
+    /// The kind of the command in flight, and whether that command subscribes.
     changing: Option<(Kind, bool)>,
     /// Messages that must not come before the confirmation of their subscription.
     held: BytesMut,
@@ -67,8 +68,8 @@ impl Subscriptions {
         self.name_bytes + self.held.len()
     }
 
-    /// A command with this many names goes to these groups. Returns how many confirmations each of them
-    /// sends.
+    /// Records that a command with `names` channels or patterns goes to `groups`. Returns how many
+    /// confirmations each group sends.
     pub(crate) fn begin_change(
         &mut self,
         (kind, begins): (Kind, bool),
@@ -79,7 +80,8 @@ impl Subscriptions {
         if names > 0 || begins { names } else { self.names[kind as usize].len() }.max(1)
     }
 
-    /// All groups have answered that command. Returns the messages that have waited.
+    /// Records that all groups have answered the command in flight. Returns the messages that were held back
+    /// meanwhile.
     pub(crate) fn end_change(&mut self, names: &[Bytes], is_accepted: bool) -> BytesMut {
         if let Some((kind, begins)) = self.changing.take().filter(|_| is_accepted) {
             let own = &mut self.names[kind as usize];
@@ -101,8 +103,8 @@ impl Subscriptions {
         std::mem::take(&mut self.held)
     }
 
-    /// The first subscription is under way, and goes on without this group. Returns false if the client has
-    /// subscriptions already, or would listen in no group.
+    /// Lets the client's first subscription, which is in flight, continue without this group. Returns false
+    /// if the client already has subscriptions, or would listen in no group.
     pub(crate) fn leave(&mut self, group: u8) -> bool {
         let others = self.groups.without([group].into_iter().collect());
         let is_possible = self.name_bytes == 0 && !others.is_empty();
@@ -112,8 +114,8 @@ impl Subscriptions {
         is_possible
     }
 
-    /// Whether this answers no command. In RESP2, a subscriber can send no command whose answer looks like a
-    /// message.
+    /// Whether `reply` is a pushed message, and not the reply to a command. In RESP2, a subscriber can send
+    /// no command whose reply looks like a message.
     pub(crate) fn is_message(&self, reply: &[u8], group: u8, is_resp3: impl FnOnce() -> bool) -> bool {
         let kind = || first_text(reply).map_or(&[][..], |(kind, _)| kind);
         match reply.first() {

@@ -1,35 +1,37 @@
-//! Between `MULTI` and `EXEC`. The first key decides the group, so the router answers until then, and keeps
-//! the commands.
+//! The state between `MULTI` and `EXEC`. The first key decides the group. Until that key arrives, the router
+//! holds the commands and answers `QUEUED` itself.
 
 use bytes::Bytes;
 
 use crate::settings::Change;
 
-/// More commands without a key are sent to any group, which refuses a transaction of this size.
+/// The limit for held commands. Beyond it, the transaction goes to any group, which refuses a transaction of
+/// this size.
 const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// How far a transaction has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// No group knows of it.
+    /// No group knows of the transaction.
     Open,
     /// This group has accepted `MULTI`.
     Begun(u8),
-    /// Nothing of it may run, and `EXEC` gets this error.
+    /// No command of the transaction may run, and `EXEC` gets this error.
     Failed(Bytes),
 }
 
-/// See the module.
+/// A transaction that the client has begun and not yet ended.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub(crate) stage: Stage,
-    /// The database of its next command.
+    /// The database of the transaction's next command.
     pub(crate) database: u8,
-    /// What it changes if it runs.
+    /// The settings that change if the transaction runs.
     pub(crate) changes: Vec<Change>,
     /// The group that gets `MULTI`, once that is decided.
     pub(crate) group: Option<u8>,
-    /// Its group if it has no key: that of a script, or else that of its first channel.
+    /// The group to use if the transaction has no key: the group of a script, or else the group of the first
+    /// channel.
     pub(crate) fallback: Option<u8>,
     held: Vec<Bytes>,
     held_bytes: usize,
@@ -67,7 +69,7 @@ impl Transaction {
         std::mem::take(&mut self.held)
     }
 
-    /// One of its commands changes these.
+    /// Records the settings that a command of the transaction changes.
     pub(crate) fn note(&mut self, changes: Vec<Change>) {
         for change in changes {
             if let Change::Database(number) = change {

@@ -1,5 +1,5 @@
-//! What the router does differently for a client of Redis Cluster. Such a client sends a command without keys
-//! to every node that it concerns, and combines the answers. So each node must run it only in its own group.
+//! Routing for a client of Redis Cluster. Such a client sends a command without keys to every node that the
+//! command concerns, and combines the answers. So each node must run the command only in its own group.
 
 use std::sync::Arc;
 
@@ -16,12 +16,14 @@ use crate::target::Target;
 
 /// The place of the number of keys in `EVAL`, `FCALL` and their relatives.
 const KEY_COUNT_AT: usize = 2;
-/// Commands that the plain port refuses because they concern one group. A node passes them on to its own.
+/// Commands that the proxy's plain port refuses because they concern one group. A node passes them on to its
+/// own group.
 const FOR_OWN_SERVER: [&[&str]; 4] =
     [&["bgsave"], &["config", "set"], &["cluster", "countkeysinslot"], &["cluster", "getkeysinslot"]];
 
 impl Router {
-    /// The nodes have changed, or what the group of this one can do.
+    /// Replaces the router's node, after the map of the nodes or the format level of the node's group has
+    /// changed.
     pub fn update_node(&mut self, node: Node) {
         self.node = Some(node);
     }
@@ -33,7 +35,7 @@ impl Router {
         self.subscriptions.counts = Some(NodeCounts { all, group });
     }
 
-    /// The target of the next command on this node. `target` is the one that it would have on the plain port.
+    /// The target of the next command on this node. `target` is the command's target on the plain port.
     pub(super) fn target_as_node(&mut self, target: Target, database: u8) -> Target {
         let Some(&Node { group: own, accepts_whole_group, .. }) = self.node.as_ref() else { return target };
         let words = self.next_words();
@@ -63,12 +65,12 @@ impl Router {
         {
             return Target::Keys { group: own, blocks: false };
         }
-        // The own group checks login, permission and syntax, and then says `WRONGGROUP`. The node answers
-        // that it has no keys.
+        // The node's own group checks login, permission and syntax, and then replies `WRONGGROUP`. The node
+        // turns that reply into the answer of an empty database.
         let is_for_other_database = matches!(target, Target::Keys { group, .. } if group != own)
             && spec.is_some_and(|spec| spec.has(Flags::WHOLE_DATABASE));
-        // `INFO` and `FUNCTION LIST` must describe this group, even if the last command had a key of another
-        // one.
+        // `INFO` and `FUNCTION LIST` must describe the node's group, even if the last command had a key of
+        // another group.
         let is_for_any_group = matches!(target, Target::Any) && self.can_ask(own);
         if is_for_other_database || is_for_any_group { Target::OfNode(own) } else { target }
     }
@@ -79,7 +81,7 @@ impl Router {
         self.serving.contains(group) && (listening.is_empty() || listening.contains(group))
     }
 
-    /// What the client gets for this reply of a server to a command that each group can answer.
+    /// Adapts a server's reply to a command that any group can answer, if the client is connected to a node.
     pub(super) fn as_node(&self, words: &[Bytes], reply: Bytes) -> Bytes {
         let Some(node) = &self.node else { return reply };
         let protocol = if self.settings.is_resp3() { Protocol::Resp3 } else { Protocol::Resp2 };
@@ -103,7 +105,7 @@ mod tests {
     use crate::replies::command;
     use crate::{Output, ToGroups};
 
-    /// During an upgrade, the servers would take the word for a wrong number of keys.
+    /// During an upgrade, the servers would reject `WHOLE_GROUP` as an invalid number of keys.
     #[test]
     fn a_script_names_the_whole_group_only_if_the_group_accepts_that() {
         for (accepts_whole_group, count) in [(false, "0"), (true, WHOLE_GROUP)] {

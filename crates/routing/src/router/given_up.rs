@@ -1,15 +1,18 @@
-//! Libraries send `SELECT` or a login without looking at the answer. If no server has answered such a
-//! command, the client is disconnected. Otherwise, its next commands would run in another database, or as
-//! another user.
+//! Disconnects a client after a relay has given up one of the client's settings.
+//!
+//! Redis libraries send `SELECT` or a login without looking at the answer. If no server has answered such a
+//! command and the client stayed connected, its next commands would run in another database, or as another
+//! user.
 
 use super::{Expected, Router};
 use crate::target::Target;
 
-/// How a relay begins its answer to a command that it has given up.
+/// The beginnings of the errors with which a relay gives up a command.
 const GIVEN_UP: [&[u8]; 2] = [b"-INDOUBT", b"-ERR the command was not sent"];
 
 impl Router {
-    /// A line has sent this reply, and the router has expected it for this reason.
+    /// Ends the client's connection if `reply` says that a relay has given up a command that changes a
+    /// setting.
     pub(super) fn end_if_setting_is_given_up(&mut self, expected: &Expected, reply: &[u8]) {
         sabotage!(end_if_setting_is_given_up());
         if !GIVEN_UP.iter().any(|start| reply.starts_with(start)) {
@@ -18,7 +21,7 @@ impl Router {
         if let Expected::Any(_, changes) | Expected::Exec(changes) = expected {
             self.is_ending |= !changes.is_empty();
         } else if matches!(expected, Expected::Setting(setting) if setting.is_needed()) {
-            // The next command gets this error.
+            // The next command of the client gets this error, and that command may be a setting too.
             self.is_ending |= self.round.is_none() && self.transaction.is_none() && self.next_is_setting();
         }
     }

@@ -1,4 +1,4 @@
-//! What the router sends on a line, and what it expects there.
+//! Sends commands on the group connections, and records which replies are expected.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::is_word;
@@ -14,7 +14,8 @@ impl Router {
         group != self.current && !self.sent.is_empty()
     }
 
-    /// Whether this group can get a command of the client now. If it lacks a setting, it gets that first.
+    /// Whether a command of the client can be sent to this group. If the group connection lacks a setting,
+    /// sends that setting first and returns false.
     pub(super) fn prepare(&mut self, group: u8, out: &mut Output) -> bool {
         if self.must_wait(group) {
             return false;
@@ -26,8 +27,8 @@ impl Router {
         true
     }
 
-    /// Sends what must succeed before the next command. A refusal answers that command, so the earlier ones
-    /// must have their answers.
+    /// Sends a command that must succeed before the client's next command. A refusal becomes the answer to
+    /// that next command, so nothing is sent until all earlier commands have their answers.
     pub(super) fn send_first(&mut self, group: u8, command: Bytes, expected: Expected, out: &mut Output) {
         if self.sent.is_empty() {
             self.send(group, command, (expected, true), out);
@@ -41,10 +42,10 @@ impl Router {
         self.put(group, command, out);
     }
 
-    /// Sends a command whose answer the client does not get, after the login. No command of the client may be
-    /// under way on this line.
+    /// Sends a command whose reply the client does not get, preceded by the login if necessary. No command of
+    /// the client may be in flight on this group connection.
     pub(super) fn send_aside(&mut self, group: u8, command: Bytes, script: Option<Bytes>, out: &mut Output) {
-        // The commands that are still under way aside have had a login before them.
+        // If the router's own commands are still in flight to this group, a login has preceded them.
         if let Some((Setting::Login, login)) = self.settings.missing(group).filter(|_| !self.has_aside(group))
         {
             self.put(group, login.clone(), out);
@@ -58,12 +59,13 @@ impl Router {
         self.asides.iter().any(|aside| aside.group == group)
     }
 
-    /// The command that the next answer of this group is for, if the router has sent it aside.
+    /// Removes the router's oldest own command in flight to this group. The group's next reply belongs to
+    /// that command.
     pub(super) fn take_aside(&mut self, group: u8) -> Option<Aside> {
         self.asides.remove(self.asides.iter().position(|aside| aside.group == group)?)
     }
 
-    /// Ends the line to this group. The next one gets all settings again.
+    /// Closes the connection to this group. The next connection to the group gets all settings again.
     pub(super) fn close_line(&mut self, group: u8, out: &mut Output) {
         out.lines.push(ToGroups::Close(group));
         self.settings.forget(group);
@@ -78,7 +80,8 @@ impl Router {
         out.lines.push(ToGroups::Send(group, command));
     }
 
-    /// What the next answer of the current group is for, and whether the client wants none.
+    /// Removes the oldest command in flight. Returns what to do with its reply, and whether the client wants
+    /// no answer.
     pub(super) fn take_expected(&mut self) -> Option<(Expected, bool)> {
         self.sent.pop_front().inspect(|(expected, _)| self.sent_bytes -= expected.bytes())
     }
@@ -106,7 +109,7 @@ impl Router {
         }
     }
 
-    /// The same with another word at this place.
+    /// Sends the next command to this group, with the word at index `at` replaced.
     pub(super) fn pass_with(
         &mut self,
         group: u8,
@@ -123,14 +126,15 @@ impl Router {
         true
     }
 
-    /// The same for a command that another group can answer as well.
+    /// Sends the next command to this group, and keeps a copy, because another group could answer the command
+    /// as well.
     pub(super) fn pass_to_any(&mut self, group: u8, changes: Vec<Change>, out: &mut Output) -> bool {
         if !self.prepare(group, out) {
             return false;
         }
         self.send_caching(group, out);
         let (words, is_silent) = self.take_next();
-        // The router knows the answer to that one, but not whether the client has logged in.
+        // The router answers `CLUSTER` itself. `PING` only finds out whether the client has logged in.
         let is_own = self.node.is_some() && words.len() > 1 && is_word(&words[0], "cluster");
         let sent = if is_own { command(&["PING"]) } else { command(&words) };
         self.send(group, sent, (Expected::Any(Waiting::new(Ok(words)), changes), is_silent), out);

@@ -1,4 +1,4 @@
-//! What the router does with a command for several groups.
+//! Runs a round: one command that goes to several groups, one after the other.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::commands::is_word;
@@ -11,7 +11,8 @@ use crate::session::{Session, part_of};
 use crate::subscriptions::Kind;
 
 impl Router {
-    /// The groups that serve. If there are none, the command waits for one, and gets its error.
+    /// The groups that serve. If no group serves, returns any one group: the command waits for that group,
+    /// and gets its error.
     fn serving_or_any(&self) -> GroupSet {
         if self.serving.is_empty() { [self.any()].into_iter().collect() } else { self.serving }
     }
@@ -23,7 +24,7 @@ impl Router {
         let mut groups: GroupSet =
             (1..=self.groups).filter(|group| id.is_none_or(|id| part_of(id, *group).is_some())).collect();
         if let Merge::Free { owner } = merge {
-            // In the other databases, every command with a key goes to the same group.
+            // In the databases above 0, every command with a key goes to the same group.
             if self.settings.database() != 0 {
                 groups = GroupSet::default();
             }
@@ -53,7 +54,7 @@ impl Router {
             .unwrap_or(self.serving_or_any());
         let number = self.session.as_ref().map_or(0, |session| session.next);
         let (words, is_silent) = self.take_next();
-        // `CLIENT TRACKING ON BCAST`
+        // The client has sent `CLIENT TRACKING ON BCAST`.
         self.settings.tracks |= is_word(&words[0], "client");
         self.round = Some(Round::new(merge, words, (is_silent, number), groups));
         true
@@ -74,7 +75,7 @@ impl Router {
         if round.merge.may_skip() && self.has_failed(group) {
             return self.skip_in_round(group);
         }
-        // Without a part in the session, the relay of the line gives the number.
+        // If the session has no part in this group, the relay of the group connection numbers the command.
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         let is_numbered = round.merge == Merge::Written || round.merge == Merge::Loaded && has_part;
         let (command, number) = (round.command_for(group), is_numbered.then_some(round.number));
@@ -88,7 +89,7 @@ impl Router {
         false
     }
 
-    /// This group has failed since the round began. Returns whether the round goes on.
+    /// Leaves out a group that has failed since the round began. Returns whether the round continues.
     fn skip_in_round(&mut self, group: u8) -> bool {
         if self.subscriptions.groups().contains(group)
             && self.round.as_ref().is_some_and(|round| matches!(round.merge, Merge::Confirmed(_)))
@@ -113,12 +114,13 @@ impl Router {
         if matches!(round.merge, Merge::Confirmed(_)) {
             let [done, failed] = round.outcome();
             if !done.is_empty() && !failed.is_empty() {
-                // It would get only some of the messages.
+                // The client would get only some of the messages.
                 self.end();
                 return false;
             }
             messages = self.subscriptions.end_change(&round.words[1..], failed.is_empty());
-            // After the last subscription, the relay of a line counts by itself again.
+            // After the last subscription has ended, the relay of each group connection numbers the commands
+            // itself again.
             self.session.iter_mut().for_each(Session::forget_lines);
         }
         self.learn_from(&round);
@@ -142,7 +144,7 @@ impl Router {
         } else if round.merge == Merge::Written
             && let (Some(session), Some(expired)) = (&mut self.session, round.expired())
         {
-            // The answer `PARTIAL` hides this error. Without a new session, the next attempt would miss the
+            // The answer `PARTIAL` hides this error. Without a new session, the client's retry would miss the
             // same group.
             session.note(expired);
         }

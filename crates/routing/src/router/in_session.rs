@@ -1,4 +1,5 @@
-//! What the router does for a client that has a session of its own.
+//! Routing for a client that has a session of its own. The session has a part in each group that served when
+//! the session was opened.
 
 use bytes::Bytes;
 
@@ -6,11 +7,12 @@ use super::{Expected, Output, Router};
 use crate::replies::{OK, command, decoded, error, is_error, text_of};
 use crate::session::{Session, is_sent_again, is_unsent, part_of};
 
-/// For a command that names its session itself.
+/// The error for a `ONCE` whose session has no part in the group of its key.
 const NO_PART: &str =
     "SESSIONEXPIRED the group of this key was down when the session was opened: open another one";
-/// For a command after `SESSION USE`. Relays know the beginning of this text: they send the commands again in
-/// a new session, also those that they have sent more than once.
+/// The error for a command after `SESSION USE`, if the session has no part in the command's group. Relays
+/// recognize the beginning of this text. They then retry the commands in a new session, even commands that
+/// they have sent more than once.
 const NEVER_RUN: &str = "SESSIONEXPIRED nothing has run from this command on, because its group was down when the session was opened: open \
      another one";
 const HELD_BACK: &str =
@@ -24,8 +26,9 @@ impl Router {
         self.session.is_some()
     }
 
-    /// Lets the session live on in all groups if the client has used it since the last call. Otherwise, a
-    /// write for a group that it rarely uses would find no session when it is sent again.
+    /// Extends the TTL of the session in all groups, if the client has used the session since the last call.
+    /// Otherwise the session could expire in a group that the client rarely uses, and a retried write would
+    /// find no session there.
     pub fn extend_session(&mut self, out: &mut Output) {
         sabotage!(extend_session());
         let is_used = std::mem::take(&mut self.upkeep.0) || self.is_blocked();
@@ -35,7 +38,7 @@ impl Router {
             return;
         };
         let id = session.id.clone();
-        // The current group sees for itself that the session is used.
+        // A group with commands in flight or an open transaction sees by itself that the session is in use.
         let is_busy = !self.sent.is_empty() || self.transaction.is_some();
         for group in self.serving.iter() {
             let is_free = !(is_busy && group == self.current || self.has_aside(group));
@@ -45,23 +48,25 @@ impl Router {
         self.upkeep.1 = id;
     }
 
-    /// The client gets this answer to `SESSION OPEN`.
+    /// Records the id of the session from the answer to `SESSION OPEN`.
     pub(super) fn opened(&mut self, answer: &[u8]) {
         self.upkeep.1 = decoded(answer).as_text().cloned().unwrap_or_default();
     }
 
-    /// `SESSION USE`. Each group hears of it before its next command.
+    /// Handles `SESSION USE`. Each group gets its own `SESSION USE` before its next command.
     pub(super) fn begin_session(&mut self, out: &mut Output) -> bool {
         let Some(mut session) = Session::of(self.next_words()) else {
             return self.answer(error(WRONG_USE), out);
         };
         self.answer(OK, out);
         session.has_lost_watch |= self.session.as_ref().is_some_and(|before| before.has_lost_watch);
-        // The relay of a line without the session could have hidden the end of its connection.
+        // If a group connection does not use the session, its relay may have reconnected unnoticed, which
+        // loses the watched keys.
         let had_part =
             |group| self.session.as_ref().is_some_and(|before| part_of(&before.id, group).is_some());
         session.has_lost_watch |= self.watched.is_some_and(|group| !had_part(group));
-        // A client that often connects again would otherwise never stay long enough.
+        // Extend an unknown session at once. A client that reconnects often would otherwise never stay long
+        // enough for the periodic extension.
         let is_unknown = session.id != self.upkeep.1;
         self.session = Some(session);
         if is_unknown {
@@ -71,7 +76,8 @@ impl Router {
         true
     }
 
-    /// Whether this group can get the command with this number now. If it lacks anything, it gets that first.
+    /// Whether the command with this sequence number can be sent to this group. A missing setting, session or
+    /// sequence number is sent first.
     pub(super) fn prepare_numbered(&mut self, group: u8, number: u64, out: &mut Output) -> bool {
         if !self.prepare(group, out) || !self.continue_session(group, false, out) {
             return false;
@@ -80,12 +86,14 @@ impl Router {
         true
     }
 
-    /// Whether this group continues the session, if there is one. `begins_transaction`: it gets `MULTI` next.
+    /// Whether the connection to this group uses the client's session, or the client has no session. If not,
+    /// begins to set the session up. `begins_transaction` says that the group gets `MULTI` next.
     pub(super) fn continue_session(&mut self, group: u8, begins_transaction: bool, out: &mut Output) -> bool {
         let Some(session) = &self.session else { return true };
         self.upkeep.0 = true;
         if part_of(&session.id, group).is_none() {
-            // While the group is down, another session would be no better.
+            // While the group is down, a new session would have no part there either. So wait until the group
+            // serves.
             self.send_first(group, command(&["DBSIZE"]), Expected::Probe, out);
         } else if let Some(command) =
             session.missing_use(group, begins_transaction && has_lost_watch(session))
@@ -98,7 +106,7 @@ impl Router {
     }
 
     pub(super) fn send_number(&mut self, group: u8, number: u64, out: &mut Output) {
-        // The server counts `CLIENT CACHING`, too, and keeps its effect across `SESSION AT`.
+        // The server numbers `CLIENT CACHING` too, and keeps its effect across `SESSION AT`.
         self.send_caching(group, out);
         let missing = self.session.as_mut().and_then(|session| session.missing_number(group, number));
         if let Some(command) = missing {
@@ -115,9 +123,10 @@ impl Router {
         }
     }
 
-    /// The same for `WATCH`. A line with a session ends with its connection, so the client notices that the
-    /// keys are not watched any more. It never gets `SESSIONEXPIRED`: a transaction behind it could then run
-    /// in the next session.
+    /// Sends the next command, a `WATCH`, to this group. A group connection that uses a session ends when its
+    /// server connection ends, so the client notices that the keys are no longer watched. If the session has
+    /// no part in the group, `WATCH` does not get `SESSIONEXPIRED`, because a transaction behind it could
+    /// then run in the next session.
     pub(super) fn pass_watch(&mut self, group: u8, out: &mut Output) -> bool {
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         self.prepare(group, out)
@@ -125,7 +134,8 @@ impl Router {
             && self.pass_now(group, Expected::Watch, out)
     }
 
-    /// The same for `ONCE`, which names its session.
+    /// Sends the next command, a `ONCE`, to this group, with the group's part in place of the whole session
+    /// id.
     pub(super) fn pass_once(&mut self, group: u8, out: &mut Output) -> bool {
         match part_of(&self.next_words()[1], group) {
             Some(part) => self.pass_with(group, (1, part), Expected::Answer { blocks: false }, out),
@@ -143,7 +153,8 @@ impl Router {
         }
     }
 
-    /// A group without a part in the session serves, or was down for too long.
+    /// Handles the reply to the probe of a group that has no part in the session. Either the group serves
+    /// again, or it was down for too long.
     pub(super) fn probed(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         self.cannot_use(
             group,
@@ -152,17 +163,18 @@ impl Router {
         );
     }
 
-    /// The error for a write to all groups if the session has no part in one of them. Otherwise the write
-    /// would run only in the others.
+    /// The error for a write to all groups, if the session lacks a part in any group. Without this check, the
+    /// write would run only in the groups that have a part.
     pub(super) fn missing_part(&self) -> Option<Bytes> {
         sabotage!(missing_part());
         let session = self.session.as_ref()?;
         (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
     }
 
-    /// The next command gets this refusal without reaching its group. If the session has no part there, the
-    /// commands behind it must not run until `SESSION USE` shows that the client has the refusal. Otherwise a
-    /// repeat could get [`NEVER_RUN`], and they would run twice.
+    /// Called when the next command gets `refusal` without reaching its group. If the session has no part in
+    /// that group, later commands must not run until `SESSION USE` shows that the client has received the
+    /// refusal. Otherwise a retry of the refused command could get [`NEVER_RUN`], and the later commands
+    /// would run twice.
     pub(super) fn hold_back_after(&mut self, group: u8, refusal: &[u8]) {
         sabotage!(hold_back());
         if let Some(session) = &mut self.session
@@ -173,8 +185,9 @@ impl Router {
         }
     }
 
-    /// A client with a session never hears that a command was not sent: the command may have run through
-    /// another connection, and the client decides itself how long it tries, and through which proxies.
+    /// Replaces the error "the command was not sent" by `CLUSTERDOWN` for a client with a session. The
+    /// command may have run through another connection, and such a client decides itself how long it retries,
+    /// and through which proxies.
     pub(super) fn for_session(&self, answer: Bytes) -> Bytes {
         sabotage!(for_session(&answer));
         match self.session.is_some() && is_unsent(&answer) {

@@ -1,4 +1,4 @@
-//! What the router does between `MULTI` and `EXEC`.
+//! Routing between `MULTI` and `EXEC`.
 
 use bytes::Bytes;
 use quorate_keyspace::ErrorText;
@@ -11,7 +11,7 @@ use crate::session::{Session, is_sent_again};
 use crate::target::Target;
 use crate::transaction::{Stage, Transaction};
 
-/// A server refuses this, and then the whole transaction.
+/// An invalid command. A server refuses it, and therefore also refuses the whole transaction.
 const INVALID: Bytes = Bytes::from_static(b"*1\r\n$4\r\nECHO\r\n");
 const NESTED: &str = "ERR MULTI calls can not be nested";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
@@ -81,7 +81,8 @@ impl Router {
         }
     }
 
-    /// Sends the next command to the group of the transaction, or keeps it if there is none yet.
+    /// Sends the next command to the group of the transaction, or holds the command if no group has begun the
+    /// transaction yet.
     fn add(&mut self, out: &mut Output) -> bool {
         if let Stage::Begun(group) = self.transaction().stage {
             return self.pass_now(group, Expected::Answer { blocks: false }, out);
@@ -97,14 +98,16 @@ impl Router {
         is_answered
     }
 
-    /// `group` is that of the first key. Nothing follows before the answer: without `MULTI`, the commands
-    /// would run one by one.
+    /// Chooses the group of the transaction, and sends `MULTI` there. `group` is the group of the first key.
+    /// Nothing follows until the reply arrives, because the commands would run one by one if `MULTI` were
+    /// refused.
     fn send_multi(&mut self, group: Option<u8>, out: &mut Output) -> bool {
         let any = self.any();
         let transaction = self.transaction();
         let own = group.or(transaction.fallback);
         let group = *transaction.group.get_or_insert(own.unwrap_or(any));
-        // Another connection would not know the watched keys, and would repeat it in another group.
+        // The watched keys are in another group than the transaction's own. A new connection would not know
+        // these keys, so a retry would reach a different group.
         let is_unrepeatable = self.session.is_some() && own.is_some_and(|own| own != group);
         let refusal = self
             .session
@@ -117,7 +120,7 @@ impl Router {
             self.fail_transaction(&refusal);
             return true;
         }
-        // Once the transaction has begun, the group would only queue a script.
+        // Missing scripts go before `MULTI`, because the group would only queue them afterwards.
         if self.prepare(group, out)
             && self.continue_session(group, true, out)
             && self.send_missing_scripts(group, out)
@@ -131,12 +134,12 @@ impl Router {
     /// This group has answered `MULTI`.
     pub(super) fn begun(&mut self, group: u8, reply: &[u8], out: &mut Output) {
         if !has_begun(reply) {
-            // If the relay has given up `MULTI`, it waits for the end of the transaction.
+            // A relay that has given up `MULTI` still waits for the end of the transaction.
             self.send(group, command(&["DISCARD"]), (Expected::Ignored, true), out);
             return self.fail_transaction(reply);
         }
         self.transaction().stage = Stage::Begun(group);
-        // If the group refuses one of them, it refuses `EXEC`, too.
+        // If the group refuses a held command, it also refuses `EXEC`.
         for held in self.transaction().take_held() {
             self.send(group, held, (Expected::Ignored, true), out);
         }
@@ -166,7 +169,7 @@ impl Router {
         self.answer(refusal, out)
     }
 
-    /// Ends a transaction that no group has begun. That also ends `WATCH`.
+    /// Ends a transaction that no group has begun, and unwatches the keys.
     fn end_unsent(&mut self, answer: Bytes, out: &mut Output) -> bool {
         if !self.answer(answer, out) {
             return false;

@@ -1,15 +1,16 @@
-//! What the router does when a group fails: commands that do not need this group must not wait for it.
+//! Routing while a group is down: commands that do not need the failed group must not wait for it.
 
 use super::{Aside, Expected, Output, Router};
 
 impl Router {
-    /// Whether this group does not serve. If no group does, the proxy is probably cut off, and each group is
-    /// as good as another one.
+    /// Whether this group does not serve while another group does. If no group serves, the proxy is probably
+    /// partitioned from all of them, and changing the group would not help.
     pub(super) fn has_failed(&self, group: u8) -> bool {
         !self.serving.contains(group) && !self.serving.is_empty()
     }
 
-    /// Whether the client would lose something with the line to this group.
+    /// Whether closing the connection to this group would lose a transaction, watched keys, invalidations or
+    /// subscriptions.
     fn needs_line(&self, group: u8) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.group == Some(group))
             || self.watched == Some(group)
@@ -30,8 +31,8 @@ impl Router {
         }
     }
 
-    /// If the current group only has commands that do not need it, they go to another one. Otherwise a `PING`
-    /// would keep the commands for healthy groups waiting.
+    /// If no command in flight needs the current group, queues those commands again for another group.
+    /// Otherwise a `PING` to a failed group would hold up the commands for healthy groups.
     fn leave_current_group(&mut self, out: &mut Output) {
         let group = self.current;
         if self.transaction.is_some() || !self.sent.iter().all(|sent| self.can_leave(sent)) {
@@ -43,7 +44,7 @@ impl Router {
             }
             self.close_line(group, out);
         } else if !self.needs_line(group) {
-            // No one knows which of these settings it will have.
+            // Close the connection, because it is unknown which of the settings in flight will take effect.
             self.close_line(group, out);
         } else if self.sent.iter().any(|(expected, _)| expected.changes_line()) {
             return;
@@ -61,9 +62,10 @@ impl Router {
         self.round.iter_mut().for_each(|round| round.skip(group));
     }
 
-    /// A subscriber needs an answer from this group, which has failed. Returns whether it goes on without
-    /// that group, as if it had subscribed a moment later. If it has subscriptions there already, it is
-    /// disconnected, as when the servers of the group close its connection.
+    /// Called when a subscriber waits for a reply from a group that has failed. Returns whether the
+    /// subscriber continues without that group, as if it had subscribed just after the failure. A subscriber
+    /// that already has subscriptions there is disconnected, as when the group's servers close its
+    /// connection.
     pub(super) fn leave_subscriptions(&mut self, group: u8) -> bool {
         let goes_on = self.subscriptions.leave(group);
         if !goes_on {
@@ -76,7 +78,7 @@ impl Router {
         let may_skip = self.round.as_ref().is_some_and(|round| round.merge.may_skip());
         match expected {
             Expected::Any(..) => !is_silent,
-            // The next command gets its group again.
+            // The group of the next command is chosen again.
             Expected::Setting(_) => self.round.is_none() || may_skip,
             Expected::Round | Expected::Use | Expected::Number => may_skip,
             Expected::Answer { .. }
@@ -92,7 +94,7 @@ impl Router {
 }
 
 impl Expected {
-    /// Whether the router must have this answer to know the state of the line.
+    /// Whether the router needs this reply to know the state of the group connection.
     fn changes_line(&self) -> bool {
         matches!(self, Self::Any(_, changes) if !changes.is_empty())
             || matches!(self, Self::Use | Self::Number)

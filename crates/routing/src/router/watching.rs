@@ -7,8 +7,8 @@ use crate::replies::{error, is_error};
 use crate::session::is_unsent;
 
 impl Router {
-    /// The next command is `WATCH` with a key of this group. It waits for the answer to a `WATCH` in another
-    /// group, as every command does.
+    /// Handles a `WATCH` with a key of this group. Like every command, it first waits for the answers from
+    /// other groups, including the answer to an earlier `WATCH`.
     pub(super) fn watch(&mut self, group: u8, out: &mut Output) -> bool {
         match self.watched {
             Some(watched) if watched != group => self.answer(error(ErrorText::CrossSlot.text()), out),
@@ -18,17 +18,17 @@ impl Router {
 
     /// This group has answered `WATCH`.
     pub(super) fn has_watched(&mut self, group: u8, reply: &[u8]) {
-        // A server answers `ERR` if there are too many keys. Then it must get the next transaction, which it
-        // refuses.
+        // A server replies `ERR` if too many keys are watched. That server must still get the next
+        // transaction, so that it can refuse the transaction.
         if !is_error(reply) || reply.starts_with(b"-ERR") && !is_unsent(reply) {
             self.watched = Some(group);
         }
     }
 
-    /// The next command is `UNWATCH`.
+    /// Handles `UNWATCH`.
     pub(super) fn unwatch(&mut self, out: &mut Output) -> bool {
         let is_sent = match self.watched {
-            // The answer to an earlier `WATCH` must not come after this.
+            // The reply to an earlier `WATCH` must arrive first, or it would mark the keys as watched again.
             _ if self.sent.iter().any(|(expected, _)| matches!(expected, Expected::Watch)) => false,
             Some(group) => self.pass(group, Expected::Answer { blocks: false }, out),
             None => self.pass_to_any(self.any(), Vec::new(), out),
@@ -39,7 +39,7 @@ impl Router {
         is_sent
     }
 
-    /// Returns the group in which keys were watched.
+    /// Forgets the watched keys, and returns their group.
     pub(super) fn end_watch(&mut self) -> Option<u8> {
         self.session.iter_mut().for_each(|session| session.has_lost_watch = false);
         self.watched.take()

@@ -1,4 +1,4 @@
-//! What the router does with the id of its client.
+//! The commands that use the id of the router's client, such as `CLIENT ID` and `CLIENT KILL ID`.
 
 use bytes::Bytes;
 
@@ -8,21 +8,22 @@ use crate::replies::{command, is_error};
 use crate::settings::Setting;
 
 impl Router {
-    /// Takes the id of its client from this table, which all routers of a proxy share. Must be called before
-    /// the first command.
+    /// Makes the router take its client's id from `ids`, the table that all routers of a proxy share. Must be
+    /// called before the first command.
     pub fn share_ids(&mut self, ids: ClientIds) {
         self.id = ClientId::new(ids);
     }
 
-    /// Ends the connection if a client has sent `CLIENT KILL` with its id. See [`Output::has_killed`].
+    /// Ends the connection if any client has sent `CLIENT KILL` with the id of this router's client. Must be
+    /// called when [`Output::has_killed`] is set.
     pub fn check_killed(&mut self) {
         if self.id.is_killed() {
             self.end();
         }
     }
 
-    /// What the client gets for this reply of a server. The server has checked the syntax of the command and
-    /// the permission for it.
+    /// Performs `CLIENT KILL ID`, or puts the proxy's id of the client into a server's reply. The server has
+    /// already checked the syntax of the command and the permission for it.
     pub(super) fn with_id(&mut self, words: &[Bytes], reply: Bytes, out: &mut Output) -> Bytes {
         if is_error(&reply) {
             return reply;
@@ -34,8 +35,8 @@ impl Router {
         self.id.put_into(words, &reply).unwrap_or(reply)
     }
 
-    /// The next command may wait for an element, so its server must know the id with which `CLIENT UNBLOCK`
-    /// names this client. As a setting, the id also reaches the next server if that one fails.
+    /// Called before a blocking command, whose server must know the id by which `CLIENT UNBLOCK` names this
+    /// client. The id is sent as a setting, so it also reaches the next server after a failure.
     pub(super) fn tell_id_to_servers(&mut self) {
         if let Some(id) = self.id.known() {
             self.settings.add(Setting::Id, || command(&["CLIENT", "SETINFO", "PROXY-ID", &id.to_string()]));

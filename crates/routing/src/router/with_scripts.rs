@@ -12,8 +12,8 @@ use crate::target::Target;
 use crate::transaction::Stage;
 
 impl Router {
-    /// Uses this list together with the other routers of its proxy. Otherwise, each connection gives its
-    /// scripts to all groups.
+    /// Makes the router use `shared`, the list of scripts that all routers of a proxy share. Without that
+    /// list, each client connection sends its scripts to all groups again.
     pub fn share_scripts(&mut self, shared: SharedScripts) {
         self.scripts.shared = shared;
     }
@@ -47,8 +47,9 @@ impl Router {
         self.scripts.look_up(text).is_none_or(|script| self.spread(script, own, out))
     }
 
-    /// Gives a script to the groups that serve, except `own`, which gets the command itself. Returns whether
-    /// they have answered: when the client has its answer, it can name the script on any connection.
+    /// Sends a script to the groups that serve, except `own`, which gets the command itself. Returns whether
+    /// these groups have replied. The command waits for that, so that the client can use `EVALSHA` on any
+    /// connection as soon as it has its answer.
     fn spread(&mut self, (text, have_it): (Bytes, GroupSet), own: Option<u8>, out: &mut Output) -> bool {
         sabotage!(spread());
         if !self.scripts.is_next_spread {
@@ -67,8 +68,8 @@ impl Router {
             .any(|aside| aside.script.as_ref() == Some(&text) && self.serving.contains(aside.group))
     }
 
-    /// Gives this group the scripts that it has not got on this connection. It was down, or has perhaps
-    /// forgotten them. Returns false if that must wait for an answer.
+    /// Sends this group the scripts that it has not received on this connection. The group was down, or may
+    /// have forgotten the scripts. Returns false if the scripts must wait for an answer.
     pub(super) fn send_missing_scripts(&mut self, group: u8, out: &mut Output) -> bool {
         let missing = self.scripts.missing_in(group);
         if !missing.is_empty() && !self.sent.is_empty() {
@@ -83,8 +84,8 @@ impl Router {
         self.send_aside(group, command(&[&b"SCRIPT"[..], b"REMEMBER", text]), Some(text.clone()), out);
     }
 
-    /// This group has answered `SCRIPT REMEMBER`. A refusal is not for the client: an older server does not
-    /// know that command.
+    /// Handles this group's reply to `SCRIPT REMEMBER`. The client does not get a refusal, because a server
+    /// of an older version does not know that command.
     pub(super) fn remembered(&mut self, text: &Bytes, group: u8, reply: &[u8]) {
         if !is_error(reply) {
             self.scripts.confirmed(text, group);
@@ -93,8 +94,8 @@ impl Router {
         }
     }
 
-    /// `SCRIPT LOAD` has ended. The groups that have missed it get the script before this connection needs it
-    /// there.
+    /// Called when the round of `SCRIPT LOAD` has ended. A group that missed the script gets it before this
+    /// connection needs it there.
     pub(super) fn loaded(&mut self, round: &Round) {
         let [done, _] = round.outcome();
         if done.iter().count() < self.groups.into()
