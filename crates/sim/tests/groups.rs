@@ -1,4 +1,4 @@
-//! Several groups look like one server, and the simulator would notice if they did not.
+//! A sharded cluster looks like one server, and the simulator would notice if it did not.
 
 use quorate_sim::groups::{BUGS, hunt, run};
 
@@ -28,8 +28,8 @@ fn a_subscriber_does_not_hang_if_its_group_fails_between_two_subscriptions() {
     run(736).unwrap();
 }
 
-/// The group fails before it answers the relay's `PING` after the last subscription, and the package reads
-/// that error much later.
+/// The group fails before it answers the relay's `PING` after the last subscription, and the client library
+/// reads that error much later.
 #[test]
 fn an_error_from_an_earlier_outage_answers_no_later_command() {
     run(912_002_391).unwrap();

@@ -1,4 +1,4 @@
-//! An application with its router. It numbers its writes, and sends them without waiting for answers.
+//! An application with its router. The application numbers its writes, and pipelines them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,16 +10,16 @@ use quorate_routing::{GroupSet, Output, Router};
 use super::group::{Group, GroupConnection};
 use crate::world::prng::Prng;
 
-/// Writes a second key that the command does not name as one.
+/// Writes a second key that the command does not declare as a key.
 const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1)";
-/// Names no key, so in database 0 it would count the keys of only one group.
+/// Declares no key, so in database 0 it would count the keys of only one group.
 const COUNTING_SCRIPT: &str = "return redis.call('dbsize')";
-/// Keys with this beginning are written only in transactions.
+/// Keys with this prefix are written only in transactions.
 pub(super) const OF_TRANSACTIONS: &str = "t";
-/// Commands without an answer.
+/// The limit for commands without an answer.
 const AHEAD_MAX: usize = 12;
 
-/// What an answer says if it is no error.
+/// What an answer means if it is no error.
 #[derive(Debug)]
 enum Expected {
     Database(u8),
@@ -41,17 +41,18 @@ pub(super) struct Application {
     pub(super) lines: Vec<GroupConnection>,
     is_subscriber: bool,
     expected: VecDeque<Expected>,
-    /// As far as it has answers.
+    /// The database and the user, according to the answers that the application has received.
     pub(super) database: u8,
     pub(super) user: String,
     listens: bool,
-    /// It has no wish to end its subscription.
+    /// The application has not asked to end its subscription.
     stays: bool,
-    /// Its last answer says that a `SELECT` or a login was given up, so the router must disconnect it.
+    /// The last answer says that a `SELECT` or a login was given up, so the router must disconnect the
+    /// application.
     pub(super) has_lost_setting: bool,
-    /// The numbers of its writes that have run.
+    /// The numbers of the application's writes that have run.
     pub(super) written: BTreeSet<u64>,
-    /// Messages that it must still get.
+    /// Messages that the application must still get.
     pub(super) owed: BTreeSet<Bytes>,
 }
 
@@ -81,7 +82,7 @@ impl Application {
         self.expected.is_empty()
     }
 
-    /// A group has published this.
+    /// Records that a group has published this message.
     pub(super) fn published(&mut self, message: &Bytes) {
         if self.listens && self.stays {
             self.owed.insert(message.clone());
@@ -94,7 +95,7 @@ impl Application {
         self.router.command(Ok(words), &mut self.out);
     }
 
-    /// Sends something. No other call has this `number`, and later ones have higher numbers.
+    /// Sends a random command or transaction. `number` is unique, and grows from call to call.
     pub(super) fn act(&mut self, prng: &mut Prng, number: u64) {
         let (text, key) = (number.to_string(), format!("k{}", prng.below(20)));
         if self.is_subscriber {

@@ -1,4 +1,4 @@
-//! One group, and a line to it.
+//! A model of one group with a real keyspace, and of a router's connection to that group.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,15 +17,15 @@ const QUEUED: &str = "+QUEUED\r\n";
 pub(super) struct Group {
     pub(super) keyspace: Keyspace,
     pub(super) is_up: bool,
-    /// The numbers of the changes to users that it has.
+    /// The numbers of the changes to users that this group has made.
     pub(super) users: BTreeSet<String>,
 }
 
-/// A connection with its relay.
+/// A group connection with its relay.
 #[derive(Default)]
 pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
-    /// `None` is the end of the line.
+    /// `None` is the end of the connection.
     pub(super) replies: VecDeque<Option<Bytes>>,
     pub(super) database: u8,
     pub(super) user: String,
@@ -40,8 +40,8 @@ fn confirmation(kind: &str, count: u8) -> Bytes {
 }
 
 impl GroupConnection {
-    /// The relay gives up a command, because the group is down. Like the real one, it then answers the rest
-    /// of a transaction itself.
+    /// The relay gives up a command, because the group is down. Like the real relay, the model then answers
+    /// the rest of a transaction itself.
     pub(super) fn give_up(&mut self, name: &str) -> Bytes {
         self.is_aborted =
             name == "multi" || self.transaction.is_some() && !["exec", "discard"].contains(&name);
@@ -49,7 +49,7 @@ impl GroupConnection {
         "-ERR the command was not sent\r\n".into()
     }
 
-    /// The answer of the relay itself, if it has one.
+    /// The answer that the relay itself gives to this command, if any.
     pub(super) fn own_answer(&mut self, name: &str) -> Option<Bytes> {
         let answer = match name {
             _ if !self.is_aborted => return None,
@@ -69,8 +69,8 @@ impl Group {
         Self { keyspace, is_up: true, users: BTreeSet::new() }
     }
 
-    /// Returns the answer, and the calls that have run. `refuses` concerns the commands that describe a
-    /// connection.
+    /// Runs a command. Returns the answer, and the calls that have run. If `refuses` is set, `AUTH`, `SELECT`
+    /// and `MULTI` get an error.
     pub(super) fn run(
         &mut self,
         line: &mut GroupConnection,

@@ -1,9 +1,9 @@
-//! Another cluster moves into two groups. Commands of `quorate import` die and sleep between any two of their
-//! requests, and several run at once. Applications write unique numbers wherever that is possible: even ones
-//! belong to the first group.
+//! Migrates another Quorate cluster, the source, into two groups. Runs of `quorate import` crash and sleep
+//! between any two of their requests, and several run at once. Applications write unique numbers to whichever
+//! side accepts writes. Even numbers belong to the first group.
 //!
-//! Checks that the old cluster and a group never both accept writes, that the last switch opens all groups,
-//! and that each number is there once.
+//! Checks that the source and a group never both accept writes, that the last cutover opens all groups, and
+//! that the groups have each acknowledged number exactly once.
 
 mod actor;
 
@@ -21,7 +21,7 @@ const FAULTY_EVENTS: u64 = 1_500;
 const LAST_EVENTS_MAX: u64 = 10_000;
 const EVENT_MS: u64 = 100;
 
-/// Both sides.
+/// The source (`old`) and the two groups.
 struct Clusters {
     now_ms: u64,
     old: Cluster,
@@ -29,7 +29,8 @@ struct Clusters {
 }
 
 impl Clusters {
-    /// Returns the run that has the word in the old cluster, and whether that is closed.
+    /// Performs [`MigrationStep::Exit`] on the source. Returns the run that controls the source afterwards,
+    /// and whether the source is closed for writes.
     fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> (u64, bool) {
         let reply = self.old.step(self.now_ms, MigrationStep::Exit { after, run, closes });
         let Reply::Data(Data::Array(items)) = reply else { unreachable!("the old cluster has no import") };
@@ -52,7 +53,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         clusters.now_ms += EVENT_MS;
         let (is_faulty, at) = (event < FAULTY_EVENTS, prng.below(actors.len().max(1) as u64) as usize);
         let is_open = clusters.groups.each_ref().map(Cluster::has_taken_over);
-        // Most can go wrong during the switch.
+        // Faults are more frequent during the cutover, when the most can go wrong.
         let is_delicate =
             clusters.groups[0].state().is_some_and(|it| it.phase == Phase::Switching) && prng.chance(0.15);
         match if is_delicate { prng.between(16, 20) } else { prng.below(100) } {

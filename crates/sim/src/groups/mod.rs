@@ -1,15 +1,15 @@
-//! Several groups, and what stands between them and their clients. Each seed runs five scenes:
+//! Simulates a sharded cluster, with its proxies, routers and client libraries. Each seed runs five scenes:
 //!
-//! | module | what happens | real | model |
+//! | module | what happens | real code | modelled |
 //! |---|---|---|---|
-//! | `outages` | servers and proxies are killed and frozen, also for longer than every time limit | groups of three replicas, `Clients`, routers, relays, time limits | sockets, health checks, the table of commands |
-//! | `scene` | applications behind two proxies, while groups die and return | routers, the data of the groups | the servers with their relays |
-//! | `packages` | applications with sessions, while proxies die, too | their relays, routers, state machines | how a server counts commands |
-//! | `restores` | backups are restored beside living groups | what servers and proxies decide | everything else |
-//! | `import` | another cluster moves into two groups | the order of steps, state machines | the copying of data |
+//! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit | groups of three replicas, `Clients`, routers, relays, time limits | sockets, health checks, the table of commands |
+//! | `scene` | applications use two proxies, while groups crash and return | routers, the keyspaces of the groups | the servers with their relays |
+//! | `packages` | a client library uses sessions, while groups and proxies crash | the library's relay, routers, state machines | how a server numbers commands |
+//! | `restores` | backups are restored beside running groups | the decisions of servers and proxies | everything else |
+//! | `import` | another cluster is migrated into two groups | the order of steps, state machines | the copying of data |
 //!
-//! Only `outages` has real groups. In the other scenes, a group is one server that never forgets anything, so
-//! they try many more orders of events in the same time.
+//! Only `outages` has real groups. In the other scenes, a group is one server that never loses data, so these
+//! scenes try many more orders of events in the same time.
 
 mod application;
 mod group;
@@ -24,7 +24,7 @@ use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 
 use crate::sabotage::SEEDS;
 
-/// A scene runs a seed, and returns the number of writes that have run, or the property that does not hold.
+/// A scene runs a seed, and returns the number of writes that have run, or the violated property.
 type Scene = fn(u64) -> Result<u64, String>;
 
 const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
@@ -77,17 +77,17 @@ pub const BUGS: [(&str, &str, Scene); 40] = [
 /// Runs one seed. Returns the number of writes that have run in each scene.
 ///
 /// # Errors
-/// The property that does not hold.
+/// The violated property.
 pub fn run(seed: u64) -> Result<Vec<u64>, String> {
     SCENES.iter().map(|scene| scene(seed)).collect()
 }
 
-/// What the processes of the scene with real groups send each other during this seed.
+/// The trace of the scene `outages` for this seed: what its processes send each other.
 pub fn trace(seed: u64) -> String {
     outages::trace(seed)
 }
 
-/// Tries seeds until one fails with the bug and passes without it.
+/// Tries seeds until a seed fails with the deliberate bug and passes without it.
 pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
     let (_, _, scene) = BUGS.iter().find(|(name, ..)| *name == bug)?;
     (from..from + SEEDS).find(|seed| {

@@ -1,6 +1,6 @@
-//! Applications in front of one to three real groups, while servers and proxies are killed and frozen. Some
-//! outages are longer than every time limit: `--wait` of the proxies, `retry_for` of the packages, and the
-//! life of a session.
+//! Applications use one to three real groups, while servers and proxies are killed and frozen. Some outages
+//! are longer than every time limit: `--wait` of the proxies, `retry_for` of the client libraries, and the
+//! TTL of a session.
 //!
 //! | module | content |
 //! |---|---|
@@ -8,10 +8,10 @@
 //! | `faults` | the outages, and what "healthy" means |
 //! | `server`, `dispatch` | a real replica with the real `Clients` |
 //! | `uplink`, `health` | a real relay with its connection, and health checks |
-//! | `proxy`, `line` | a proxy with real routers |
+//! | `proxy`, `line` | a proxy with real routers, and a router's connection to one group |
 //! | `package` | a client library of Quorate |
 //! | `application` | the promises about time limits and healthy groups |
-//! | `workload` | the commands, and the check that each write runs once, in its order and in its database |
+//! | `workload` | the commands, and the check that each write runs once, in order and in the right database |
 
 mod application;
 mod dispatch;
@@ -41,16 +41,16 @@ use server::{GROUP_SIZE, Server, TICK};
 
 const APPLICATIONS: usize = 8;
 const PROXIES: usize = 2;
-/// The applications go on for this time after the last repair.
+/// The applications continue for this time after the last repair.
 const LAST_COMMANDS: Micros = 7 * SECOND;
 
-/// What the operator has chosen.
+/// The settings that the operator has chosen.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     groups: u8,
     /// `--wait` of the proxies.
     wait: Micros,
-    /// `retry_for` of the packages.
+    /// `retry_for` of the client libraries.
     retry_for: Micros,
 }
 

@@ -1,8 +1,8 @@
-//! Applications that number their commands, as the packages do. Each has a relay, which continues through
-//! another proxy when its own one dies.
+//! An application that numbers its commands, as the client libraries do. The application has a relay, which
+//! continues through another proxy when its proxy crashes.
 //!
-//! Checks that each write runs once, in its order and after the login, and that an application gets an error
-//! only if a group was down or has lost its session. A write that was reported as not sent never runs.
+//! Checks that each write runs once, in order and after the login, and that the application gets an error
+//! only if a group was down or has lost the session. A write that was reported as not sent never runs.
 
 mod line;
 
@@ -19,15 +19,15 @@ use crate::world::prng::Prng;
 use line::{Group, GroupConnection, Ran};
 
 const BEGIN_MS: u64 = 1_800_000_000_000;
-/// Together, they last several times as long as a session lives.
+/// The number of events with faults. Together they last several times the TTL of a session.
 const FAULTY_EVENTS: u64 = 5_000;
 const EVENT_MS_MAX: u64 = 800;
 const LAST_EVENTS_MAX: u64 = 50_000;
-/// One in each group.
+/// One key in each group.
 const KEYS: [&str; 2] = ["b", "a"];
-/// Answers that an application waits for.
+/// The limit for commands without an answer.
 const AHEAD_MAX: usize = 6;
-/// Each connection begins with it.
+/// Each connection begins with this command.
 const LOGIN: Bytes = Bytes::from_static(b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
 
 /// A connection to a proxy.
@@ -45,11 +45,11 @@ struct Application {
     connection: Option<Connection>,
     /// For each missing answer, the write that it confirms.
     expected: VecDeque<Option<u64>>,
-    /// The group that gets most of its writes.
+    /// The group that gets most of the application's writes.
     usual: usize,
-    /// Its writes in transactions that watch a key.
+    /// The writes in transactions that watch a key.
     watching: BTreeSet<u64>,
-    /// Its writes that have run, and those that it has heard never will.
+    /// The writes that have run. `refused` has the writes that the application was told will never run.
     written: BTreeSet<u64>,
     refused: BTreeSet<u64>,
 }
@@ -59,15 +59,16 @@ struct Scene {
     now_ms: u64,
     events: u64,
     groups: [Group; 2],
-    /// What the proxies believe.
+    /// The groups that serve, as far as the proxies know.
     serving: GroupSet,
     application: Application,
-    /// Lines of proxies that have died, with their groups. Their commands can still arrive.
+    /// The group connections of proxies that have crashed, with their groups. Their commands can still
+    /// arrive.
     orphans: Vec<(usize, GroupConnection)>,
-    /// Groups die and lose sessions, too.
+    /// In this run, groups also crash and lose sessions.
     is_rough: bool,
-    /// Proxies do not wait until a group is back. Nothing is watched then: as in Redis, a transaction behind
-    /// a refused `WATCH` would run.
+    /// In this run, proxies give up commands before a group is back. No key is watched then, because a
+    /// transaction behind a refused `WATCH` would run, as in Redis.
     gives_up: bool,
 }
 
@@ -152,7 +153,8 @@ impl Scene {
         relay.lost(false, out);
     }
 
-    /// A server of this group dies. The relay of a line hides that unless the client counts by itself.
+    /// Crashes a server of this group. The relay of the group connection hides that, unless the client
+    /// numbers its commands itself.
     fn end_line(&mut self, group: usize) {
         let Some(Connection { router, lines, .. }) = &mut self.application.connection else { return };
         if lines[group].is_numbered() {
@@ -161,7 +163,7 @@ impl Scene {
         }
     }
 
-    /// Moves one command or answer on.
+    /// Passes one command or answer to its next stage.
     fn pass_on(&mut self, group: usize) -> Result<(), String> {
         let Application { relay, out, connection, .. } = &mut self.application;
         if relay.needs_connection() {
@@ -221,7 +223,7 @@ impl Scene {
     }
 }
 
-/// What a relay makes of a reply.
+/// The reply as the relay reads it. Only a deliberate bug changes it.
 fn as_read(frame: Frame) -> Frame {
     let is_unsent = matches!(&frame, Frame::Error(text) if text.starts_with(UNSENT.as_bytes()));
     if is_unsent && is_on("unsent-is-an-answer") {
@@ -239,12 +241,12 @@ impl Application {
         self.relay.command(bytes.freeze(), &mut self.out);
     }
 
-    /// Sends something. Later calls have higher numbers.
+    /// Sends a random command or transaction. `number` grows from call to call.
     fn act(&mut self, prng: &mut Prng, number: u64, may_watch: bool) {
         if self.expected.len() >= AHEAD_MAX {
             return;
         }
-        // For more than the lifetime of a session, it uses only one group.
+        // For longer than the TTL of a session, the application uses only one group.
         let is_calm = number % 2_500 < 1_900;
         self.usual = if is_calm { self.usual } else { prng.below(2) as usize };
         let (key, text) = (KEYS[self.usual], number.to_string());
@@ -284,7 +286,7 @@ impl Application {
         }
     }
 
-    /// Checks its answers. An error among them is the result.
+    /// Checks the application's answers. Also returns `Err` if an answer is `SESSIONEXPIRED`.
     fn hear(&mut self) -> Result<(), String> {
         let is_unsent = |text: &[u8]| super::text(text).contains(UNSENT);
         let mut result = Ok(());

@@ -1,5 +1,5 @@
-//! An operator restores backups of a group, perhaps the wrong ones, and perhaps while the group lives. Two
-//! proxies start and write meanwhile.
+//! An operator restores backups of a group, perhaps the wrong backups, and perhaps while the group is
+//! running. Two proxies start and write meanwhile.
 
 use bytes::Bytes;
 use quorate_keyspace::Placement;
@@ -13,7 +13,7 @@ const EVENTS: u64 = 200;
 /// A server at the address of group 1.
 struct Server {
     cluster: Bytes,
-    /// As its state has it.
+    /// The placement that is stored in the server's state.
     placement: Placement,
     is_up: bool,
 }
@@ -21,9 +21,9 @@ struct Server {
 #[derive(Default)]
 struct Proxy {
     claim: Claim,
-    /// The cluster that has got its writes.
+    /// The cluster that has received this proxy's writes.
     used: Option<Bytes>,
-    /// Two clusters have answered each time that it has asked.
+    /// Two clusters have answered each time that this proxy has asked.
     is_undecided: bool,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
                 let answers: Vec<((), Bytes)> =
                     servers.iter().filter(|it| it.is_up).map(|it| ((), it.cluster.clone())).collect();
                 proxy.is_undecided = answers.iter().any(|(_, cluster)| *cluster != answers[0].1);
-                // It tries again later.
+                // After a disagreement, the proxy tries again later.
                 let _ = proxy.claim.learn(&answers);
             }
             _ if servers[at].is_up && proxy.claim.accepts(&servers[at].cluster) => {

@@ -1,4 +1,5 @@
-//! One run: chooses what happens next, and checks what the groups do.
+//! The scene that tests routing: applications use two proxies, while groups crash and return. Chooses the
+//! next event, and checks what the groups do.
 
 use bytes::Bytes;
 use quorate_keyspace::{Call, DATABASES, Home, Placement};
@@ -12,16 +13,16 @@ use crate::world::prng::Prng;
 
 const APPLICATIONS: usize = 6;
 const PROXIES: usize = 2;
-/// Events while groups die, and at most afterwards.
+/// The number of events during which groups crash. `LAST_EVENTS_MAX` limits the events of the whole run.
 const FAULTY_EVENTS: u64 = 6_000;
 const LAST_EVENTS_MAX: u64 = 100_000;
 
 pub(super) struct Scene {
     prng: Prng,
     groups: Vec<Group>,
-    /// What each proxy believes.
+    /// The groups that serve, as far as each proxy knows.
     serving: [GroupSet; PROXIES],
-    /// The proxies take them in turn.
+    /// The applications alternate between the proxies.
     applications: Vec<Application>,
     events: u64,
     writes: u64,
@@ -163,7 +164,7 @@ impl Scene {
         }
     }
 
-    /// Does what the router of an application wants. If that is disconnected, it connects again.
+    /// Performs the output of an application's router. If the application is disconnected, it reconnects.
     fn follow(&mut self, at: usize) -> Result<(), String> {
         let application = &mut self.applications[at];
         for order in std::mem::take(&mut application.out.lines) {

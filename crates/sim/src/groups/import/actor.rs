@@ -1,4 +1,4 @@
-//! One run of a command, request by request.
+//! One run of `quorate import`, request by request.
 
 use quorate_cutover::{Act, Answer, Command, GroupStep, Migration, Phase, Progress, Run};
 use quorate_raft::sabotage::is_on;
@@ -12,14 +12,14 @@ type Failure = &'static str;
 /// The next request.
 enum Stage {
     Next,
-    /// The first group has answered this act. The second one is asked, …
+    /// The first group has answered this act. Next, the state of the second group is read.
     LookAtSecond(Act),
-    /// … then the first one again, …
+    /// The state of the second group is known. Next, the state of the first group is read again.
     LookAtFirst(Act, Option<Migration>),
-    /// … and then the second one gets its step.
+    /// The second group gets the step that aligns it with the first group.
     Step(Act, MigrationStep),
-    /// This group gets the numbers up to this position of the old cluster; in place of all that it has, if
-    /// that is true.
+    /// This group gets the numbers up to this position of the source. If the flag is set, they replace all
+    /// that the group has.
     Write(Act, usize, (usize, bool)),
 }
 
@@ -27,12 +27,11 @@ pub(super) struct Actor {
     pub(super) command: Command,
     run: Run,
     stage: Stage,
-    /// For each group, with the number of its last write.
+    /// For each group, the session and the sequence number of its last write.
     sessions: [(SessionKey, u64); 2],
-    /// The run that had the word in the old cluster when this one connected, and the number of this one
-    /// there.
+    /// The run that controlled the source when this run connected, and this run's number at the source.
     exit: (u64, u64),
-    /// Both groups have everything up to here, and the keys must be read again if that is true.
+    /// The position up to which both groups have everything, and whether the keys must be read again.
     position: (usize, bool),
     end: Option<usize>,
 }
@@ -122,14 +121,14 @@ impl Actor {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern servers of Redis")]
     fn change_old(&mut self, act: Act, clusters: &mut Clusters) -> Result<(), Failure> {
         let (own, no_run) = (self.exit.1, (u64::MAX, u64::MAX));
-        // Without a claim, each run simply takes the word.
+        // With this bug, each run takes control of the source, whichever run controlled it before.
         let after = if is_on("old-run-connected") { clusters.exit(no_run, None).0 } else { own };
         let (run, is_closed) = match act {
             Act::Connect => {
                 self.exit.0 = clusters.exit(no_run, None).0;
                 return Ok(());
             }
-            // The other servers of the old cluster go on.
+            // With this bug, the other servers of the source keep accepting writes.
             Act::Close | Act::CheckClosed if is_on("one-server-paused") => return Ok(()),
             Act::EndEarlierRuns => clusters.exit(self.exit, None),
             Act::Close | Act::Open => clusters.exit((after, own), Some(act == Act::Close)),
@@ -175,7 +174,7 @@ impl Actor {
         self.go_on(Stage::Step(act, step))
     }
 
-    /// Whether both groups have a record.
+    /// Reads the progress of the import from both groups. Returns whether both have recorded any.
     fn receive(&mut self, clusters: &Clusters) -> bool {
         let [Some(first), Some(second)] = clusters
             .groups

@@ -18,41 +18,42 @@ use super::workload::{Expected, Request, Workload};
 use super::{Settings, proxies};
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// A time limit begins when the failure is noticed, and the last attempt can begin just before its end. This
-/// is the time for both.
+/// The allowance on top of a time limit. It covers two delays: the limit begins only when the failure is
+/// noticed, and the last attempt can begin just before the limit ends.
 const NOTICING: Micros = 6 * SECOND;
 /// A command for a healthy group gets its answer within this time, even if one server or proxy fails
 /// meanwhile.
 const FAILOVER: Micros = 5 * SECOND;
-/// A package leaves a frozen proxy only for one that answers its health check. No proxy does that until it
-/// has noticed the failure of any group, so the package may need a second round of checks, which takes this
-/// long.
+/// The time for a second round of health checks. A client library leaves a frozen proxy only for a proxy that
+/// answers its health check. If a group has failed, no proxy answers until it has noticed that failure, so
+/// the client library may need a second round.
 const SECOND_ROUND: Micros = 4 * SECOND;
 
 pub(super) struct Application {
     own: Process,
     pub(super) workload: Workload,
-    /// The processes to which it can connect.
+    /// The processes to which the application can connect.
     peers: Vec<Process>,
-    /// `retry_for` of its package. Without one, it uses an ordinary library of Redis and one proxy.
+    /// `retry_for` of the application's client library. With `None`, the application uses an ordinary Redis
+    /// library and one proxy.
     retry_for: Option<Micros>,
     time_limit: Micros,
     connection: Option<Connection>,
     unanswered: VecDeque<Request>,
-    /// Since when the first of them is the first. The time limit of a command begins then, because it waits
-    /// behind the earlier ones.
+    /// Since when the oldest unanswered command has been the oldest. Its time limit begins then, because it
+    /// has waited behind earlier commands until then.
     first_since: Micros,
     /// When the connection was last idle, and the groups of all commands since then.
     busy_since: Micros,
     busy_groups: GroupSet,
     /// The groups of the scene.
     all_groups: GroupSet,
-    /// If its last answer was one for a subscriber: when the connection was last idle before that.
+    /// If the last answer was for a subscriber command: when the connection was last idle before that.
     subscribed_since: Option<Micros>,
     next_commands_at: Micros,
-    /// How likely it is to pause for longer than its session lives.
+    /// How likely the application is to pause for longer than the TTL of its session.
     idleness: f64,
-    /// How likely it is to use a new connection for its next commands.
+    /// How likely the application is to use a new connection for its next commands.
     restlessness: f64,
 }
 
@@ -69,7 +70,7 @@ impl Application {
             2 | 3 if settings.groups == 1 => {
                 (servers_of(1).into(), Some(settings.retry_for), settings.retry_for)
             }
-            // The package learns of a failed group when the proxy gives up.
+            // The client library learns of a failed group when the proxy gives up.
             _ => (proxies, Some(settings.retry_for), settings.wait + settings.retry_for),
         };
         Self {
@@ -95,7 +96,7 @@ impl Application {
         self.unanswered.is_empty()
     }
 
-    /// It sends its next commands now, unless it is in a long pause.
+    /// Makes the application send its next commands at once, unless it is in a long pause.
     pub(super) fn hurry(&mut self, now: Micros) {
         if self.next_commands_at < now + 2 * SECOND {
             self.next_commands_at = now;
@@ -143,8 +144,8 @@ impl Application {
         }
         let Some(connection) = &mut self.connection else { return };
         self.first_since = network.now();
-        // Its subscriptions, and a session that it has opened for `ONCE`, can end in any outage since their
-        // beginning.
+        // Subscriptions, and a session that was opened for `ONCE`, can end in any outage since they began. So
+        // `busy_since` stays while they continue.
         if !self.workload.continues() {
             (self.busy_since, self.busy_groups) = (network.now(), GroupSet::default());
         }
@@ -224,7 +225,8 @@ impl Application {
         Needs { groups: self.busy_groups, peers: &self.peers }
     }
 
-    /// A package changes to another proxy if that reaches more groups, so each group can end its connection.
+    /// All groups and peers. A client library changes to another proxy if that proxy reaches more groups, so
+    /// the failure of any group can end the connection.
     fn everything(&self) -> Needs<'_> {
         Needs { groups: self.all_groups, peers: &self.peers }
     }
@@ -243,8 +245,8 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // The timeout of a blocking command begins again if the command is sent again. A proxy also
-        // disconnects a package when it gives up an idle line to another group.
+        // The timeout of a blocking command restarts if the command is retried. A proxy also disconnects a
+        // client library when it gives up an idle connection to another group.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {
@@ -262,7 +264,7 @@ impl Application {
         }
         // An ordinary library cannot do anything about a frozen proxy.
         let is_helpless = self.retry_for.is_none() && record.state(self.peers[0]) == State::Frozen;
-        // The limit begins again if the group answers in between.
+        // The limit restarts if the group answers in between.
         let limit = timeout + self.time_limit;
         if is_helpless || now <= since.max(record.last_change(self.needs())) + limit + NOTICING {
             return Ok(());

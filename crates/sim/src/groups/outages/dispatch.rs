@@ -1,5 +1,5 @@
-//! What a server does with the words of a command. The real table of commands is part of the socket code, so
-//! this is a model of the rows that the applications, relays and routers of this scene use.
+//! Turns the words of a command into a request, as a server does. The real table of commands is part of the
+//! socket code, so this is a model of the rows that the applications, relays and routers of this scene use.
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
@@ -10,8 +10,8 @@ use quorate_replica::machine::entry::LoggedWrite;
 
 use crate::groups::text;
 
-/// Sessions live this many times shorter than their clients ask, and proxies extend them this many times more
-/// often. So an outage that is longer than the life of a session needs few ticks.
+/// The TTL of a session is divided by this factor, and proxies extend sessions more often by the same factor.
+/// So an outage that is longer than the TTL needs few ticks.
 pub(super) const SESSION_FACTOR: u64 = 20;
 
 pub(super) enum Handling {
@@ -20,6 +20,8 @@ pub(super) enum Handling {
     ClientRequest(ClientRequest),
 }
 
+/// Decides how the server handles this command.
+///
 /// # Errors
 /// The error that the client gets.
 pub(super) fn handling_of(

@@ -26,7 +26,7 @@ pub(super) enum Fault {
     Freeze(Process),
     /// The process starts again, or continues.
     Repair(Process),
-    /// The applications send commands, so that the next fault hits these on their way.
+    /// The applications send commands, so that the next fault hits commands in flight.
     Rush,
 }
 
@@ -95,8 +95,8 @@ pub(super) enum State {
     Dead,
 }
 
-/// The failures of the servers and proxies so far. Only the checks know them; the processes have to find them
-/// out.
+/// The history of failures of the servers and proxies. Only the checks can read it; the processes must detect
+/// failures themselves.
 #[derive(Default)]
 pub(super) struct Record {
     /// The state of each process, and since when it has been in that state.
@@ -108,9 +108,9 @@ pub(super) struct Record {
 /// The processes that commands depend on.
 #[derive(Clone, Copy)]
 pub(super) struct Needs<'a> {
-    /// They need a majority of each of these groups, …
+    /// The commands need a majority in each of these groups.
     pub(super) groups: GroupSet,
-    /// … and one of these processes, to which the application can connect.
+    /// The processes to which the application can connect. The commands need one of them.
     pub(super) peers: &'a [Process],
 }
 
@@ -145,8 +145,8 @@ impl Record {
         self.states.get(&process).is_some_and(|(state, since)| *state == State::Running && *since <= begin)
     }
 
-    /// Whether commands that began at this time have had all that they need until now. Other groups may fail
-    /// in any way. A process that the commands need may fail, too, if that is the only failure.
+    /// Whether commands that began at `begin` have had everything they need since then. Other groups may fail
+    /// in any way. A process that the commands need may fail too, if that is the only failure.
     pub(super) fn is_healthy_since(&self, begin: Micros, needs: Needs<'_>) -> bool {
         let Some(settled) = begin.checked_sub(SETTLING) else { return false };
         let runs = |process: &&Process| self.runs_since(settled, **process);

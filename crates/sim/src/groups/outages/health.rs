@@ -1,5 +1,5 @@
-//! Health checks: one question on a connection of its own, and how a proxy chooses a server with such
-//! questions. This is a model of `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
+//! Health checks, each a single command on a separate connection, and how a proxy chooses a server with them.
+//! This is a model of `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
 
 use bytes::BytesMut;
 use quorate_client::relay::{RawReplies, Relay, Reply as _};
@@ -12,11 +12,12 @@ use crate::world::schedule::{MS, Micros};
 
 /// How long a server or proxy may take to answer a health check.
 pub(super) const SILENCE: Micros = upstream::SILENCE.as_micros() as Micros;
-/// The time between two checks of a proxy.
+/// The time between two health checks by a proxy.
 const CHECK_EVERY: Micros = 500 * MS;
 /// How long the server in use may take before a proxy checks all servers.
 const PATIENCE: Micros = 400 * MS;
-/// A server needs a majority to answer this, and a proxy answers at once if it lacks a group.
+/// The command of a health check. A server needs a majority to answer it, and a proxy answers at once if it
+/// lacks a group.
 pub(super) const QUESTION: &[&str] = &["DBSIZE"];
 const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
 
@@ -90,7 +91,7 @@ pub(super) struct Health {
     pub(super) server: Process,
     /// Since when no server answers.
     pub(super) down_since: Option<Micros>,
-    /// The checks that are under way: first that of the server in use, and if that fails, those of all
+    /// The checks in progress: first the check of the server in use, and if that fails, the checks of all
     /// servers.
     probes: Vec<Probe>,
     asks_all: bool,
@@ -98,7 +99,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// The proxy has not reached this group yet.
+    /// Creates the state of a proxy that has not reached this group yet.
     pub(super) fn new(proxy: Process, group: u8, network: &mut Network) -> Self {
         let server = *network.prng.pick(&servers_of(group)).expect("a group has servers");
         let down_since = Some(network.now());

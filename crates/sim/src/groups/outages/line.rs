@@ -1,5 +1,5 @@
-//! How a proxy serves one client of one group. This is a model of `client.rs` in `quorate-proxy`, around the
-//! real relay and the real time limit.
+//! A group connection: how a proxy serves one client of one group. This is a model of `client.rs` in
+//! `quorate-proxy`, around the real relay and the real time limit.
 
 use bytes::Bytes;
 use quorate_client::relay::Answer;
@@ -14,7 +14,7 @@ use crate::world::schedule::MS;
 pub(super) struct GroupConnection {
     uplink: Uplink,
     has_several_groups: bool,
-    /// Commands that the proxy has not read, because it is connecting for the earlier ones.
+    /// Commands that the proxy has not read, because it is still connecting for earlier commands.
     unread: Vec<Bytes>,
     /// No server has passed the last health check.
     is_down: bool,
@@ -79,8 +79,8 @@ impl GroupConnection {
         self.is_down = !health.is_well();
     }
 
-    /// Tells the time limit if the server was well for long enough to have passed a health check during this
-    /// connection.
+    /// Tells the time limit that the server is healthy, if this connection has lasted long enough for the
+    /// server to pass a health check.
     fn credit_link(&mut self, network: &Network) {
         if !self.is_down && self.uplink.link_age(network).is_some_and(|age| age > SILENCE) {
             self.uplink.limit.server_is_well();
@@ -101,7 +101,7 @@ impl GroupConnection {
             return;
         }
         if let Some(since) = health.down_since {
-            // The commands for other groups wait behind this one, so the time counts from the failure of the
+            // Commands for other groups wait behind this command, so the time counts from the failure of the
             // group.
             limit.server_failed(if self.has_several_groups { since } else { network.now() } / MS);
         }

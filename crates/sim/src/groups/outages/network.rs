@@ -13,7 +13,8 @@ use crate::world::schedule::{Micros, SECOND, Schedule};
 /// The shortest time that bytes need from one process to another.
 const LATENCY_MIN: Micros = 100;
 
-/// A process, with its place among those of its kind. The three servers of a group have neighbouring places.
+/// A process, with its index among the processes of its kind. The three servers of a group have consecutive
+/// indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Process {
     Server(usize),
@@ -23,7 +24,7 @@ pub(super) enum Process {
 
 /// Everything that can be scheduled.
 pub(super) enum Happening {
-    /// All processes look at their timers.
+    /// All processes check their timers.
     Tick,
     /// Something has arrived on a connection of this process, or its disk has synced a write.
     Wake(Process),
@@ -49,7 +50,7 @@ pub(super) struct Network {
     pub(super) schedule: Schedule<Happening>,
     pub(super) prng: Prng,
     pub(super) latency_max: Micros,
-    /// The two ends of a connection are neighbours, and the end of the client comes first.
+    /// The two ends of a connection are adjacent, and the client's end comes first.
     ends: Vec<End>,
     /// The processes that listen, and the connections that they have not accepted yet.
     backlogs: BTreeMap<Process, Vec<Socket>>,
@@ -83,8 +84,8 @@ impl Network {
         self.backlogs.insert(process, Vec::new());
     }
 
-    /// Whether a connection to this process would be accepted. The kernel does that also for a frozen
-    /// process.
+    /// Whether a connection to this process would be accepted. The kernel accepts connections even for a
+    /// frozen process.
     pub(super) fn is_listening(&self, process: Process) -> bool {
         self.backlogs.contains_key(&process)
     }
@@ -112,7 +113,7 @@ impl Network {
         self.backlogs.get_mut(&process).map(std::mem::take).unwrap_or_default()
     }
 
-    /// Sends and removes these bytes. As with TCP, that succeeds although the other end is closed.
+    /// Sends and removes these bytes. As with TCP, sending succeeds even if the other end is closed.
     pub(super) fn send(&mut self, socket: Socket, bytes: &mut BytesMut) {
         if !bytes.is_empty() {
             self.transmit(socket, Some(bytes.split().freeze()));

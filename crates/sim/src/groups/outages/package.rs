@@ -1,6 +1,6 @@
 //! A client library of Quorate: a model of its sockets and health checks, around the real relay and the real
-//! time limit. Like the package for Python, it reads its socket only while the application waits for an
-//! answer.
+//! time limit. Like the client library for Python, the model reads its socket only while the application
+//! waits for an answer.
 
 use bytes::Bytes;
 use quorate_raft::sabotage::is_on;
@@ -13,13 +13,13 @@ use crate::world::schedule::{MS, Micros};
 pub(super) struct Package {
     own: Process,
     uplink: Uplink,
-    /// The proxies, or the servers of the only group. The first one is in use.
+    /// The proxies, or the servers of the only group. The first peer is in use.
     peers: Vec<Process>,
-    /// Since when that peer has owed an answer and has sent nothing.
+    /// Since when the peer in use has owed an answer and has sent nothing.
     silent_since: Micros,
-    /// The health checks that are under way: first that of the silent peer, then those of the others.
+    /// The health checks in progress: first the check of the silent peer, then the checks of the other peers.
     probes: Vec<Probe>,
-    /// The result of the first of them.
+    /// The result of the silent peer's health check.
     condition: Option<Condition>,
 }
 
@@ -39,8 +39,8 @@ impl Package {
         self.uplink.relay.is_over()
     }
 
-    /// Whether the relay has ended the connection after the last subscription. The pool of a library looks at
-    /// a connection before it hands that out again, and replaces such a one.
+    /// Whether the relay has ended the connection after the last subscription. The connection pool of a
+    /// library checks a connection before reusing it, and replaces a connection that has ended.
     pub(super) fn has_ended_after_subscribing(&mut self, network: &mut Network) -> bool {
         if self.uplink.relay.is_waiting() {
             self.uplink.read(network);
@@ -53,7 +53,7 @@ impl Package {
         self.uplink.close(network);
     }
 
-    /// The application has all earlier answers, and sends these.
+    /// Takes these commands from the application, which has all earlier answers.
     pub(super) fn commands(&mut self, commands: Vec<Bytes>, network: &mut Network) {
         // A command that is written to a closed connection counts as an attempt that may have run.
         if !is_on("idle-connection-trusted") && self.uplink.read(network) == Reading::Closed {
@@ -126,8 +126,8 @@ impl Package {
     }
 
     fn peer_has(&mut self, condition: Condition, network: &mut Network) {
-        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an
-        // error after its own limit.
+        // A blocking command may be waiting in a healthy group. If its group has failed, the proxy answers
+        // with an error after the proxy's own time limit.
         if condition == Condition::Well
             || condition == Condition::LacksGroups && self.uplink.relay.is_blocked()
         {

@@ -1,5 +1,5 @@
-//! A proxy: each client has a line to each group that it uses, and the real [`Router`] if there are several
-//! groups. This is a model of `routed.rs` in `quorate-proxy`.
+//! A proxy. Each client has a connection to each group that it uses, and in a sharded cluster also the real
+//! [`Router`]. This is a model of `routed.rs` in `quorate-proxy`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming, encode_command};
@@ -17,7 +17,7 @@ const EXTEND_EVERY: Micros = EXTEND_EVERY_MS * MS / SESSION_FACTOR;
 pub(super) struct Proxy {
     own: Process,
     settings: Settings,
-    /// One for each group.
+    /// The health of each group.
     health: Vec<Health>,
     serving: GroupSet,
     scripts: SharedScripts,
@@ -33,7 +33,7 @@ struct Client {
     out: Output,
     lines: Vec<Option<GroupConnection>>,
     extended_at: Micros,
-    /// Its only line has ended.
+    /// The client has no router, and its only group connection has ended.
     is_over: bool,
 }
 
@@ -118,7 +118,8 @@ impl Client {
         is_open
     }
 
-    /// Does what the router wants, and gives it the replies. Returns whether it wants more.
+    /// Performs the router's output, and gives the router the replies. Returns whether there were any
+    /// replies, which can cause more output.
     fn work_on_lines(
         &mut self,
         proxy: Process,
@@ -135,7 +136,7 @@ impl Client {
             for reply in replies {
                 has_replies = true;
                 self.received(group, reply);
-                // The rest of what a closed line has sent must not reach the router.
+                // Further replies on a closed group connection must not reach the router.
                 let is_closed = self.out.lines.contains(&ToGroups::Close(group));
                 self.follow(proxy, settings, network);
                 if is_closed {

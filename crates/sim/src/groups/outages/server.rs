@@ -22,16 +22,16 @@ use super::network::{Happening, Network, Process, Socket};
 use crate::world::host::{host_of, node_id};
 use crate::world::schedule::{MS, Micros};
 
-/// The servers of one group.
+/// The number of servers in a group.
 pub(super) const GROUP_SIZE: usize = 3;
-/// A replica ticks this many times less often than in a real server, because idle ticks are most of the work
+/// A replica ticks less often than in a real server by this factor, because idle ticks are most of the work
 /// of a run. The timeouts that count ticks are shortened to match.
 const TICK_FACTOR: u64 = 10;
 /// The time between two ticks of the scene.
 pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;
 const EPOCH_MS: u64 = 1_800_000_000_000;
 
-/// Groups count from 1.
+/// The servers of this group. Groups count from 1.
 pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
     std::array::from_fn(|at| Process::Server(usize::from(group - 1) * GROUP_SIZE + at))
 }
@@ -116,12 +116,12 @@ impl Server {
         self.perform(actions, network)
     }
 
-    /// The writes that were not synced are lost.
+    /// Crashes the server. The writes that were not synced are lost.
     pub(super) fn kill(&mut self) {
         self.running = None;
     }
 
-    /// What another server of the group hears when its connection to this one begins.
+    /// The events that another server of the group gets when its connection to this server begins.
     pub(super) fn greeting(&self) -> [Event; 2] {
         let greeted = Greeted {
             node: self.node(),
@@ -136,7 +136,7 @@ impl Server {
         [Event::Greeted(greeted), Event::LinkUp(self.node())]
     }
 
-    /// The replica sees this event in the next [`Self::work`].
+    /// Queues an event, which the replica sees in the next [`Self::work`].
     pub(super) fn give(&mut self, event: Event) {
         if let Some(running) = &mut self.running {
             running.inbox.push(event);
@@ -248,7 +248,7 @@ impl Running {
                 commands.push((*id, command.into_arguments()));
             }
         }
-        // Commands also run if their client has gone long ago, for example while this server was frozen.
+        // Commands run even if their client left long ago, for example while this server was frozen.
         for (id, words) in commands {
             let arrived = Duration::from_micros(network.now());
             self.clients.keep(id, SentCommand { words: Ok(words), arrived });
@@ -289,7 +289,7 @@ impl Running {
         }
     }
 
-    /// Lets the clients go on that wait for an element, for the end of their timeout, or for other servers.
+    /// Resumes the clients that wait for an element, for the end of their timeout, or for other servers.
     fn look(&mut self, changed: Option<&[ChangedKey]>, network: &mut Network) {
         if !self.clients.wants_look() {
             return;

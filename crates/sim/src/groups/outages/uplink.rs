@@ -1,5 +1,5 @@
-//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and packages differ in how
-//! they choose the other end.
+//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and client libraries both use
+//! this, and differ in how they choose the other end.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};
@@ -10,7 +10,7 @@ use super::dispatch::SESSION_FACTOR;
 use super::network::{Network, Process, Socket};
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// The pauses between attempts double from the first of these to the second.
+/// The pause between attempts doubles from `PAUSE_MIN` to `PAUSE_MAX`.
 const PAUSE_MIN: Micros = 20 * MS;
 const PAUSE_MAX: Micros = 500 * MS;
 /// A command that makes a server crash does so within this time.
@@ -51,11 +51,11 @@ pub(super) enum Reading {
 /// Why a connection ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// The other side has failed a health check, or another one is better.
+    /// The peer has failed a health check, or another peer is better.
     Left,
-    /// It has answered with a temporary error.
+    /// The peer has answered with a temporary error.
     Refused,
-    /// It has closed the connection. If it refuses a new one, it has crashed.
+    /// The peer has closed the connection. If it also refuses a new connection, it has crashed.
     Closed,
 }
 
@@ -73,7 +73,7 @@ impl Uplink {
         }
     }
 
-    /// The client has sent these.
+    /// Gives the relay the commands that the client has sent.
     pub(super) fn commands(&mut self, commands: impl IntoIterator<Item = Bytes>, network: &Network) {
         self.relay.set_time(network.now() / MS * SESSION_FACTOR);
         let idle_since = std::mem::replace(&mut self.used_at, network.now());
@@ -105,7 +105,7 @@ impl Uplink {
         self.link.as_ref().map(|link| network.now() - link.since)
     }
 
-    /// The next command gets the whole time, and its first attempt begins at once.
+    /// Restarts the time limit. The next command gets the whole time, and its first attempt begins at once.
     pub(super) fn restart(&mut self) {
         self.limit.restart();
         (self.pause, self.paused_until) = (0, 0);

@@ -11,9 +11,9 @@ use crate::groups::text;
 use crate::world::prng::Prng;
 use crate::world::schedule::{Micros, SECOND};
 
-/// The beginnings of errors after which a command never runs, …
+/// The beginnings of errors after which a command never runs.
 const NOT_EXECUTED: [&str; 5] = [UNSENT, "ERR not executed", "EXECABORT", "CLUSTERDOWN", "TRYAGAIN"];
-/// … and of those after which it may have run.
+/// The beginnings of errors after which a command may have run.
 const IN_DOUBT: [&str; 3] = ["INDOUBT", "SESSIONEXPIRED", "PARTIAL"];
 
 /// A command, and the answer that is right if nothing fails.
@@ -37,7 +37,7 @@ pub(super) enum Expected {
     Subscriber,
     Opened,
     Closed,
-    /// The name of the script that has just run.
+    /// The SHA-1 of the script that has just run.
     ScriptName,
     /// The answer of a script that the application has sent before, perhaps for another group.
     KnownScript,
@@ -45,7 +45,7 @@ pub(super) enum Expected {
     Expired(u64),
 }
 
-/// What the application has heard about a write.
+/// What the application knows about a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Unknown,
@@ -53,29 +53,30 @@ enum Fate {
     Refused,
 }
 
-/// What the next commands continue.
+/// A sequence of commands that the application has begun, and continues with its next commands.
 enum Sequel {
     /// The steps of a session that the application has opened for `ONCE`, with its id.
     Opened(String),
     Used(String),
     Closed(String),
-    /// The name of a script.
+    /// The SHA-1 of a script.
     Script(String),
-    /// The remaining commands of a subscriber, the next one last.
+    /// The remaining commands of a subscriber, in reverse order.
     Subscriber(Vec<&'static str>),
 }
 
 pub(super) struct Workload {
     pub(super) database: u8,
     groups: u8,
-    /// Its lists, each with its group. They contain the numbers of its writes.
+    /// The application's lists, each with its group. The lists contain the numbers of the application's
+    /// writes.
     pub(super) lists: Vec<(String, u8)>,
-    /// The place of a write is its number. Each has the place of its list.
+    /// For each write, the index of its list and its outcome. The index of a write is its number.
     writes: Vec<(usize, Fate)>,
     sequel: Option<Sequel>,
-    /// A package can continue on another connection without the application noticing it.
+    /// A client library can continue on another connection without the application noticing.
     has_package: bool,
-    /// Most of its commands wait for an element.
+    /// Most commands of the application are blocking commands.
     is_worker: bool,
 }
 
@@ -89,12 +90,13 @@ impl Workload {
         Self { database, groups, lists, writes: Vec::new(), sequel: None, has_package, is_worker }
     }
 
-    /// Whether its next commands depend on the earlier ones.
+    /// Whether the next commands depend on earlier commands.
     pub(super) fn continues(&self) -> bool {
         self.sequel.is_some()
     }
 
-    /// Its subscriptions have ended with its connection, and the next connection need not know its script.
+    /// Records the end of the connection. The subscriptions have ended with it, and the next connection need
+    /// not know the application's script.
     pub(super) fn disconnected(&mut self) {
         self.sequel.take_if(|sequel| matches!(sequel, Sequel::Script(_) | Sequel::Subscriber(_)));
     }
@@ -103,13 +105,14 @@ impl Workload {
         self.writes.iter().filter(|(_, fate)| *fate == Fate::Confirmed).count() as u64
     }
 
-    /// What each connection begins with. Like many libraries, the application does not wait for the answer.
+    /// The command with which each connection begins. Like many libraries, the application does not wait for
+    /// the answer.
     pub(super) fn preparation(&self) -> Option<Request> {
         let command = format!("SELECT {}", self.database);
         (self.database != 0).then(|| self.request(0, command, Expected::Status("OK")))
     }
 
-    /// The commands that it sends next, all at once.
+    /// The commands that the application sends next, all at once.
     pub(super) fn next(&mut self, prng: &mut Prng) -> Vec<Request> {
         let any_list = |prng: &mut Prng, lists: usize| prng.below(lists as u64) as usize;
         let list = any_list(prng, self.lists.len());
@@ -141,7 +144,7 @@ impl Workload {
                 let script = format!("return(redis.sha1hex(ARGV[1]))--{}", prng.draw());
                 vec![self.request(list, format!("EVAL {script} 1 {key} {script}"), Expected::ScriptName)]
             }
-            // Like `FLUSHALL`, it is a write to all groups. But it leaves the lists.
+            // Like `FLUSHALL`, this is a write to all groups, but it leaves the lists intact.
             13 => vec![self.request_for_all("FUNCTION FLUSH", Expected::Status("OK"))],
             _ => vec![self.write(list, "", Expected::Written)],
         }
@@ -186,7 +189,7 @@ impl Workload {
             Sequel::Opened(id) => {
                 let once = format!("ONCE {id} 1 0 ");
                 self.sequel = Some(Sequel::Used(id));
-                // With several groups, `ONCE` wraps only single commands.
+                // In a sharded cluster, `ONCE` wraps only single commands.
                 if self.groups == 1 && prng.chance(0.7) {
                     return self.transaction(list, once + "EXEC");
                 }
@@ -214,11 +217,11 @@ impl Workload {
         }
     }
 
-    /// Takes an answer. Returns whether it is the expected one, or else a failure that can happen during an
-    /// outage.
+    /// Checks an answer. Returns true for the expected answer, and false for a failure that can happen during
+    /// an outage.
     ///
     /// # Errors
-    /// If no outage can explain it.
+    /// If no outage can explain the answer.
     pub(super) fn answered(&mut self, request: &Request, answer: &Frame) -> Result<bool, String> {
         let error = if let Frame::Error(error) = answer { text(error) } else { String::new() };
         let is_among = |beginnings: &[&str]| beginnings.iter().any(|beginning| error.starts_with(beginning));
@@ -256,7 +259,7 @@ impl Workload {
         self.writes[number as usize].1 = fate;
     }
 
-    /// Checks the numbers that one of its lists has at the end.
+    /// Checks the numbers that one of the application's lists has at the end.
     pub(super) fn check_list(&self, list: usize, numbers: &[u64]) -> Result<(), String> {
         for (number, (_, fate)) in (0..).zip(&self.writes).filter(|(_, (own, _))| *own == list) {
             let runs = numbers.iter().filter(|other| **other == number).count();

@@ -1,4 +1,5 @@
-//! A group with its real state machine, and a connection to it, whose server counts the commands.
+//! A group with its real state machine, and a group connection whose server numbers the commands by counting
+//! them.
 
 use std::collections::VecDeque;
 
@@ -17,7 +18,7 @@ pub(super) struct Group {
     pub(super) is_up: bool,
     /// The password of the application is being changed, and this group has only the other password.
     pub(super) refuses_logins: bool,
-    /// The id of a session is its place here.
+    /// The id of a session is its index here.
     sessions: Vec<SessionKey>,
     /// How many writes have run.
     length: i64,
@@ -35,9 +36,9 @@ pub(super) struct Ran {
 pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
     pub(super) replies: VecDeque<Bytes>,
-    /// The session, the number before the first one, and the next one.
+    /// The session, the sequence number before the first number, and the next sequence number.
     numbering: Option<(SessionKey, u64, u64)>,
-    /// After `MULTI`, its write.
+    /// After `MULTI`, the queued write.
     transaction: Option<Vec<u64>>,
     watches: bool,
     has_lost_watch: bool,
@@ -49,8 +50,8 @@ impl GroupConnection {
         self.numbering.is_some()
     }
 
-    /// The group has been down for too long. The relay of the line gives up, unless the client counts by
-    /// itself.
+    /// The group has been down for too long. The relay of the group connection gives up, unless the client
+    /// numbers its commands itself.
     pub(super) fn give_up(&mut self) {
         if !self.is_numbered() {
             self.replies.extend(self.commands.drain(..).map(|_| format!("-{UNSENT}\r\n").into()));
@@ -69,14 +70,14 @@ impl Group {
         }
     }
 
-    /// As if they had expired.
+    /// Closes the two newest sessions, as if they had expired.
     pub(super) fn close_sessions(&mut self, now_ms: u64) {
         for session in self.sessions.iter().rev().take(2).copied() {
             self.cluster.write(now_ms, &LoggedWrite::CloseSession { session });
         }
     }
 
-    /// Runs the next command of this line, if the group is up.
+    /// Runs the next command of this group connection, if the group is up.
     pub(super) fn run_next(&mut self, line: &mut GroupConnection, now_ms: u64) -> Option<Ran> {
         let words = line.commands.pop_front_if(|_| self.is_up)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -141,7 +142,8 @@ impl Group {
         })
     }
 
-    /// Runs a command under its number, or makes sure that none with this number does. Returns the reply.
+    /// Runs a command under its sequence number. Without a command, makes sure that no command with this
+    /// number runs. Returns the reply.
     fn write(&mut self, line: &GroupConnection, command: Option<Command>, now_ms: u64) -> String {
         let Some((session, acknowledged, seq)) = line.numbering else {
             return "-ERR a write without a number\r\n".to_owned();
