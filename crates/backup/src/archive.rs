@@ -81,7 +81,7 @@ impl Contents {
 
 fn open_place(text: &str) -> anyhow::Result<Place> {
     if Path::new(text).is_file() {
-        bail!("{text} is a file, and not the folder of an archive");
+        bail!("{text} is a file, and not the directory of an archive");
     }
     Place::open(text)
 }

@@ -36,7 +36,7 @@ pub fn open(path: &Path) -> anyhow::Result<SnapshotFile> {
 /// readable.
 pub fn temporary(write: impl FnOnce(&Path) -> anyhow::Result<SnapshotFile>) -> anyhow::Result<SnapshotFile> {
     let folder = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
-    let advice = || format!("{}; TMPDIR can name another folder", folder.display());
+    let advice = || format!("{}; TMPDIR can name another directory", folder.display());
     DirBuilder::new().mode(0o700).create(&folder).with_context(advice)?;
     let file = write(&folder);
     std::fs::remove_dir_all(&folder).with_context(advice)?;
@@ -58,7 +58,7 @@ pub fn write(machine: &Machine, folder: &Path) -> anyhow::Result<SnapshotFile> {
 fn download(place: &str) -> anyhow::Result<SnapshotFile> {
     let (location, name) = Location::of_file(place)?;
     temporary(|folder| {
-        let advice = || format!("{}; TMPDIR can name another folder", folder.display());
+        let advice = || format!("{}; TMPDIR can name another directory", folder.display());
         let path = folder.join(&name);
         let mut file = File::create(&path).with_context(advice)?;
         let mut reader = location.read(&name, None)?;

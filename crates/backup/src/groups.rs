@@ -94,7 +94,7 @@ pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
         .collect();
     Ok((!early.is_empty()).then(|| {
         format!(
-            "gap between the groups: {}. No moment after {} can be restored in all groups",
+            "gap between the groups: {}. No point in time after {} can be restored in all groups",
             early.join("; "),
             time(first_s)
         )

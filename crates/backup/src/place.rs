@@ -32,7 +32,7 @@ impl Place {
         }
         let folder = PathBuf::from(text);
         if !folder.is_dir() {
-            bail!("{text} is not a folder: create it first");
+            bail!("{text} is not a directory: create it first");
         }
         Ok(Self::Folder(folder))
     }

@@ -74,7 +74,7 @@ fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<
         archive::replay::verify(&archive::Archive::open(&text, args.decrypt.as_ref())?)?
     } else if args.data.is_some() || path.is_dir() {
         return Ok((
-            verify_folder(path).with_context(|| format!("the data folder {}", path.display()))?,
+            verify_folder(path).with_context(|| format!("the data directory {}", path.display()))?,
             None,
         ));
     } else {
@@ -86,7 +86,7 @@ fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<
 
 fn verify_folder(data: &Path) -> anyhow::Result<String> {
     if !data.is_dir() {
-        bail!("no such folder");
+        bail!("no such directory");
     }
     let disk = FileDisk::open(data)?;
     let mut progress = Progress::new(data.display().to_string(), &complain);

@@ -74,7 +74,8 @@ pub(crate) fn levels() -> (Targets, Option<String>) {
         Ok(levels) if parts.iter().any(is_valid) => (levels, None),
         Ok(_) | Err(_) => {
             let warning = format!(
-                "QUORATE_LOG: {text:?} is not a level, so info is used. Write error, warn, info, debug or trace"
+                "QUORATE_LOG: {text:?} is not a log level, so info is used. Write error, warn, info, debug \
+                 or trace"
             );
             (usual, Some(warning))
         }

@@ -248,7 +248,7 @@ impl Run {
             notes.push(format!("no request was answered for {ms:.0} ms, from {at:.1} s on"));
         }
         if self.is_busy {
-            notes.push("this program used a whole core: the servers may be faster than measured".to_owned());
+            notes.push("the benchmark used a whole core: the servers may be faster than measured".to_owned());
         }
         notes
     }

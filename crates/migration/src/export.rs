@@ -98,7 +98,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     log_output::write_aside();
     if args.out.is_none() && (args.target.access.group.is_some() || args.target.access.groups > Some(1)) {
         return Err(Failed::not_executed(
-            "no server can follow several groups: export a file of each with --out and --group",
+            "no server can follow a sharded cluster: export a file of each group with --out and --group",
         ));
     }
     let out = match (&args.listen, &args.switch, &args.out) {
@@ -156,7 +156,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
         }
     };
     let left_out = if args.reader == Reader::Redis6 && has_more(keyspace) {
-        ". It lacks what these versions do not know: functions, and when fields of hashes expire"
+        ". It lacks what these versions do not know: functions, and the TTLs of hash fields"
     } else {
         ""
     };

@@ -191,7 +191,8 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
     let groups = &each_group(&args.target)?;
     if groups.len() > 1 && sentinel.is_some() {
         return Err(Failed::not_executed(
-            "Redis Sentinels cannot watch several groups: give the applications the addresses of the proxies",
+            "Redis Sentinels cannot watch a sharded cluster: give the applications the addresses of the \
+             proxies",
         ));
     }
     // If the source does not answer, the command reports that later, or does not need the source.
@@ -332,7 +333,8 @@ fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
     match keys.sum::<anyhow::Result<u64>>()? {
         0 => Ok(()),
         keys => Err(Failed::not_executed(format!(
-            "the cluster has {keys} keys already. With --replace, those with the same names are replaced, and the others stay"
+            "the cluster has {keys} keys already. With --replace, keys with the same names are replaced, and \
+             the other keys stay"
         ))),
     }
 }

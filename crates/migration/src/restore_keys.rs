@@ -101,7 +101,7 @@ impl RestoreKeys<'_> {
         if now.placement() != then.placement() {
             let (then, now) = (then.placement(), now.placement());
             return Err(Failed::not_executed(format!(
-                "the archive is that of {then}, and the servers are {now}"
+                "the archive belongs to {then}, and the servers are {now}"
             )));
         }
         let is_match = |key: &[u8]| matches(self.pattern.as_bytes(), key);
@@ -146,7 +146,7 @@ impl RestoreKeys<'_> {
     /// Writes these keys to a temporary RDB file, which the import can load.
     fn write<'a>(&self, then: &Keyspace, names: impl Iterator<Item = &'a Name>) -> anyhow::Result<File> {
         let path = std::env::temp_dir().join(format!("quorate-{:016x}", getrandom::u64()?));
-        let context = || format!("{}; TMPDIR can name another folder", path.display());
+        let context = || format!("{}; TMPDIR can name another directory", path.display());
         let file =
             File::options().read(true).write(true).create_new(true).open(&path).with_context(context)?;
         // The open file can be read until this process ends.

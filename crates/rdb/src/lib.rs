@@ -37,15 +37,16 @@ pub use writer::Writer;
 #[derive(Debug, thiserror::Error)]
 pub enum RdbError {
     /// The file does not begin with an RDB header.
-    #[error("this is no RDB file: it begins with {0:?}")]
+    #[error("this is not an RDB file: it begins with {0:?}")]
     NotRdb(String),
     /// The file is a log of commands, which Redis writes beside RDB files or instead of them.
     #[error("this is an append-only file. Run BGSAVE in Redis, and use the file that it writes (dump.rdb)")]
     AppendOnly,
     /// The file is the RDB preamble of an append-only file.
     #[error(
-        "this is the beginning of an append-only file: what has changed since its last rewrite is not part of it. Start a Redis with the whole \
-         folder (appendonly yes), and import from it, or use the file that `redis-cli --rdb dump.rdb` gets from it"
+        "this is the beginning of an append-only file: what has changed since its last rewrite is not part \
+         of it. Start a Redis with the whole directory (appendonly yes), and import from it, or use the file \
+         that `redis-cli --rdb dump.rdb` gets from it"
     )]
     Preamble,
     /// The file ends before its end mark.

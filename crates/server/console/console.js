@@ -327,10 +327,10 @@ function actions() {
     is_voter && is_connected && !is_silent && report && report.leader !== id);
   const down = cluster.servers.find(({ is_voter, is_connected, is_silent }) => is_voter && (!is_connected || is_silent));
   const list = [
-    ["Show the same in a terminal", `quorate status --watch ${allGroups}`],
+    ["Show this overview in a terminal", `quorate status --watch ${allGroups}`],
     [placement ? "Take a backup of all groups" : "Take a backup", `quorate backup --out backup.snap ${allGroups}`],
     follower && [`Make server ${follower.id} the leader`, `quorate members transfer ${follower.id} ${thisGroup}`],
-    down && [`Only if server ${down.id} has lost its data: start it with an empty folder, then`, `quorate members rebuild ${down.id} ${thisGroup}`],
+    down && [`Only if server ${down.id} has lost its data: start it with an empty data directory, then`, `quorate members rebuild ${down.id} ${thisGroup}`],
   ];
   return h("ul", { class: "commands" }, list.filter(Boolean).map(([title, text]) => h("li", {}, title, command(text))));
 }

@@ -32,7 +32,7 @@ pub fn check(config: &ServeConfig) -> impl Iterator<Item = (&'static str, anyhow
         ("memory", memory),
         ("ports", ports),
         ("other servers", others),
-        ("data folder", folder),
+        ("data directory", folder),
         ("disk space", space),
         ("disk speed", speed),
         ("clock", clock),
@@ -50,8 +50,8 @@ fn certificates(config: &ServeConfig) -> anyhow::Result<String> {
 
 fn passwords(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(match first_user::read_password(config)? {
-        Some(_) => "there is one for the user admin".to_owned(),
-        None => "the users of the cluster have them".to_owned(),
+        Some(_) => "there is a password for the user admin".to_owned(),
+        None => "the cluster stores the passwords of its users".to_owned(),
     })
 }
 
@@ -115,7 +115,7 @@ fn folder(config: &ServeConfig) -> anyhow::Result<String> {
         ));
     }
     let servers = servers(config.peers.keys().map(|id| id.get()));
-    Ok(format!("{path} was restored from a backup, and the new cluster needs such a folder on {servers}"))
+    Ok(format!("{path} was restored from a backup, and the new cluster needs such a data directory on {servers}"))
 }
 
 /// The data directory, or its nearest ancestor that exists.
@@ -123,7 +123,7 @@ fn existing(data: &Path) -> anyhow::Result<&Path> {
     data.ancestors()
         .map(|folder| if folder.as_os_str().is_empty() { Path::new(".") } else { folder })
         .find(|folder| folder.is_dir())
-        .with_context(|| format!("no folder above {} exists", data.display()))
+        .with_context(|| format!("no directory above {} exists", data.display()))
 }
 
 fn space(config: &ServeConfig) -> anyhow::Result<String> {

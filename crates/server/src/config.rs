@@ -291,13 +291,13 @@ impl ServeConfig {
         self.enter_group()?;
         let own = self.peers.get(&self.id);
         if own.is_none() && self.join.is_empty() {
-            return Err("--peers must name all founding servers, this one among them. A new server for a running cluster is \
-                        started with --join instead"
+            return Err("--peers must name all founding servers, including this server. A new server for a running \
+                 cluster is started with --join instead"
                 .to_owned());
         }
         if self.join.len() > JOIN_MAX {
             return Err(format!(
-                "--join names {} servers; one is enough, {JOIN_MAX} are the most",
+                "--join names {} servers; one is enough, and the limit is {JOIN_MAX}",
                 self.join.len()
             ));
         }
@@ -309,8 +309,8 @@ impl ServeConfig {
                 None => return Err("--peer-listen is missing".to_owned()),
                 Some(address) if address.is_unspecified() => {
                     return Err(format!(
-                        "--peer-listen {address} stands for all addresses of this machine: say with --peer-advertise HOST:PORT \
-                         which one the other servers should use"
+                        "--peer-listen {address} stands for all addresses of this machine: say with \
+                         --peer-advertise HOST:PORT which address the other servers should use"
                     ));
                 }
                 Some(_) => {}

@@ -101,7 +101,7 @@ impl OwnReplica {
     /// Steps the replica. Only the main loop may call this.
     pub(crate) fn step(&self, now: Now, events: &mut Vec<Event>, log_times: &LogTimes) -> Actions {
         let mut replica = self.replica.borrow_mut();
-        let replica = replica.as_mut().expect("the loop starts after the data folder was read");
+        let replica = replica.as_mut().expect("the loop starts after the data directory was read");
         let begun = Instant::now();
         let actions = replica.step(now, events);
         if let (Some(running_write), Some(machine)) = (self.running_write.get(), replica.machine()) {

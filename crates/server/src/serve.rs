@@ -269,14 +269,14 @@ fn watched(
     identity: &Identity,
     held: QuarantinedWrites,
 ) -> anyhow::Result<(Config, Arc<RunningWrite>)> {
-    let (running_write, past) = RunningWrite::begin(disk, identity).context("the data folder")?;
+    let (running_write, past) = RunningWrite::begin(disk, identity).context("the data directory")?;
     running_write.watch().context("the watchdog")?;
     let say = server.peers.speaker();
     server
         .replica
         .keepalive
         .start(Arc::clone(&running_write), say)
-        .context("the thread for signs of life")?;
+        .context("the keepalive thread")?;
     let marks = Arc::clone(&running_write) as Arc<dyn WriteMarks>;
     Ok((Config { marks, past, held, ..config }, running_write))
 }
@@ -289,7 +289,7 @@ fn with_advice(error: anyhow::Error, config: &ServeConfig) -> anyhow::Error {
     if error.chain().any(is_denied) {
         let (user, folder) = (rustix::process::geteuid().as_raw(), shell_word(&config.data));
         return anyhow!(
-            "{error:#}. The folder must belong to the user who runs the server: `chown -R {user} {folder}`"
+            "{error:#}. The directory must belong to the user who runs the server: `chown -R {user} {folder}`"
         );
     }
     if !error.downcast_ref::<FolderError>().is_some_and(FolderError::is_damage) {
@@ -298,13 +298,13 @@ fn with_advice(error: anyhow::Error, config: &ServeConfig) -> anyhow::Error {
     let is_alone = config.join.is_empty() && config.peers.len() == 1;
     let (id, client) = (config.id.get(), config.client_address());
     let advice = match is_alone {
-        true => "restore a backup into an empty folder, and start the server with that".to_owned(),
+        true => "restore a backup into an empty directory, and start the server with that directory".to_owned(),
         false => format!(
-            "the other servers hold the data. Start this one with an empty folder, then run `quorate members rebuild {id} \
-             --servers {client}`"
+            "the other servers hold the data. Start this server with an empty directory, then run `quorate \
+             members rebuild {id} --servers {client}`"
         ),
     };
-    anyhow!("{error:#}. Keep the folder for examination. To recover: {advice}")
+    anyhow!("{error:#}. Keep the directory for examination. To recover: {advice}")
 }
 
 fn flag(name: &str, address: &Address) -> String {

@@ -57,7 +57,7 @@ fn passes_with(
         options.faults.flags.poison = Some(poison);
         let report = run_with(seed, options, &mut prng, Trace::kept());
         if let Some(violation) = report.violation {
-            let important = ["ends in", " starts ", " logs:", "‼", "⇩ Held", "✗", "operator"];
+            let important = ["crashes in", " starts ", " logs:", "‼", "⇩ Held", "✗", "operator"];
             let lines = report.trace.lines().filter(|line| important.iter().any(|text| line.contains(text)));
             let lines: String = lines.map(|line| format!("{line}\n")).collect();
             // The end of the trace shows what is missing.
@@ -65,7 +65,7 @@ fn passes_with(
             let shown: String = lines.chars().skip(hidden).collect();
             panic!("seed {seed}: {violation}\n{shown}");
         }
-        counts.0 += count(&report.trace, "ends in write");
+        counts.0 += count(&report.trace, "crashes in write");
         counts.1 += count(&report.trace, "no server runs");
         counts.2 += count(&report.trace, "installed the snapshot");
     }

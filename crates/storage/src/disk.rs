@@ -134,7 +134,7 @@ impl fmt::Display for DiskOperation {
             Self::List => "list",
             Self::Remove => "remove",
             Self::Rename => "rename",
-            Self::SyncFolder => "sync the folder of",
+            Self::SyncFolder => "sync the directory of",
             Self::Lock => "lock",
             Self::FreeBytes => "ask the free space of",
             Self::Read => "read",
@@ -150,7 +150,7 @@ impl fmt::Display for DiskOperation {
 pub struct DiskError {
     /// The operation that failed.
     pub operation: DiskOperation,
-    /// The file name, or "the data folder" if the error concerns the folder itself.
+    /// The file name, or "the data directory" if the error concerns the directory itself.
     pub file: String,
     /// The offset of a failed read or write.
     pub offset: Option<u64>,
@@ -164,9 +164,9 @@ impl DiskError {
         Self { operation, file: file.to_owned(), offset: None, source }
     }
 
-    /// An error that concerns the folder itself.
+    /// An error that concerns the directory itself.
     pub fn folder(operation: DiskOperation, source: io::Error) -> Self {
-        Self::new(operation, "the data folder", source)
+        Self::new(operation, "the data directory", source)
     }
 
     /// Adds the offset.

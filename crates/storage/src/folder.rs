@@ -58,7 +58,8 @@ pub struct Folder {
 pub enum FolderError {
     /// Another process uses the directory.
     #[error(
-        "the data folder is in use by another server: stop that one, or give this one a folder of its own"
+        "the data directory is in use by another server: stop that server, or give this server a directory \
+         of its own"
     )]
     InUse,
     /// The disk failed.
@@ -69,8 +70,8 @@ pub enum FolderError {
     File(#[from] FileError),
     /// Start the server with the correct `--id` or `--data`.
     #[error(
-        "this data folder belongs to server {}, but server {} was started on it: start it with the id or the folder that it \
-         means", .found.get(), .expected.get()
+        "this data directory belongs to server {}, but server {} was started on it: correct --id or \
+         --data", .found.get(), .expected.get()
     )]
     OtherNode {
         /// The owner of the directory.
@@ -79,23 +80,24 @@ pub enum FolderError {
         expected: NodeId,
     },
     /// There is a log or a snapshot, but no identity.
-    #[error("the data folder contains a log or a snapshot, but the file {IDENTITY_FILE} is missing")]
+    #[error("the data directory contains a log or a snapshot, but the file {IDENTITY_FILE} is missing")]
     IdentityMissing,
     /// `quorate restore` was interrupted.
     #[error(
-        "a restore into this data folder was interrupted, so the folder holds no server's data: run the same restore command \
-         again, or delete the folder"
+        "a restore into this data directory was interrupted, so the directory holds no server's data: run \
+         the same restore command again, or delete the directory"
     )]
     RestoreUnfinished,
     /// `quorate recover` was interrupted.
     #[error(
-        "the recovery of this data folder was confirmed but interrupted: start its server, or run the same recover command \
-         again; either finishes it"
+        "the recovery of this data directory was confirmed but interrupted: start its server, or run the \
+         same recover command again; either finishes it"
     )]
     RecoveryUnfinished,
     /// The backup from which the directory was restored is missing.
     #[error(
-        "this data folder was restored from {origin}, which is not in it any more: restore it anew, in an empty folder"
+        "this data directory was restored from {origin}, which is not in it any more: restore the backup \
+         again, into an empty directory"
     )]
     OriginMissing {
         /// The missing backup.

@@ -41,13 +41,14 @@ pub enum ForceRecoverError {
     Empty,
     /// The server was in no cluster.
     #[error(
-        "its server was never a member of a founded cluster: there is nothing in it to recover; start it with the members \
-         it waits for, or remove it and begin anew"
+        "its server was never a member of a founded cluster: there is nothing in it to recover; start the \
+         server with the members that it waits for, or remove the directory and start again"
     )]
     NotFounded,
     /// There are no entries and no snapshot.
     #[error(
-        "its log holds nothing, and there is no snapshot: there is nothing in it to recover; remove it and begin anew"
+        "its log holds nothing, and there is no snapshot: there is nothing in it to recover; remove the \
+         directory and start again"
     )]
     Nothing,
 }
@@ -259,7 +260,7 @@ impl Unfinished {
     /// # Errors
     /// If the disk failed. You can try again.
     pub fn finish(self) -> Result<Recovered, ForceRecoverError> {
-        let old_files = finish_replacement(&*self.disk)?.expect("no one else has the folder");
+        let old_files = finish_replacement(&*self.disk)?.expect("no one else has the directory");
         let identity = identity::load(&*self.disk).map_err(FolderError::from)?;
         let identity = identity.ok_or(FolderError::IdentityMissing)?;
         Ok(Recovered { identity, old_files, lock: self.lock })

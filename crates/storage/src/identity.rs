@@ -150,7 +150,7 @@ impl Identity {
     /// or as [`Self::founded`] for an invalid list.
     #[must_use]
     pub fn joined(&self, founders: &[Founder]) -> Self {
-        assert!(self.origin.is_none(), "a restored folder cannot join a cluster");
+        assert!(self.origin.is_none(), "a restored directory cannot join a cluster");
         self.in_cluster_of(founders)
     }
 
@@ -171,7 +171,7 @@ impl Identity {
         founding.sort_unstable();
         assert!(
             self.founding.is_empty() || self.founding == founding,
-            "the folder belongs to another cluster"
+            "the directory belongs to another cluster"
         );
         assert!((1..=MEMBERS_MAX).contains(&founding.len()), "an invalid number of founding members");
         assert!(are_distinct(&founding), "a node id occurs twice");

@@ -23,7 +23,7 @@ const FILE: SmallFile = SmallFile { name: REINIT_FILE, kind: b"QRTIDENT" };
 /// # Panics
 /// If the new identity belongs to a cluster: the server must not have voted with it.
 pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
-    assert!(identity.founding.is_empty(), "a new folder belongs to no cluster");
+    assert!(identity.founding.is_empty(), "a new directory belongs to no cluster");
     FILE.store(disk, &identity::encode(identity))
 }
 

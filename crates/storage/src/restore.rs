@@ -19,11 +19,12 @@ pub const RESTORING_FILE: &str = "restoring";
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreFolderError {
     /// Another process uses the directory.
-    #[error("the data folder is in use by another process")]
+    #[error("the data directory is in use by another process")]
     InUse,
     /// The directory contains files.
     #[error(
-        "the data folder is not empty: it holds {file}; a backup is restored into an empty or missing folder only"
+        "the data directory is not empty: it holds {file}; a backup is restored into an empty or missing \
+         directory only"
     )]
     NotEmpty {
         /// The name of one of the files.

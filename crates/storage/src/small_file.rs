@@ -45,8 +45,9 @@ pub enum FileError {
     },
     /// A binary of commit 8ad3ecf wrote the file.
     #[error(
-        "the file {file} was written by a program of commit 8ad3ecf. Start that program again, write a backup with it (`quorate \
-         backup --out FILE`), and create new folders from it with this one (`quorate restore --from FILE --data DIR --id 1`)"
+        "the file {file} was written by a binary of commit 8ad3ecf. Start that binary again, write a backup \
+         with it (`quorate backup --out FILE`), and create new data directories from the backup with this \
+         binary (`quorate restore --from FILE --data DIR --id 1`)"
     )]
     OlderProgram {
         /// Its name.

@@ -59,7 +59,7 @@ pub enum SnapshotError {
     },
     /// A newer version of Quorate wrote the snapshot.
     #[error(
-        "{file} has format {found}, and this program reads format {SNAPSHOT_FORMAT}: start a newer version"
+        "{file} has format {found}, and this binary reads format {SNAPSHOT_FORMAT}: start a newer version"
     )]
     NewerFormat {
         /// Its name.
@@ -69,8 +69,8 @@ pub enum SnapshotError {
     },
     /// The snapshot belongs to another cluster.
     #[error(
-        "{file} is a snapshot of cluster {found:032x}, and this folder is {}: somebody has copied it here; take it away, \
-         put this cluster's own there, and do not start a server before", of(*.expected)
+        "{file} is a snapshot of cluster {found:032x}, and this directory is {}: the file was copied here. \
+         Replace it with a snapshot of this cluster before you start a server", of(*.expected)
     )]
     Foreign {
         /// Its name.
@@ -82,8 +82,8 @@ pub enum SnapshotError {
     },
     /// The directory was restored from another snapshot.
     #[error(
-        "{file} holds the state with the digest {digest:016x}, and this folder was restored from {origin}: put that one \
-         there, and do not start a server before"
+        "{file} holds the state with the digest {digest:016x}, and this directory was restored from \
+         {origin}: replace the file with that backup before you start a server"
     )]
     OtherOrigin {
         /// Its name.

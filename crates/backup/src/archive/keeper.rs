@@ -179,7 +179,8 @@ impl Archiver<'_> {
         if self.spool.bytes().map_err(Stop::Ends)? > self.spool_bytes_max {
             let (folder, bytes) = (self.spool.folder.display(), self.spool_bytes_max);
             let why = format!(
-                "{folder} has more than {bytes} bytes (--spool-max): the log is not read until some are stored"
+                "{folder} has more than {bytes} bytes (--spool-max): the log is not read until some of its \
+                 files are stored in the archive"
             );
             return Err(Stop::Waits(why, RETRY_AFTER));
         }
@@ -201,7 +202,8 @@ impl Archiver<'_> {
             }
             Some((other, _)) if other != cluster => {
                 return Err(Stop::Ends(anyhow!(
-                    "{} is the archive of cluster {other}, and this is cluster {cluster}: use another folder",
+                    "{} is the archive of cluster {other}, and this is cluster {cluster}: use another \
+                     directory",
                     self.place
                 )));
             }
@@ -248,8 +250,8 @@ impl Archiver<'_> {
                 }
                 if after != Position::ZERO {
                     complain(&format!(
-                        "gap: the servers have no entries after {after} in memory any more. Moments between the latest one in the \
-                         archive and the next snapshot cannot be restored"
+                        "gap: the servers have no entries after {after} in memory any more. Points in time \
+                         between the end of the archive and the next snapshot cannot be restored"
                     ));
                 }
                 self.remember(cluster, latest)?;

@@ -81,14 +81,14 @@ impl Part {
     /// Checks a file, and returns everything except for its entries.
     pub(crate) fn head(file: &[u8]) -> anyhow::Result<Self> {
         if file.len() < HEAD_BYTES || &file[..7] != MAGIC {
-            bail!("it is no part of an archive, or it was cut");
+            bail!("it is not a part of an archive, or it was truncated");
         }
         if file[7] != FORMAT {
-            bail!("it has format {}, and this program reads format {FORMAT}: use a newer version", file[7]);
+            bail!("it has format {}, and this binary reads format {FORMAT}: use a newer version", file[7]);
         }
         let recorded = u32::from_le_bytes(file[CHECKSUM_AT..CHECKSUM_AT + 4].try_into()?);
         if recorded != checksum(file) {
-            bail!("it is damaged, or it was cut: its checksum is wrong");
+            bail!("it is damaged or truncated: its checksum is wrong");
         }
         let position = |at: usize| Position::new(Term(number_at(file, at)), Index(number_at(file, at + 8)));
         let cluster =

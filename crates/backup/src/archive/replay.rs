@@ -57,7 +57,7 @@ impl<'a> Replay<'a> {
     pub fn begin(place: &'a Archive, moment: PointInTime) -> anyhow::Result<Self> {
         let replay = Self::near(place, moment)?;
         if !replay.is_before(moment) {
-            bail!("{place} begins at {}: choose a later moment", describe(&replay.machine));
+            bail!("{place} begins at {}: choose a later point in time", describe(&replay.machine));
         }
         Ok(replay)
     }
@@ -159,7 +159,7 @@ impl<'a> Replay<'a> {
             for (done, (log, part)) in logs.iter().zip(parts).enumerate() {
                 progress.step(&step, Some((done as u64, logs.len() as u64)));
                 let (part, entries) = part.map_err(|error| {
-                    anyhow!("{error:#}. The latest moment before it is {}", describe(&self.machine))
+                    anyhow!("{error:#}. The latest point in time before it is {}", describe(&self.machine))
                 })?;
                 let later = self.apply(&part, entries, moment, watcher).with_context(|| log.name.clone())?;
                 if later.is_some() {
@@ -292,12 +292,13 @@ impl<'a> Replay<'a> {
         let state = describe(&self.machine);
         match self.gap() {
             Some(next) => anyhow!(
-                "{}: the entries after {applied} up to {} are missing. The latest moment before the gap is {state}",
+                "{}: the entries after {applied} up to {} are missing. The latest point in time before the \
+                 gap is {state}",
                 self.place,
                 next.after
             ),
             None => {
-                anyhow!("{} ends at {}. The latest moment is {state}", self.place, time_of(self.until_ms))
+                anyhow!("{} ends at {}. The latest point in time is {state}", self.place, time_of(self.until_ms))
             }
         }
     }
@@ -306,7 +307,7 @@ impl<'a> Replay<'a> {
         watcher.begins(entry, &self.machine);
         let applied = self.machine.apply(entry, watcher);
         applied.map_err(|error| {
-            anyhow!("entry {}: {}; a newer version of this program may read it", error.position, error.why)
+            anyhow!("entry {}: {}; a newer version of Quorate may read it", error.position, error.why)
         })?;
         watcher.ended(entry, &self.machine);
         Ok(())
@@ -316,7 +317,7 @@ impl<'a> Replay<'a> {
     /// the restored point in time.
     pub fn finish(self, now_ms: u64) -> anyhow::Result<Machine> {
         if self.machine.now_ms() == 0 {
-            bail!("there was no cluster yet at that time: choose a later moment");
+            bail!("there was no cluster yet at that time: choose a later point in time");
         }
         let by_ms = now_ms.saturating_sub(self.machine.now_ms());
         ttls::extend(self.machine, by_ms)
@@ -338,7 +339,7 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
         let from = describe(&replay.machine);
         let ended = replay.go_to(PointInTime::Latest, &mut NoObserver);
         let to = describe(&replay.machine);
-        let moments = if from == to { to } else { format!("every moment from {from}, to {to}") };
+        let moments = if from == to { to } else { format!("every point in time from {from}, to {to}") };
         text.push_str(&format!("{place}: {moments} can be restored\n"));
         if let Err(error) = &ended {
             // A gap is no damage, and was reported when it arose. Any other error means that a file cannot be

@@ -82,7 +82,7 @@ impl Output {
         }
         let path = Path::new(name);
         if path.is_dir() || path.file_name().is_none() {
-            return Err(Failed::not_executed(format!("{name} is a folder: use --to instead of --out")));
+            return Err(Failed::not_executed(format!("{name} is a directory: use --to instead of --out")));
         }
         match BackupFile::open(path)? {
             Some(file) => Ok(Self::File(file)),

@@ -33,7 +33,7 @@ const ROWS: [Row; 21] = [
     (
         &["tls-cert-file", "tls-key-file"],
         &["client-certs", "tls-certs"],
-        ", a folder with tls.crt and tls.key",
+        ", a directory with tls.crt and tls.key",
     ),
     (&["tls-ca-cert-file", "tls-auth-clients"], &["client-ca"], ", if clients must have certificates"),
     (

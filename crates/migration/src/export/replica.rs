@@ -217,7 +217,7 @@ impl<'a> ReplicaConnection<'a> {
         while self.heard.borrow_and_update().0.is_none() {
             timeout(SILENCE_MAX, self.heard.changed())
                 .await
-                .context("it says nothing while it loads the keys")?
+                .context("it sends nothing while it loads the keys")?
                 .context("it has ended the connection while it loaded the keys. Its log says why")?;
         }
         complain(&format!("{} has {keys} keys; the rest and all changes follow", self.name));

@@ -54,8 +54,9 @@ pub(super) fn check(listen: &Address, password: Option<&str>) -> Result<(), Fail
         return Ok(());
     }
     Err(Failed::not_executed(format!(
-        "--listen {listen}: everyone who reaches this address could copy all keys. Give --replica-password-file a file with a \
-         password, and set it on the old server: CONFIG SET masterauth PASSWORD"
+        "--listen {listen}: everyone who reaches this address could copy all keys. Give \
+         --replica-password-file a file with a password, and set it on the source: CONFIG SET masterauth \
+         PASSWORD"
     )))
 }
 
@@ -77,7 +78,7 @@ pub(super) fn serve(listen: &Address, password: Option<String>, target: &Target)
         });
         tokio::spawn(async move { follower.follow(position, &changes).await });
         tokio::spawn(users::watch(open()?));
-        complain(&format!("ready. On the old server: REPLICAOF {} {}", listen.host, listen.port));
+        complain(&format!("ready. On the source: REPLICAOF {} {}", listen.host, listen.port));
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         tokio::select! {

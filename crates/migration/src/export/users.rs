@@ -33,13 +33,14 @@ pub(super) async fn watch(cluster: Cluster) {
             Ok(users) => {
                 for name in known.iter().flat_map(|known| changed(known, &users)) {
                     complain(&format!(
-                        "the user {name} has changed. The old server does not get that: change it there, too, with ACL SETUSER or ACL DELUSER"
+                        "the user {name} has changed. The source does not receive this change: change the \
+                         user there, too, with ACL SETUSER or ACL DELUSER"
                     ));
                 }
                 known = Some(users);
             }
             Err(error) if error.to_string().contains("NOPERM") => {
-                return complain(&format!("users that change are not named: {error:#}"));
+                return complain(&format!("changes of users cannot be reported: {error:#}"));
             }
             // The task that follows the keys reports the same failure.
             Err(_) => {}

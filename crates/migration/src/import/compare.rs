@@ -75,7 +75,8 @@ impl<'a> Comparison<'a> {
             }
         }
         bail!(
-            "too many keys change at the moment to compare the two sides in a short pause. Try again when there are fewer writes"
+            "too many keys are changing to compare the two sides in a short pause. Try again when there are \
+             fewer writes"
         )
     }
 

@@ -176,7 +176,7 @@ fn only_in(databases: u16, mut items: Items) -> Items {
             && key.database < DATABASES as u64
             && databases & bit(key.database as u8) == 0
         {
-            bail!("database {} of the old server was emptied or filled just as the copy began", key.database);
+            bail!("database {} of the source was emptied or filled just as the copy began", key.database);
         }
         Ok(next)
     })

@@ -114,7 +114,8 @@ impl Events {
         // The first deletion changes nothing.
         if self.state.lock().probed < 2 * CHANGES.len() {
             bail!(
-                "{source} does not report all changes of keys: set notify-keyspace-events to AE there, in a managed service in its group of parameters"
+                "{source} does not report all changes of keys: set notify-keyspace-events to AE there (for a \
+                 managed service, in its parameter group)"
             );
         }
         Ok(())
@@ -130,7 +131,7 @@ impl Events {
             counts = self.state.changed.wait(counts).unwrap_or_else(PoisonError::into_inner);
         }
         if let Some(why) = counts.ended.as_ref().filter(|_| counts.answered < number) {
-            bail!("the connection to the old server has ended: {why}; run the same command again");
+            bail!("the connection to the source has ended: {why}; run the same command again");
         }
         Ok(self.inflow.end())
     }

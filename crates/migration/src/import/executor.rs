@@ -33,7 +33,7 @@ const IDLE_MAX: Duration = Duration::from_secs(20);
 /// How long the lag of the cluster may fail to shrink before the cutover gives up.
 const STALLED_MAX: Duration = Duration::from_secs(60);
 /// The advice for a source that does not answer.
-const LOST: &str = "If the old server does not come back, add --source-lost to --switch or --abort";
+const LOST: &str = "If the source does not come back, add --source-lost to --switch or --abort";
 /// If the source cannot be closed, it must show no change for this long.
 const QUIET: Duration = Duration::from_secs(5);
 
@@ -222,7 +222,7 @@ impl<'a> Executor<'a> {
         let now = self.now().context("there is no import")?;
         let (number, run) = (now.number.to_string(), self.run.to_string());
         let mut words = change([&number, &run], now.phase, next, "0");
-        let note = serde_json::to_string(&self.settings).context("the settings of the old server")?;
+        let note = serde_json::to_string(&self.settings).context("the settings of the source")?;
         if next == Some(Phase::Switching) && now.phase != Phase::Switching {
             words.push(&note);
         }
@@ -293,7 +293,7 @@ impl<'a> Executor<'a> {
     // --- the source ---
 
     pub(super) fn old(&self) -> anyhow::Result<&SourceControl> {
-        self.old.as_ref().context("the old server is not connected")
+        self.old.as_ref().context("the source is not connected")
     }
 
     /// The prefix of the connection names of all runs of this cluster.
@@ -380,8 +380,9 @@ impl<'a> Executor<'a> {
         self.had_keys = new > 0;
         if old < new / 2 {
             bail!(
-                "{} has {old} keys, and the copy has {new}. Perhaps it has lost its data, so the copy stays. To go on with the copy, run the same \
-                 command with --switch --source-lost. To delete it, use --abort --source-lost",
+                "{} has {old} keys, and the copy has {new}. Perhaps the source has lost its data, so the \
+                 copy is kept. To go on with the copy, run the same command with --switch --source-lost. To \
+                 delete the copy, use --abort --source-lost",
                 self.live.source
             );
         }
@@ -409,7 +410,8 @@ impl<'a> Executor<'a> {
         }
         if self.live.scans && silent_changes(&mut Questions::open(&self.live.source)?)? != self.silent {
             bail!(
-                "a database was emptied or exchanged, or a library has changed. Run the same command again"
+                "a database was emptied or swapped, or a function library has changed. Run the same command \
+                 again"
             );
         }
         Ok(())
@@ -427,7 +429,7 @@ impl<'a> Executor<'a> {
         // changes.
         let has_changed = follower.changes != before || self.live.scans && self.read_end()? != self.end;
         if has_changed {
-            bail!("applications still write to {}. Stop them before", self.live.source);
+            bail!("applications still write to {}. Stop them first", self.live.source);
         }
         Ok(())
     }
@@ -504,7 +506,7 @@ impl<'a> Executor<'a> {
         }
         let (old, new) = self.lasting_keys()?;
         if old != new {
-            bail!("the two sides differ: {old} keys there never expire, and {new} here");
+            bail!("the two sides differ: the source has {old} keys without a TTL, and the cluster has {new}");
         }
         Ok(())
     }
@@ -516,7 +518,8 @@ impl<'a> Executor<'a> {
             if self.live.scans && !self.live.is_quorate { " --scan" } else { "" }
         );
         complain(&format!(
-            "everything is copied, and changes follow. When the applications can move, run `quorate import {source} --switch`"
+            "everything is copied, and changes follow. When the applications are ready for the cutover, run \
+             `quorate import {source} --switch`"
         ));
         let follower = self.follower.as_mut().context("nothing was copied")?;
         let mut progress = Progress::new("following".to_owned(), &|_| {});
@@ -544,7 +547,8 @@ fn come_near(follower: &mut Follower<'_>) -> anyhow::Result<()> {
             (least, since) = (behind, Instant::now());
         } else if since.elapsed() > STALLED_MAX {
             bail!(
-                "the cluster cannot keep up with the writes of the old server; {behind} bytes of them are missing. Try again when there are fewer"
+                "the cluster cannot keep up with the writes of the source; {behind} bytes of them are \
+                 missing. Try again when there are fewer writes"
             );
         }
     }

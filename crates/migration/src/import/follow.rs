@@ -199,7 +199,8 @@ impl<'a> Follower<'a> {
             if swapped(words).is_some() && self.writer.count() > 1 {
                 self.writer.ask(&["DEL", RECORD])?;
                 bail!(
-                    "the old server has exchanged two databases, which groups cannot do. Run the same command again: it copies everything again"
+                    "the source has swapped two databases, which a sharded cluster cannot do. Run the same \
+                     command again: it copies everything again"
                 );
             }
             let swapped = swapped(words).into_iter().flatten();
@@ -275,7 +276,7 @@ impl<'a> Follower<'a> {
             }
             Done::Refused(why) => {
                 if self.touched(&units[0])?.names.is_empty() {
-                    bail!("the cluster refuses a command of the old server: {why}");
+                    bail!("the cluster refuses a command of the source: {why}");
                 }
                 return self.read_until(end, units.into(), 0).map(drop);
             }
@@ -288,7 +289,7 @@ impl<'a> Follower<'a> {
             let keys = names_of(*database, words).unwrap_or_default();
             if keys.is_empty() {
                 let (name, text) = (String::from_utf8_lossy(&words[0]), String::from_utf8_lossy(text));
-                complain(&format!("{name} of the old server is not possible here: {text}"));
+                complain(&format!("the command {name} of the source cannot run in the cluster: {text}"));
             }
             failed.extend(keys);
         }

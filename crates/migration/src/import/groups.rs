@@ -52,7 +52,8 @@ impl Writer {
                 .find(|own| Some(own.number) == first.map(|first| first.number));
             let own = same.or(runner.find(&own_moves));
             let step = GroupStep::next(first, own, runner.run, runner.aborts).map_err(|OutOfStep| {
-                anyhow!("group {} is not as far in this import as group 1, perhaps because one was restored. End it with --abort, and begin again", group + 1)
+                anyhow!("group {} is not as far in this import as group 1, perhaps because a group was restored \
+                     from a backup. End the import with --abort, and begin again", group + 1)
             })?;
             let Some(words) = step.and_then(|step| words_of(step, first, own, runner)) else {
                 return Ok(moves);
@@ -63,7 +64,7 @@ impl Writer {
                 is_open,
             })?;
         }
-        Err(anyhow!("other commands for this import run all the time").into())
+        Err(anyhow!("other commands keep changing the state of this import").into())
     }
 }
 

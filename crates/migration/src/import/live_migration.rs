@@ -149,8 +149,9 @@ impl LiveMigration<'_> {
                 "the copy of {source} was never complete, so the cluster cannot continue with it. To delete it, use --abort --source-lost"
             )),
             Ending::HasWrites => no(format!(
-                "the cluster has taken over, and applications have written there. To go back without a loss: `quorate export --switch {source}`. To delete \
-                 everything that was written since, add --discard-writes"
+                "the cluster has taken over, and applications have written there. To migrate back without a \
+                 loss: `quorate export --switch {source}`. To delete everything that was written since, add \
+                 --discard-writes"
             )),
             Ending::Returns => no(format!(
                 "{source} is about to take over again. Continue with `quorate export --switch {source}`"
@@ -274,7 +275,8 @@ impl LiveMigration<'_> {
         let open = databases_in(!now.databases).filter(|database| sizes(&info, *database).0 > 0);
         if let open @ 1.. = open.fold(0, |all, database| all | bit(database)) {
             complain(&format!(
-                "this move has not closed {} of the cluster. {} has a copy of the keys there, but gets no later change: let their applications use only one side",
+                "this migration has not closed {} of the cluster. {} has a copy of those keys, but receives \
+                 no later changes: let the applications of those keys use only one side",
                 named(open),
                 self.source
             ));
@@ -285,12 +287,13 @@ impl LiveMigration<'_> {
     pub(super) fn refuse_itself(&self, old: &Info) -> anyhow::Result<()> {
         if old.number("quorate_groups") > 1 {
             bail!(
-                "{} has several groups: export a file of each with --group, and import these with --replace",
+                "{} is a sharded cluster: export a file of each group with --group, and import the files \
+                 with --replace",
                 self.source
             );
         }
         if self.info()?.text("quorate_cluster") == old.text("quorate_cluster") {
-            bail!("{} belongs to the cluster of --servers: name the new cluster there", self.source);
+            bail!("{} belongs to the cluster of --servers: give --servers the addresses of the new cluster", self.source);
         }
         Ok(())
     }

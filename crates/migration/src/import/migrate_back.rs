@@ -34,7 +34,8 @@ impl Executor<'_> {
         if self.old()?.info("replication")?.text("role") != "slave" {
             let Some(Exporter { address, password }) = exporter else {
                 bail!(
-                    "{source} does not follow the cluster. Add --listen with an address of this machine that it can reach: it gets a copy of everything then"
+                    "{source} does not follow the cluster. Add --listen with an address of this machine that \
+                     the source can reach: the source then gets a copy of everything"
                 )
             };
             if let Some(password) = password {
@@ -68,7 +69,7 @@ impl Executor<'_> {
 
     /// Fails if the source lags so far that writes would be impossible for too long.
     pub(super) fn check_replica(&mut self) -> anyhow::Result<()> {
-        self.exchange_marks().context("the old server does not follow the cluster closely enough")
+        self.exchange_marks().context("the source does not follow the cluster closely enough")
     }
 
     /// Waits until the source has all keys and function libraries. The cluster is already closed.
@@ -86,7 +87,7 @@ impl Executor<'_> {
                 return Ok(());
             }
             if begun.elapsed() > BEHIND_MAX {
-                bail!("the old server does not get the libraries of functions");
+                bail!("the source does not get the function libraries");
             }
             pause();
         }

@@ -157,10 +157,10 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     });
     match &refused.collect::<Vec<_>>()[..] {
         [] if !scans && it.info.text("config_file").is_empty() => bail!(
-            "the server runs without a configuration file, so it would accept writes again if it restarts after the switch. Start it with one, \
-             even an empty one"
+            "the server runs without a configuration file, so it would accept writes again if it restarts \
+             after the cutover. Start it with one, even an empty one"
         ),
-        [] => Ok("all that an import and its switch need".to_owned()),
+        [] => Ok("all that an import and its cutover need".to_owned()),
         refused => {
             let is_managed = refused.iter().any(|line| line.starts_with("PSYNC"));
             bail!(
@@ -176,12 +176,13 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// asked whether it could write that file, so this check makes it store its current settings.
 fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
-        return Ok("the switch does not need one".to_owned());
+        return Ok("the cutover does not need one".to_owned());
     }
     it.old.ask(&["CONFIG", "REWRITE"]).map_err(|why| {
         anyhow!(
-            "{why:#}. The switch would fail, because the server would accept writes again after a restart. Give it a configuration file that it can \
-             replace, in a folder that it can write; or stop the applications, and add --writes-stopped to the switch"
+            "{why:#}. The cutover would fail, because the server would accept writes again after a restart. \
+             Give the server a configuration file that it can replace, in a directory that it can write; or \
+             stop the applications, and add --writes-stopped to --switch"
         )
     })?;
     Ok(format!(
@@ -206,7 +207,7 @@ fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     match found.reasons() {
         reasons if reasons.is_empty() => Ok(plural(found.keys, "key")),
         reasons => {
-            bail!("{}, and these cannot come along: {}", plural(found.keys, "key"), reasons.join("; "))
+            bail!("{}, and these cannot be copied: {}", plural(found.keys, "key"), reasons.join("; "))
         }
     }
 }
@@ -244,7 +245,7 @@ fn databases(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let list = |numbers: &[usize]| numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if !above.is_empty() {
         bail!(
-            "a cluster has the databases 0 to {}, and {} have keys: move them with MOVE before",
+            "a cluster has the databases 0 to {}, and {} have keys: move them with MOVE first",
             DATABASES - 1,
             list(&above)
         );
@@ -298,7 +299,7 @@ fn users(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let Frame::Array(users) = it.old.ask(&["ACL", "LIST"])? else { bail!("no answer to ACL LIST") };
     let count = users.iter().filter(|user| !text(user).starts_with("user default ")).count();
     Ok(match count {
-        0 => "only the default one".to_owned(),
+        0 => "only the default user".to_owned(),
         _ => format!("{}: to copy them, add --users", plural(count as u64, "user")),
     })
 }
@@ -334,18 +335,19 @@ fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if difference_ms > CLOCKS_MS {
         let early = if own_ms > old_ms { "early" } else { "late" };
         bail!(
-            "that of the old server differs from that of {whose} by {} s: keys would expire that much too {early}. Set the clocks",
+            "the clock of the source differs from the clock of {whose} by {} s: keys would expire that much \
+             too {early}. Set the clocks",
             difference_ms / 1_000
         );
     }
-    Ok(format!("that of the old server and that of {whose} agree"))
+    Ok(format!("the clocks of the source and of {whose} agree"))
 }
 
 /// Checks how long an interruption the source can bridge. Its backlog keeps the latest changes for replicas
 /// that reconnect.
 fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate {
-        return Ok("after one, the import compares all keys".to_owned());
+        return Ok("after an interruption, the import compares all keys".to_owned());
     }
     if it.live.scans {
         return events(it);
@@ -358,7 +360,7 @@ fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let most = of_replicas.and_then(|text| text.split(' ').next()?.parse::<u64>().ok()).unwrap_or(0);
     if most > 0 && most < bytes {
         bail!(
-            "client-output-buffer-limit lets replicas wait for less than repl-backlog-size: raise it to 256mb 64mb 60"
+            "client-output-buffer-limit for replicas is below repl-backlog-size: raise it to 256mb 64mb 60"
         );
     }
     if seconds < INTERRUPTION_S {
@@ -383,7 +385,7 @@ fn events(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if !has_all || !kinds.contains('E') {
         bail!("changes are not reported: set notify-keyspace-events to AE");
     }
-    Ok("changes are reported; after one, the import compares all keys".to_owned())
+    Ok("changes are reported; after an interruption, the import compares all keys".to_owned())
 }
 
 fn time(seconds: u64) -> String {
@@ -401,7 +403,7 @@ fn space(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let (free, needed) = (disk.f_bavail * disk.f_frsize, it.info.number("used_memory_dataset"));
     let text = format!("{} are free in {}", Bytes(free), folder.display());
     if free < needed {
-        bail!("{text}, and the snapshot can need {}: choose another folder with --spool", Bytes(needed));
+        bail!("{text}, and the snapshot can need {}: choose another directory with --spool", Bytes(needed));
     }
     Ok(text)
 }

@@ -91,7 +91,7 @@ impl Follower<'_> {
         }
         match self.transaction(&commands, Record { to: unit.end, ..self.record.clone() })? {
             Done::Ran(_) => Ok(true),
-            Done::Refused(why) => bail!("the cluster refuses a command of the old server: {why}"),
+            Done::Refused(why) => bail!("the cluster refuses a command of the source: {why}"),
         }
     }
 
@@ -192,7 +192,7 @@ impl Follower<'_> {
     /// Warns that the cluster cannot hold this value, and deletes the earlier value of the key.
     fn leave_out(&mut self, name: &Name, why: &str) -> anyhow::Result<()> {
         let (database, key) = name;
-        complain(&format!("{} in database {database} does not come along: {why}", key.escape_ascii()));
+        complain(&format!("{} in database {database} is not copied: {why}", key.escape_ascii()));
         // If the name is too long, there is no such key.
         self.transaction(&[(*database, words([b"DEL", key]))], self.record.clone()).map(drop)
     }

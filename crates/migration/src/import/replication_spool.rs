@@ -187,7 +187,7 @@ impl ReplicationSpool {
         }
         let (bytes, first) = (received.stream - position, received.first);
         if let (0, Some(why)) = (bytes, &received.ended) {
-            return Err(anyhow!("the connection to the old server has ended: {why}"));
+            return Err(anyhow!("the connection to the source has ended: {why}"));
         }
         drop(received);
         let (before, bytes) = (out.len(), usize::try_from(bytes)?.min(READ_BYTES));
@@ -285,7 +285,7 @@ impl Read for Snapshot {
                 return Ok(0);
             }
             if let Some(why) = &received.ended {
-                return Err(io::Error::other(format!("the connection to the old server has ended: {why}")));
+                return Err(io::Error::other(format!("the connection to the source has ended: {why}")));
             }
             received = self.inflow.changed.wait(received).unwrap_or_else(PoisonError::into_inner);
         }
@@ -311,7 +311,8 @@ fn cause(source: &Source, position: u64) -> anyhow::Result<Option<String>> {
     let has_failed = questions.info("persistence")?.text("rdb_last_bgsave_status") == "err";
     if has_failed && questions.setting("repl-diskless-sync")? == "no" {
         return Ok(Some(
-            "the old server cannot write its dump; its log says why. To copy it without a file, run CONFIG SET repl-diskless-sync yes there, and the same command again"
+            "the source cannot write its dump; its log says why. To copy it without a file, run CONFIG SET \
+             repl-diskless-sync yes there, and the same command again"
                 .to_owned(),
         ));
     }
@@ -418,7 +419,7 @@ impl ReplicationConnection {
     pub(super) fn command(&mut self, words: &[&str]) -> anyhow::Result<()> {
         let answer = self.ask(words)?;
         match answer.strip_prefix('-') {
-            Some(error) => bail!("the old server refuses {}: {error}", words[0]),
+            Some(error) => bail!("the source refuses {}: {error}", words[0]),
             None => Ok(()),
         }
     }

@@ -79,7 +79,7 @@ pub(super) fn copy_libraries(questions: &mut Questions, writer: &Writer) -> anyh
     for (name, text) in questions.libraries()? {
         let load = [b"FUNCTION".to_vec(), b"LOAD".to_vec(), b"REPLACE".to_vec(), text];
         if let Some(Frame::Error(why)) = writer.send(&[load.to_vec()])?.pop() {
-            complain(&format!("the library {name} does not come along: {}", String::from_utf8_lossy(&why)));
+            complain(&format!("the library {name} is not copied: {}", String::from_utf8_lossy(&why)));
         }
     }
     Ok(())

@@ -43,7 +43,7 @@ impl Sentinels {
     /// watch the cluster.
     pub(super) fn find(one: &Source, old: &mut Questions, target: &Target) -> anyhow::Result<Self> {
         let run_id = old.info("server")?.text("run_id").to_owned();
-        let watched = Watched::find(one, "the old server", |master| master.text("runid") == run_id)?;
+        let watched = Watched::find(one, "the source", |master| master.text("runid") == run_id)?;
         let (mut masters, mut last) = (Vec::new(), None);
         for server in &target.access.servers {
             if let Err(error) = ask_info(server, target.timeout) {
@@ -103,7 +103,7 @@ impl Sentinels {
     /// Redirects the Sentinels to the source, which must already accept writes. The cluster then closes the
     /// connections of all clients.
     pub(crate) fn switch_back(&self, target: &Target) -> anyhow::Result<()> {
-        self.follow("the old server")?;
+        self.follow("the source")?;
         for server in &target.access.servers {
             let wait = target.timeout;
             // The clients of a server that does not answer reconnect by themselves.
@@ -213,8 +213,8 @@ impl Watched {
             if user != DEFAULT_USER {
                 if self.is_early {
                     bail!(
-                        "Sentinels before Redis {VERSION_OF_USERS} cannot log in to {next} as the user {user}: give its user {DEFAULT_USER} a \
-                         password, and use that one"
+                        "Sentinels before Redis {VERSION_OF_USERS} cannot log in to {next} as the user \
+                         {user}: give its user {DEFAULT_USER} a password, and use that user"
                     );
                 }
                 set.extend(["auth-user", user]);
@@ -310,8 +310,9 @@ pub(super) fn refuse_without(old: &mut Questions) -> anyhow::Result<()> {
         format!(" on {}", hosts.iter().cloned().collect::<Vec<_>>().join(", "))
     };
     bail!(
-        "Redis Sentinels{place} watch the old server. After the switch, they would make one of its replicas the master, and applications would \
-         write there. Name one of them, such as --sentinel redis://{}:26379, or run SENTINEL REMOVE on all of them",
+        "Redis Sentinels{place} watch the source. After the cutover, they would make one of its replicas the \
+         master, and applications would write there. Name one of them, such as --sentinel redis://{}:26379, \
+         or run SENTINEL REMOVE on all of them",
         hosts.first().map_or("HOST", String::as_str)
     )
 }

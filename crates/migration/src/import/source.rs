@@ -178,7 +178,7 @@ impl FromStr for Source {
         };
         let (address, database) = address.split_once('/').unwrap_or((address, ""));
         let database = if database.is_empty() { "0" } else { database };
-        let database = database.parse().with_context(|| format!("{database} is no number of a database"))?;
+        let database = database.parse().with_context(|| format!("{database} is not a database number"))?;
         let address = parse_server(address)?;
         let timeout = ANSWER_MAX;
         Ok(Self { address, login, is_login_short, database, is_encrypted, tls: None, timeout })

@@ -198,11 +198,11 @@ impl SourceControl {
             .with_context(|| self.source.to_string())?;
         match probe.call(&["DEL", MISSING], OPEN_WAIT) {
             Err(_) => bail!(
-                "{} lets writes wait, so applications do not use it. Has it been moved already?",
+                "{} lets writes wait, so applications do not use it. Has it been migrated already?",
                 self.source
             ),
             Ok(Frame::Error(why)) if is_closed(&why) => bail!(
-                "{} refuses writes, so applications do not use it. Has it been moved already? {}",
+                "{} refuses writes, so applications do not use it. Has it been migrated already? {}",
                 self.source,
                 String::from_utf8_lossy(&why)
             ),
@@ -246,7 +246,8 @@ impl SourceControl {
                         )));
                     }
                     Err(why) => complain(&format!(
-                        "the replica {address} of the old server does not answer, so it would accept writes if someone promoted it: {why:#}"
+                        "the replica {address} of the source does not answer, so it would accept writes if \
+                         someone promoted it: {why:#}"
                     )),
                 }
             }
@@ -287,7 +288,7 @@ impl SourceControl {
         if self.has_settings {
             self.refuse_writes()?;
             self.ask(&["CONFIG", "REWRITE"])
-                .context("the old server would accept writes again after a restart")?;
+                .context("the source would accept writes again after a restart")?;
         }
         Ok(())
     }
@@ -442,8 +443,9 @@ pub(super) fn counted_as_replica(old: &mut Questions) -> Option<String> {
     }
     let more = needed.parse::<u32>().ok()?.saturating_add(1);
     Some(format!(
-        "the old server has min-replicas-to-write {needed}, and counts the import as a replica, so it accepts writes with one real replica fewer. To keep \
-         the protection, set it to {more} while the import runs, and back to {needed} before the import ends"
+        "the source has min-replicas-to-write {needed}, and counts the import as a replica, so it accepts \
+         writes with one real replica fewer. To keep the protection, set it to {more} while the import runs, \
+         and back to {needed} before the import ends"
     ))
 }
 
@@ -453,5 +455,6 @@ pub(super) fn check_role(source: &Source, info: &Info) -> anyhow::Result<()> {
         return Ok(());
     }
     let (host, port) = (info.text("master_host"), info.text("master_port"));
-    bail!("{source} is a replica, and applications write to {SCHEME}{host}:{port}: use that one")
+    bail!("{source} is a replica, and applications write to {SCHEME}{host}:{port}: use that server as the \
+         source")
 }

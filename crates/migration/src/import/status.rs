@@ -38,7 +38,7 @@ impl LiveMigration<'_> {
                 ),
             ),
             (
-                "old server",
+                "source",
                 match &accepts {
                     Ok(true) => "accepts writes".to_owned(),
                     Ok(false) => "refuses writes".to_owned(),
@@ -55,10 +55,10 @@ impl LiveMigration<'_> {
         }
         let is_open = it.phase == Phase::TakenOver;
         let problem = match (is_open, accepts) {
-            (true, Ok(true)) => Some("both sides accept writes: stop the old server"),
+            (true, Ok(true)) => Some("both sides accept writes: stop the source"),
             (false, Ok(false)) => Some("both sides refuse writes: repeat the last command, or use --abort"),
             (false, _) if !lives && *idle_ms > RUN_IDLE_MS_MAX && it.phase != Phase::GivenBack => {
-                Some("nothing follows the old server: start the import again")
+                Some("nothing follows the source: start the import again")
             }
             _ => None,
         };

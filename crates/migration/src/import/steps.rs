@@ -159,7 +159,7 @@ impl Keepalive {
                 thread::park_timeout(KEEPALIVE_EVERY);
             }
         });
-        Ok(Self { has_ended, thread: Some(thread.context("the thread for signs of life")?) })
+        Ok(Self { has_ended, thread: Some(thread.context("the keepalive thread")?) })
     }
 }
 

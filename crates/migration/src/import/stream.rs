@@ -49,11 +49,11 @@ impl Stream {
     pub(super) fn next(&mut self) -> anyhow::Result<Option<Unit>> {
         loop {
             let command =
-                match self.decoder.decode(&mut self.buffer).context("the stream of the old server")? {
+                match self.decoder.decode(&mut self.buffer).context("the stream of the source")? {
                     None => return Ok(None),
                     Some(Incoming::Command(command)) => CommandWords::into_arguments(command),
                     Some(Incoming::TooLarge(why)) => {
-                        bail!("the old server has sent a command that is too large: {why}")
+                        bail!("the source has sent a command that is too large: {why}")
                     }
                 };
             let name = command.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default();
@@ -64,7 +64,7 @@ impl Stream {
                     let number = number.filter(|number| usize::from(*number) < DATABASES);
                     self.database = number.with_context(|| {
                         format!(
-                            "the old server uses a database above {}; a cluster has no such one",
+                            "the source uses a database above {}; a cluster has no such database",
                             DATABASES - 1
                         )
                     })?;

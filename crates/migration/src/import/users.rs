@@ -121,7 +121,7 @@ fn write_users(
                         ["SET", &version, "reset"].into_iter().chain(old.rules[&name].split(' ')).collect();
                     let Err(why) = send_user(writer, group, &name, &words)? else { continue };
                     if refused.insert(name.clone()) {
-                        complain(&format!("the user {name} does not come along: {why}"));
+                        complain(&format!("the user {name} is not copied: {why}"));
                     }
                     // Delete the earlier copy of the user, which has an outdated password or outdated
                     // permissions.
@@ -160,8 +160,9 @@ fn send_user(
 /// the users that the cluster has refused.
 fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet<String>> {
     complain(
-        "the upgrade of the cluster is not finished, so users that change on the old server from now on do not follow, and a command that is suspended \
-         could still write them after the switch. To prevent both, run `quorate upgrade finish`, and then this command again",
+        "the upgrade of the cluster is not finished, so users that change on the source from now on do not \
+         follow, and a command that is suspended could still write them after the cutover. To prevent both, \
+         run `quorate upgrade finish`, and then this command again",
     );
     let mut refused = BTreeSet::new();
     for (name, rules) in &old.rules {
@@ -170,7 +171,7 @@ fn write_unfenced(writer: &Writer, old: &SourceUsers) -> anyhow::Result<BTreeSet
         let command: Vec<&str> =
             ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules.split(' ')).collect();
         if let [Frame::Error(why)] = &writer.send(&[command])?[..] {
-            complain(&format!("the user {name} does not come along: {}", String::from_utf8_lossy(why)));
+            complain(&format!("the user {name} is not copied: {}", String::from_utf8_lossy(why)));
             refused.insert(name.clone());
         }
     }
@@ -190,7 +191,8 @@ fn name_other_users(writer: &Writer, old: &SourceUsers) -> anyhow::Result<()> {
     let others: Vec<String> = names.iter().map(text).filter(is_other).collect();
     if !others.is_empty() {
         complain(&format!(
-            "the cluster also has users that the old server does not have: {}. If they are not needed, delete them with ACL DELUSER",
+            "the cluster also has users that the source does not have: {}. If they are not needed, delete \
+             them with ACL DELUSER",
             others.join(", ")
         ));
     }
@@ -203,7 +205,7 @@ fn reason_to_stay(name: &str, rules: &str, own: &str) -> Option<&'static str> {
     let is_open = rules.split(' ').any(|rule| rule == "nopass");
     match name {
         name if name == own => Some("the import uses it"),
-        "default" if is_open => Some("that of the old server needs no password"),
+        "default" if is_open => Some("the user of that name on the source needs no password"),
         _ => None,
     }
 }

@@ -90,7 +90,7 @@ impl Writer {
         let result = result.map_err(|error| {
             let has_ended = self.is_enrolled() && error.to_string().contains("SESSIONEXPIRED");
             if has_ended {
-                anyhow!("{OVERTAKEN}, or this one was idle for longer than its session lasts")
+                anyhow!("{OVERTAKEN}, or this import was idle for longer than the TTL of its session")
             } else {
                 error
             }

@@ -27,8 +27,8 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<(), Failed> {
     let program = if beside.is_file() { beside } else { PathBuf::from(PROGRAM) };
     let error = Command::new(&program).args(&args.arguments).exec();
     Err(Failed::not_executed(format!(
-        "{}: {error}. It is a program of its own: build it from the source code with `cargo build --release -p {PROGRAM}`, and put it \
-         beside this one",
+        "{}: {error}. The benchmark is a separate binary: build it from the source code with `cargo build \
+         --release -p {PROGRAM}`, and put it in the directory of the quorate binary",
         program.display()
     )))
 }

@@ -85,7 +85,7 @@ struct Demo {
 impl Demo {
     /// Starts the servers. Starts none if a port is in use.
     fn start(args: &DemoArgs) -> anyhow::Result<Self> {
-        let binary = std::env::current_exe().context("the path of this program")?;
+        let binary = std::env::current_exe().context("the path of this binary")?;
         let ports = (0..SERVERS).map(|at| args.port + at);
         for port in ports.clone().chain(ports.clone().map(peer_port)).chain(ports.map(http_port)) {
             for group in 0..=if args.groups > 1 { args.groups } else { 0 } {
@@ -326,11 +326,13 @@ impl Demo {
             http_port(self.port)
         ));
         text.push_str(
-            "\nTo kill a server, type its number here, such as 2, and Enter. The same starts it again.\n",
+            "\nTo kill a server, type its number here, such as 2, and Enter. To start the server again, type \
+             its number again.\n",
         );
         if cfg!(debug_assertions) {
             text.push_str(
-                "\nThis program is quick to build, but slow. For real use: cargo build --release\n",
+                "\nThis binary is a debug build: quick to compile, but slow. For real use: cargo build \
+                 --release\n",
             );
         }
         text.push_str(&format!(

@@ -27,7 +27,8 @@ use super::{Access, Failed, LOGIN, TLS};
 const CLIENTS_MAX: usize = 1 << 24;
 
 /// The help of `--servers`. Unlike the tools, the proxy uses only the servers that are named.
-const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no others. It starts even if none of them is up, and then waits";
+const SERVERS_HELP: &str = "Client addresses of all servers: the proxy uses no other addresses. The proxy starts even if no server \
+     is up, and then waits";
 
 /// The arguments of `quorate proxy`.
 #[derive(Args, Debug)]
@@ -220,8 +221,9 @@ fn check_for_groups(args: &ProxyArgs, groups: u8) -> anyhow::Result<Option<Strin
     // A server lets clients of its own machine in without a password, and without TLS.
     match args.access.servers.iter().find(|server| is_loopback(server)) {
         Some(server) => bail!(
-            "clients of other machines can reach {open}, and the servers would take them for local ones, because {server} in --servers is a \
-             loopback address. Name the address of this machine in the network there"
+            "clients of other machines can reach {open}, and the servers would treat them as local clients, \
+             because {server} in --servers is a loopback address. In --servers, use the network address of \
+             this machine"
         ),
         None => Ok(args.tls_certs.is_none().then(|| {
             format!("clients of other machines can reach {open}, and without --tls-certs, their passwords and data are not encrypted")

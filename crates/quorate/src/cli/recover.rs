@@ -21,12 +21,15 @@ use super::{Failed, backup_file, complain, print};
 const CONFIRMATION: &str = "lose data";
 
 const WARNING: &str = "\
-This can lose acknowledged writes: those that have not reached this server. It cannot know whether there are any.
-It can also apply writes that were never committed; clients were told INDOUBT or nothing.
-Sessions of the old cluster expire, so the outcome of a command that was under way in one stays unknown.
-Do this only if a majority is lost for good. If a server can still come back with its disk, start it: then nothing is lost.
-If several servers are left, compare them with `quorate recover --data DIR --show`, and use the one whose last entry has the
-highest term and, within that term, the highest index. The others join the new cluster with empty folders.";
+This can lose acknowledged writes: those that have not reached this server. This server cannot know whether
+there are any.
+The recovery can also apply writes that were never committed; clients were told INDOUBT or nothing.
+Sessions of the old cluster expire, so the outcome of a command that was under way in a session stays unknown.
+Do this only if a majority is lost for good. If a server can still come back with its disk, start it: then
+nothing is lost.
+If several servers are left, compare them with `quorate recover --data DIR --show`, and use the server whose
+last entry has the highest term and, within that term, the highest index. The other servers join the new
+cluster with empty data directories.";
 
 /// The arguments of `quorate recover`.
 #[derive(Args, Debug)]
@@ -46,9 +49,9 @@ pub(crate) struct RecoverArgs {
 }
 
 pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
-    let folder = || format!("the data folder {}", args.data.display());
+    let folder = || format!("the data directory {}", args.data.display());
     if !args.data.is_dir() {
-        return Err(anyhow!("no such folder").context(folder()).into());
+        return Err(anyhow!("no such directory").context(folder()).into());
     }
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_existing(&args.data).with_context(folder)?);
     let mut progress = Progress::new(format!("reading {}", args.data.display()), &complain);
@@ -61,7 +64,7 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
             return Err(error.context(folder()).into());
         }
         Found::Unfinished(unfinished) => {
-            complain("a recovery of this folder was confirmed earlier: finishing it");
+            complain("a recovery of this data directory was confirmed earlier: finishing it");
             return print_recovered(args, &unfinished.finish().with_context(folder)?);
         }
     };
@@ -99,7 +102,7 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
     let left_out: String = survivor
         .left_out()
         .iter()
-        .map(|write| format!("without {write}: it has ended or blocked servers, so it does not run\n"))
+        .map(|write| format!("without {write}: it has crashed or blocked servers, so it does not run\n"))
         .collect();
     format!(
         "{}: server {} of cluster {}, founded by {}\nterm {}, last entry {}, {snapshot}, {} entries after it\n{}\n\
@@ -166,7 +169,7 @@ fn check_confirmation(cluster: &str, input: &mut dyn BufRead) -> anyhow::Result<
 
 fn print_recovered(args: &RecoverArgs, recovered: &Recovered) -> Result<(), Failed> {
     let (data, node) = (shell_word(&args.data), recovered.identity.node.get());
-    let cluster = recovered.identity.cluster().expect("a recovered folder belongs to a cluster");
+    let cluster = recovered.identity.cluster().expect("a recovered directory belongs to a cluster");
     let old = &recovered.old_files;
     print(if args.json {
         format!(
@@ -180,7 +183,7 @@ fn print_recovered(args: &RecoverArgs, recovered: &Recovered) -> Result<(), Fail
              The old files are kept as {data}/{old}*; once the new cluster has what you need: rm {data}/{old}*\n"
         )
     })
-    .context("the folder was recovered, but standard output failed")?;
+    .context("the data directory was recovered, but standard output failed")?;
     Ok(())
 }
 

@@ -141,7 +141,7 @@ impl Part<'_> {
                     (&self.target, !args.missing, args.delete, args.yes);
                 RestoreKeys { target, pattern, replaces, deletes, is_confirmed }.run(&go_back(self)?)
             }
-            (_, _, None, None) => Err(Failed::not_executed("--data and --id say which folder to create")),
+            (_, _, None, None) => Err(Failed::not_executed("--data and --id say which data directory to create")),
         }
     }
 
@@ -191,17 +191,19 @@ fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
         return Ok(print(format!("{out} is a backup\n"))?);
     }
     Ok(print(format!(
-        "{out} is a backup: create the folder of each server from it, such as `quorate restore --from {out} --data DIR --id 1`\n"
+        "{out} is a backup: create the data directory of each server from it, such as `quorate restore \
+         --from {out} --data DIR --id 1`\n"
     ))?)
 }
 
 fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), Failed> {
     let backup = || from.display().to_string();
-    let folder = || format!("the data folder {}", data.display());
+    let folder = || format!("the data directory {}", data.display());
     let archive = part.args.from.display();
     if archive::is_archive(&backup()) {
         return Err(Failed::not_executed(format!(
-            "{archive} is an archive: write a backup of one moment first, with `quorate restore --from {archive} --out backup.snap`"
+            "{archive} is an archive: write a backup of one point in time first, with `quorate restore \
+             --from {archive} --out backup.snap`"
         )));
     }
     let file = backup_file::open(from).with_context(backup)?;
@@ -230,9 +232,9 @@ fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), F
     })?;
     let (data, id) = (data.display(), id.get());
     print(format!(
-        "{state}\n{data}: server {id} of a new cluster, restored from {origin}\nStart all founding servers of the new cluster, \
-         each with a folder restored from this backup\n"
+        "{state}\n{data}: server {id} of a new cluster, restored from {origin}\nStart all founding servers \
+         of the new cluster, each with a data directory restored from this backup\n"
     ))
-    .context("the folder was restored, but standard output failed")?;
+    .context("the data directory was restored, but standard output failed")?;
     Ok(())
 }

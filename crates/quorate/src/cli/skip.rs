@@ -31,7 +31,7 @@ pub(crate) struct SkipArgs {
 pub(crate) fn skip(args: &SkipArgs) -> Result<(), Failed> {
     let data = args.data.display();
     let mut owner = ServerConnection::open_as_owner(&args.data)
-        .with_context(|| format!("no running server of this user has the data folder {data}"))?;
+        .with_context(|| format!("no running server of this user has the data directory {data}"))?;
     let info = Info::parse(&owner.call(&["INFO", "quorate"], WAIT)?)?;
     let place = info.text("quorate_held_write").to_owned();
     let Some((index, ordinal)) = place.split_once('.') else {
@@ -39,8 +39,9 @@ pub(crate) fn skip(args: &SkipArgs) -> Result<(), Failed> {
     };
     let what = info.problems().find(|(name, _)| *name == "write-held").map_or("", |(_, what)| what);
     print(format!(
-        "{what}\nIf a server that has not promised has run this write, its clients may have seen the result, and that is lost. Such a \
-         server may have other data afterwards: then rebuild it, as `quorate status` says.\n"
+        "{what}\nA server that has not promised to skip this write may have run it. Its clients may then \
+         have seen a result that is lost, and its data may differ afterwards. In that case, rebuild that \
+         server, as `quorate status` says.\n"
     ))?;
     confirm(args)?;
     if let Frame::Error(text) = owner.call(&["MEMBERS", "SKIP-WRITE", index, ordinal], WAIT)? {

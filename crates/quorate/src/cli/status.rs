@@ -220,7 +220,8 @@ fn look_at_one(
             && have_all_answered
         {
             notes.push_str(&format!(
-                "{server}: {error}. All members answer at other addresses: leave this one out of --servers\n"
+                "{server}: {error}. All members answer at other addresses: leave this address out of \
+                 --servers\n"
             ));
             continue;
         }
@@ -295,7 +296,7 @@ fn health(report: &Report, infos: &[Result<Info, String>], refusing: &str) -> St
                 )
             }
             ("down", _) => format!(" Server {id} is down: start it."),
-            ("refused", Some(command)) => format!(" Server {id} has lost its data folder: run `{command}`."),
+            ("refused", Some(command)) => format!(" Server {id} has lost its data directory: run `{command}`."),
             _ => format!(" Server {id} is catching up."),
         });
     }

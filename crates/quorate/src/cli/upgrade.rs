@@ -63,7 +63,8 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
     }
     let to = to.unwrap_or_else(|| newest(&report));
     let Some(member) = choose(&report, &to) else {
-        let text = "If the cluster works well, run `quorate upgrade finish`. Until then, you can go back";
+        let text = "If the cluster works well, run `quorate upgrade finish`. Until then, you can go back to the \
+             older version";
         return Ok(print(format!("All servers run quorate {to}. {text}\n"))?);
     };
     let id = member.id;
@@ -176,7 +177,7 @@ fn finish(leader: &mut Leader, patience: Duration) -> Result<(), Failed> {
             return Ok(print(format!("done: {}\n", says.join("\n")))?);
         }
         if begun.elapsed() >= patience {
-            return Err(Failed::unknown("no majority has stored the new level yet: run this command again"));
+            return Err(Failed::unknown("no majority has stored the new format level yet: run this command again"));
         }
         pause();
     }

@@ -56,7 +56,7 @@ pub(crate) fn users(UsersArgs { command: UsersCommand::Passwd(args) }: &UsersArg
         None => chosen.clone().unwrap_or_default(),
     };
     let mut owner = ServerConnection::open_as_owner(data)
-        .with_context(|| format!("no running server of this user has the data folder {}", data.display()))?;
+        .with_context(|| format!("no running server of this user has the data directory {}", data.display()))?;
     let deadline = Instant::now() + WAIT;
     let mut ask = |command: &[&str]| {
         loop {

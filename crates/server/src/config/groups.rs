@@ -44,8 +44,8 @@ impl ServeConfig {
         }
         if has_data(&self.data) {
             return Err(format!(
-                "--data {data} is the folder of one server. With --groups, it contains a folder for each group, such as {}: \
-                 name another one",
+                "--data {data} is the data directory of one server. With --groups, --data contains a \
+                 directory for each group, such as {}: name another directory",
                 folder_of(group)
             ));
         }

@@ -113,7 +113,7 @@ fn a_wrong_setting_is_named() {
     let with = |flag: &'static str| [&alone[..], &[flag]].concat();
     refused(&[], "--id <N>");
     refused(&["--id=0"], "the number of a server is 1 or more");
-    refused(&["--id=4", "--data=d", THREE], "--peers must name all founding servers, this one among them");
+    refused(&["--id=4", "--data=d", THREE], "--peers must name all founding servers, including this server");
     refused(&["--id=4", "--data=d"], "--join instead");
     refused(&["--peers=1=a"], "'1=a': an address is HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379");
     refused(&["--peers=1=a:1,1=a:2"], "server 1 is named twice");

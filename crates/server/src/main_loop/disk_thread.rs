@@ -156,7 +156,7 @@ enum DiskFailure {
 impl Writer {
     fn run(&mut self) {
         if let Err(failure) = self.serve() {
-            let text = format!("the data folder {}: {failure}", self.folder.display());
+            let text = format!("the data directory {}: {failure}", self.folder.display());
             // If the main loop is gone, the process is ending.
             let _ = self.report.send(Done::Failed(text));
         }

@@ -61,7 +61,7 @@ impl SnapshotThread {
         let work = move || {
             yield_to_others();
             if let Err(error) = serve(worker, &queue, &report, &written) {
-                let text = format!("the data folder {}: {error}", folder.display());
+                let text = format!("the data directory {}: {error}", folder.display());
                 // If the main loop is gone, the process is ending.
                 let _ = report.send(Err(Stop::DiskFailed(text)));
             }

@@ -101,8 +101,9 @@ impl Peers {
         // there.
         if agreeing * 2 > state.routes.configured() + 1 {
             self.inbox.fail(format!(
-                "the data folder {} belongs to cluster {own}, but most servers of --peers to cluster {other}: start \
-                 this server with the --data folder of that cluster, or with the --peers of its own",
+                "the data directory {} belongs to cluster {own}, but most servers of --peers to cluster \
+                 {other}: start this server with the --data directory of that cluster, or with the --peers \
+                 of its own cluster",
                 self.config.data.display()
             ));
         }

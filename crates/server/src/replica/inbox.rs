@@ -89,7 +89,7 @@ impl Inbox {
 
     /// Swaps the events with `empty`. If there are none, the task is woken when the next one arrives.
     pub(crate) fn take(&self, empty: &mut Vec<Event>, context: &Context<'_>) {
-        assert!(empty.is_empty(), "events of the last turn were not handled");
+        assert!(empty.is_empty(), "events of the last loop iteration were not handled");
         let mut state = self.state.borrow_mut();
         std::mem::swap(&mut state.events, empty);
         if empty.is_empty() {

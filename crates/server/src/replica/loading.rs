@@ -94,7 +94,7 @@ pub(crate) async fn load(config: &ServeConfig, at: Arc<LoadProgress>) -> anyhow:
 }
 
 fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> {
-    let name = || format!("the data folder {}", config.data.display());
+    let name = || format!("the data directory {}", config.data.display());
     let disk = Arc::new(FileDisk::open(&config.data).with_context(name)?);
     let folder_config = FolderConfig {
         node: config.id,

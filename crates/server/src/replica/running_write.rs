@@ -80,7 +80,7 @@ impl RecordFile {
     fn write(&mut self) {
         self.file
             .write_at(0, &self.record.encode())
-            .expect("the file `process` in the data folder cannot be written");
+            .expect("the file `process` in the data directory cannot be written");
     }
 }
 

@@ -161,7 +161,7 @@ impl World {
     }
 
     pub(super) fn fall_ill(&mut self, ailment: Degradation, ailing: HostIndex, other: HostIndex) {
-        self.mark(Some(ailing), format!("n{} has an ailment: {ailment:?}", ailing + 1));
+        self.mark(Some(ailing), format!("n{} is degraded: {ailment:?}", ailing + 1));
         // Another server may have to lead.
         self.invariants.steady.disturbed();
         match ailment {

@@ -25,10 +25,11 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
     let Summary { confirmed, taken_over, given_back, handed_over } = all;
     writeln!(
         out,
-        "{count} seeds pass: {confirmed} confirmed numbers; clusters took over {taken_over} times, old servers {given_back} times"
+        "{count} seeds pass: {confirmed} confirmed numbers; clusters took over {taken_over} times, sources \
+         {given_back} times"
     )?;
     if is_shared {
-        writeln!(out, "one move took a database from the other {handed_over} times")?;
+        writeln!(out, "one migration took a database from another {handed_over} times")?;
     }
     Ok(true)
 }

@@ -155,9 +155,19 @@ pub const SCENARIOS: &[Scenario] = &[
     test("ManyPartitionsManyClients3A", 5, "5 clients, partitions", part_3a::many_partitions_many_clients),
     test("PersistOneClient3A", 5, "1 client, all servers restart", part_3a::persist_one_client),
     test("PersistConcurrent3A", 5, "5 clients, all servers restart", part_3a::persist_concurrent),
-    test("PersistConcurrentUnreliable3A", 5, "the same, unreliable", part_3a::persist_concurrent_unreliable),
+    test(
+        "PersistConcurrentUnreliable3A",
+        5,
+        "5 clients, restarts, unreliable",
+        part_3a::persist_concurrent_unreliable,
+    ),
     test("PersistPartition3A", 5, "5 clients, restarts, partitions", part_3a::persist_partition),
-    test("PersistPartitionUnreliable3A", 5, "the same, unreliable", part_3a::persist_partition_unreliable),
+    test(
+        "PersistPartitionUnreliable3A",
+        5,
+        "5 clients, restarts, partitions, unreliable",
+        part_3a::persist_partition_unreliable,
+    ),
     test(
         "PersistPartitionUnreliableLinearizable3A",
         7,
@@ -181,17 +191,17 @@ pub const SCENARIOS: &[Scenario] = &[
     test("SnapshotRecover3B", 5, "1 client, restarts", part_3b::recover),
     test("SnapshotRecoverManyClients3B", 5, "20 clients, restarts", part_3b::recover_many_clients),
     test("SnapshotUnreliable3B", 5, "5 clients, unreliable", part_3b::unreliable),
-    test("SnapshotUnreliableRecover3B", 5, "the same, with restarts", part_3b::unreliable_recover),
+    test("SnapshotUnreliableRecover3B", 5, "5 clients, unreliable, restarts", part_3b::unreliable_recover),
     test(
         "SnapshotUnreliableRecoverConcurrentPartition3B",
         5,
-        "the same, with partitions",
+        "5 clients, unreliable, restarts, partitions",
         part_3b::unreliable_recover_partition,
     ),
     test(
         "SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B",
         7,
-        "15 clients, all these faults, random keys",
+        "15 clients, unreliable, restarts, partitions, random keys",
         part_3b::unreliable_recover_partition_linearizable,
     ),
     // The additions of 2025.
@@ -206,6 +216,11 @@ pub const SCENARIOS: &[Scenario] = &[
     ),
     test("rsm-RestartReplay4A", 3, "100 submits survive a restart of all servers", rsm::restart_replay),
     test("rsm-Shutdown4A", 3, "100 pending submits end when all servers stop", rsm::shutdown),
-    test("rsm-RestartSubmit4A", 3, "the same, and 100 more after the restart", rsm::restart_submit),
+    test(
+        "rsm-RestartSubmit4A",
+        3,
+        "100 pending submits end when all servers stop; 100 more follow the restart",
+        rsm::restart_submit,
+    ),
     test("rsm-Snapshot4C", 3, "the log stays below twice its limit", rsm::snapshot),
 ];

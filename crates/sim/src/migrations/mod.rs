@@ -22,32 +22,32 @@ use crate::sabotage::SEEDS;
 /// The deliberate bugs that these runs must find, and the losses that they cause.
 pub const BUGS: [(&str, &str); 12] = [
     ("step-without-phase", "a late step deletes live data"),
-    ("old-run-connected", "a run that has slept lets the old server accept writes again"),
+    ("old-run-connected", "a run that has slept lets the source accept writes again"),
     ("opened-after-last-step", "both sides accept writes, because the last step was only late"),
-    ("end-before-closing", "the last writes before the old server is closed are lost"),
-    ("restart-of-source-unnoticed", "the old server has restarted, and accepts writes"),
-    ("replica-left-open", "a replica takes the place of the old server, and accepts writes"),
+    ("end-before-closing", "the last writes before the source is closed are lost"),
+    ("restart-of-source-unnoticed", "the source has restarted, and accepts writes"),
+    ("replica-left-open", "a replica takes the place of the source, and accepts writes"),
     ("position-apart", "changes run twice, because the position is stored after them"),
-    ("emptied-first", "an old server that has lost its data deletes the last copy"),
+    ("emptied-first", "an source that has lost its data deletes the last copy"),
     (
         "counted-by-wait",
         "a write is confirmed because the import has it, and a replica without it takes over",
     ),
-    ("link-suffices", "an old server that does not follow takes over without the last writes"),
-    ("replica-behind", "the old server takes over, and then a replica that lacks the last changes"),
-    ("unpaused-first", "writes that have waited since the switch run in the old server"),
+    ("link-suffices", "an source that does not follow takes over without the last writes"),
+    ("replica-behind", "the source takes over, and then a replica that lacks the last changes"),
+    ("unpaused-first", "writes that have waited since the cutover run in the source"),
 ];
 
 /// The deliberate bugs that [`run_shared`] must find, and what they cause.
 pub const SHARED_BUGS: [(&str, &str); 5] = [
-    ("taken-with-keys", "an import deletes the keys of another old server"),
-    ("begun-twice", "a first step that comes after the switch brings back deleted keys"),
+    ("taken-with-keys", "an import deletes the keys of another source"),
+    ("begun-twice", "a first step that comes after the cutover brings back deleted keys"),
     (
         "move-forgotten",
-        "a repeated import brings back deleted keys, because another move had taken their database",
+        "a repeated import brings back deleted keys, because another migration had taken their database",
     ),
-    ("user-of-old-run", "a run that has slept through the switch brings back an old password"),
-    ("deleted-user-stays", "a user that the old server has deleted can log in to the cluster"),
+    ("user-of-old-run", "a run that has slept through the cutover brings back an old password"),
+    ("deleted-user-stays", "a user that the source has deleted can log in to the cluster"),
 ];
 
 /// A property that does not hold, and the last events before that.

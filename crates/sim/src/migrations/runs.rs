@@ -138,7 +138,7 @@ impl Actor {
                 } else if sides.now_ms < self.began_ms + LAST_CHANGE_MS {
                     return None;
                 } else {
-                    Err(("the old server does not follow", false))
+                    Err(("the source does not follow", false))
                 }
             }
             Act::Wait | Act::DeleteRest => Ok(Answer::Done),
@@ -156,7 +156,7 @@ impl Actor {
         let place = sides.old.master;
         let server = sides.old.master();
         if !server.is_up {
-            return Err(("the old server does not answer", false));
+            return Err(("the source does not answer", false));
         }
         *sides.next_connection += 1;
         server.connections.push(*sides.next_connection);
@@ -178,14 +178,14 @@ impl Actor {
         match act {
             Act::EndEarlierRuns => server.connections.retain(|it| *it >= connection),
             Act::CheckKeys if server.log.len() < sides.cluster.numbers().len() / 2 => {
-                return Err(("the old server has lost its data", false));
+                return Err(("the source has lost its data", false));
             }
-            Act::CheckOpen if !server.accepts(now_ms) => return Err(("the old server is closed", false)),
+            Act::CheckOpen if !server.accepts(now_ms) => return Err(("the source is closed", false)),
             Act::Close => server.close(now_ms, sides.can_refuse),
             Act::CheckClosed => {
                 let is_same = place == master && server.process == self.process && !server.is_replica;
                 if !is_same || !server.is_closed() {
-                    return Err(("the old server has restarted", false));
+                    return Err(("the source has restarted", false));
                 }
             }
             Act::EndPause if sides.can_refuse || *sides.mirrors || self.command == Command::GiveBack => {
@@ -201,7 +201,7 @@ impl Actor {
                 server.is_replica = true;
                 *sides.mirrors = true;
             }
-            Act::CheckReplica if !*sides.mirrors => return Err(("the old server is no replica", false)),
+            Act::CheckReplica if !*sides.mirrors => return Err(("the source is no replica", false)),
             Act::Promote => {
                 server.is_replica = false;
                 *sides.mirrors = false;
@@ -219,7 +219,7 @@ impl Actor {
     fn receive(&mut self, sides: &mut Sides<'_>) -> Result<bool, Failure> {
         let master = sides.old.master();
         if !master.is_up || master.is_replica {
-            return Err(("the old server does not answer", false));
+            return Err(("the source does not answer", false));
         }
         let is_complete = self.run.state().is_some_and(|now| now.phase != Phase::Copying);
         if let Some((history, position)) = sides.cluster.record().filter(|_| is_complete) {

@@ -164,7 +164,7 @@ impl Scene {
 
     fn replicate(&mut self) {
         if self.applications.resume(&mut self.old, self.now_ms) {
-            self.note("writes that have waited run in the old server");
+            self.note("writes that have waited run in the source");
         }
         if self.prng.chance(0.5) {
             self.old.replicate();
@@ -230,12 +230,12 @@ impl Scene {
             2 | 3 if self.can_refuse || !is_closed => {
                 self.old.master().restart();
                 self.applications.disconnect();
-                self.note("the old server restarts");
+                self.note("the source restarts");
             }
             4 | 5 if !self.mirrors && (self.can_refuse || !is_closed) => {
                 self.old.fail_over();
                 self.applications.disconnect();
-                self.note("the replica takes the place of the old server");
+                self.note("the replica takes the place of the source");
             }
             6 if !self.mirrors && !self.has_lost_data && self.has_copy() => {
                 // The numbers that the cluster has already copied must survive.
@@ -244,7 +244,7 @@ impl Scene {
                 self.applications.confirmed.retain(|number| copied.contains(number));
                 self.applications.disconnect();
                 self.old.lose();
-                self.note("the old server comes back without its data");
+                self.note("the source comes back without its data");
             }
             _ => {}
         }
@@ -367,7 +367,7 @@ impl Scene {
             // A restart ends the source's pause.
             self.old.master().restart();
             self.applications.disconnect();
-            self.note("the old server restarts during the switch");
+            self.note("the source restarts during the cutover");
         }
         if act == Act::Open && self.can_refuse && self.prng.chance(0.05) {
             self.old.fail_over();

@@ -19,22 +19,22 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "promise-not-kept",
-        "a server promises not to run a write that ends servers, and runs it",
+        "a server promises not to run a write that crashes servers, and runs it",
         costly_writes::poison_for_some,
     ),
     named(
         "promise-after-run",
-        "a server promises not to run a write that ends servers, although it has run it",
+        "a server promises not to run a write that crashes servers, although it has run it",
         costly_writes::poison_for_some,
     ),
     named(
         "promise-of-old-program",
-        "a server whose program is too old to be asked counts as one that has promised",
+        "a server whose version is too old to be asked counts as one that has promised",
         costly_writes::poison_and_old_program,
     ),
     named(
         "first-write-blamed",
-        "a server records the first write of an entry, whichever has ended it",
+        "a server records the first write of an entry, whichever write has crashed it",
         costly_writes::poison_for_all,
     ),
     named(
@@ -145,7 +145,8 @@ pub const SABOTAGES: &[Sabotage] = &[
     named("one-clock", "replicated time follows the clock of the leader alone", conditions::wrong_clocks),
     named(
         "hurried-time",
-        "wall clocks that are ahead speed the replicated time up by half a millisecond per second, so lifetimes end early",
+        "wall clocks that are ahead speed the replicated time up by half a millisecond per second, so keys \
+         expire early",
         conditions::corrected_clocks,
     ),
     named(
@@ -170,12 +171,12 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "clock-of-last-tick",
-        "a server that was frozen tells a new leader what its clocks showed before",
+        "a server that was frozen tells a new leader what its clocks showed before the freeze",
         conditions::frozen_servers,
     ),
     named(
         "lost-server-ignored",
-        "a leader stays although another server reaches one that it does not",
+        "a leader stays although another server reaches a server that the leader cannot reach",
         conditions::lost_name,
     ),
     named(
@@ -185,7 +186,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "ready-before-replay",
-        "a server says that it is ready before it has applied its log, so the next one restarts too early",
+        "a server says that it is ready before it has applied its log, so the next server restarts too early",
         conditions::long_replay,
     ),
     named(
@@ -273,7 +274,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "restart-unnoticed",
-        "a server counts the subscribers of an earlier process whose folder is lost",
+        "a server counts the subscribers of an earlier process whose data directory is lost",
         conditions::lost_subscribers,
     ),
     named("told-too-early", "a client is told of a change before it has the old value", conditions::visitors),
@@ -352,7 +353,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "group-position-lost",
-        "a group of consumers forgets which entries it has got, as after a failover of Redis",
+        "a consumer group forgets which entries it has got, as after a failover of Redis",
         conditions::regulars,
     ),
     named(
@@ -362,7 +363,8 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "changes-counted-locally",
-        "the positions of changes differ from server to server, so a reader that goes to another one misses some",
+        "the positions of changes differ from server to server, so a reader that goes to another server \
+         misses changes",
         conditions::transactions,
     ),
     named(
@@ -372,7 +374,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "expiry-during-import",
-        "keys expire although the command that prolongs their lives is still on its way from the imported server",
+        "keys expire although the command that extends their TTLs is still on its way from the source",
         conditions::imports,
     ),
     named(
@@ -423,7 +425,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     named(
         "silent-while-busy",
-        "a server says nothing while it works on a long write, so it loses its office",
+        "a server sends no keepalives during a long write, so it loses its leadership",
         costly_writes::very_long_scripts,
     ),
     named("resent-without-watch", "a resent transaction ignores its WATCH", conditions::transactions),
@@ -432,7 +434,11 @@ pub const SABOTAGES: &[Sabotage] = &[
         "a write runs although its user has lost the permission since it was checked",
         conditions::guests,
     ),
-    named("read-without-permission", "the same for a read", conditions::guests),
+    named(
+        "read-without-permission",
+        "a read runs although its user has lost the permission since it was checked",
+        conditions::guests,
+    ),
     named(
         "refused-left-out",
         "a refused write leaves a gap in its server's sequence",
@@ -458,10 +464,10 @@ pub const SABOTAGES: &[Sabotage] = &[
     },
     named("gateway-gap", "the writes of a server are applied with a gap", conditions::elections),
     named("gateway-floor", "a server treats its oldest open write as finished", conditions::light),
-    named("empty-folder-votes", "a server that lost its data folder votes", conditions::wiped_folders),
+    named("empty-folder-votes", "a server that lost its data directory votes", conditions::wiped_folders),
     named(
         "older-folder-votes",
-        "a server with an old copy of its data folder votes",
+        "a server with an old copy of its data directory votes",
         conditions::older_folders,
     ),
     named(
@@ -476,7 +482,7 @@ pub const SABOTAGES: &[Sabotage] = &[
     ),
     Sabotage {
         name: "folder-not-synced",
-        about: "a folder is not synced after a rename (databend#19438)",
+        about: "a directory is not synced after a rename (databend#19438)",
         bug: Bug::Disk(DiskBug::SkipsFolderSyncs),
         conditions: conditions::power_cuts,
     },

@@ -74,7 +74,7 @@ impl World {
         self.hosts[host].amnesia = Some(Amnesia { nonces: BTreeSet::new(), incarnation });
         self.hosts[host].incarnation = Incarnation::default();
         self.invariants.ledger.wiped(host);
-        self.mark(Some(host), format!("n{} loses its folder", host + 1));
+        self.mark(Some(host), format!("n{} loses its data directory", host + 1));
         let down = self.down_for();
         self.schedule.after(down, SimEvent::Start { host });
     }
@@ -99,7 +99,7 @@ impl World {
         self.hosts[host].is_lost = true;
         self.hosts[host].amnesia = Some(Amnesia { nonces: BTreeSet::new(), incarnation });
         self.invariants.ledger.put_back(host, copy.ledger);
-        self.mark(Some(host), format!("n{} has an older copy of its folder", host + 1));
+        self.mark(Some(host), format!("n{} has an older copy of its data directory", host + 1));
         let down = self.down_for();
         self.schedule.after(down, SimEvent::Start { host });
     }

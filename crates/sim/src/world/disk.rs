@@ -201,7 +201,7 @@ impl World {
             }
             return self.disk_failed(host, &error);
         }
-        self.line(format_args!("n{} ⇩ the folder starts over", host + 1));
+        self.line(format_args!("n{} ⇩ the data directory starts over", host + 1));
         self.crash(host, false);
         self.hosts[host].record = None;
         self.invariants.ledger.wiped(host);

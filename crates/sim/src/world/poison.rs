@@ -177,7 +177,7 @@ impl World {
     /// The process has crashed in a write.
     pub(crate) fn ended_in_write(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
-        let place = process.lives.marks.ended().expect("a write has ended it");
+        let place = process.lives.marks.ended().expect("a write has crashed it");
         let seen = process.lives.seen(place.index.previous());
         let past = process.lives.past;
         let record = self.hosts[host].record.as_mut().expect("each process has one");
@@ -187,7 +187,7 @@ impl World {
         // A process that panics can still write. A process without memory cannot, but the watchdog has noted
         // the write before.
         record.is_last_act = !is_quick && place.index.0.is_multiple_of(2);
-        self.line(format_args!("n{} ends in write {} of entry {}", host + 1, place.ordinal, place.index));
+        self.line(format_args!("n{} crashes in write {} of entry {}", host + 1, place.ordinal, place.index));
         self.crash(host, false);
         let down = self.random.faults.between(10, 200) * MS;
         self.schedule.after(down, SimEvent::Start { host });

@@ -24,8 +24,8 @@ pub enum LogError {
     },
     /// The snapshot at which the log was restarted is missing.
     #[error(
-        "the log begins at {at} behind the snapshot of index {}, and no snapshot in the folder reaches that: it is \
-         missing. {}", .snapshot.index.0, snapshot_lost()
+        "the log begins at {at} after the snapshot of index {}, and no snapshot in the directory reaches \
+         that index: the snapshot is missing. {}", .snapshot.index.0, snapshot_lost()
     )]
     MissingSnapshot {
         /// The start of the log.
@@ -47,7 +47,7 @@ pub enum LogError {
     },
     /// A newer version of Quorate wrote the log.
     #[error(
-        "{at} has format {found}, this program reads up to {}: start a newer version",
+        "{at} has format {found}, this binary reads up to {}: start a newer version",
         record::FORMAT_VERSION
     )]
     NewerFormat {
@@ -58,8 +58,9 @@ pub enum LogError {
     },
     /// The file belongs to another data directory.
     #[error(
-        "{file} belongs to another data folder: its incarnation is {found}, this folder's is {expected}. \
-         Somebody has copied it here: keep the folder for examination, and do not start a server on it"
+        "{file} belongs to another data directory: its incarnation is {found}, this directory's is \
+         {expected}. The file was copied here: keep the directory for examination, and do not start a server \
+         on it"
     )]
     Foreign {
         /// Its name.
@@ -84,15 +85,16 @@ pub enum LogError {
 /// The consequence of every loss.
 fn lost(index: Index) -> String {
     format!(
-        "Entries from index {index} on may be lost, and votes with them, so no server may start on this folder"
+        "Entries from index {index} on may be lost, and votes with them, so no server may start on this \
+         directory"
     )
 }
 
 /// How to continue without the snapshot. Unlike the log, a snapshot is equal on all servers.
 pub(crate) fn snapshot_lost() -> &'static str {
-    "No server may start on this folder as it is: keep a copy of it. An intact snapshot of the same cluster with the \
-     same or a higher index, from another server or from a copy of this folder, may be put beside or in its place; the \
-     votes are in the log, which must stay as it is"
+    "No server may start on this directory as it is: keep a copy of it. An intact snapshot of the same \
+     cluster with the same or a higher index, from another server or from a copy of this directory, may be \
+     put beside the unusable snapshot or in its place. The votes are in the log, which must stay as it is"
 }
 
 /// Synced data that cannot be read.

@@ -51,7 +51,7 @@ impl Wal {
     /// hard state.
     pub fn reset_to(&mut self, position: Position) -> Result<(), WriteError> {
         self.check_usable()?;
-        assert!(position.index > self.base.index, "a log is begun anew where it has begun before");
+        assert!(position.index > self.base.index, "a log is restarted where it has begun before");
         assert!(position.term <= self.hard_state.term, "a snapshot of a later term than the hard state");
         // If there is no space, nothing has changed.
         self.prepare(0)?;

@@ -274,7 +274,7 @@ fn the_error_for_damage_names_file_offset_and_index() {
         &expect![[r#"
             log-0000000001 at offset 224 is not readable, although the log was synced up to
             log-0000000002 at offset 904: it is damaged. Entries from index 1 on may be lost,
-            and votes with them, so no server may start on this folder
+            and votes with them, so no server may start on this directory
         "#]],
     );
 }
@@ -297,7 +297,7 @@ fn a_missing_segment_is_refused() {
         &expect![[r#"
             the file log-0000000002 of the log is missing, and no snapshot makes up for it.
             Entries from index 3 on may be lost, and votes with them, so no server may start
-            on this folder
+            on this directory
         "#]],
     );
     without_third.plant(&segment(1), None);
@@ -322,9 +322,9 @@ fn a_segment_of_another_folder_is_refused() {
     says(
         &judge(&disk).unwrap_err(),
         &expect![[r#"
-        log-0000000001 belongs to another data folder: its incarnation is
-        0000000000000007, this folder's is 123456789abcdef0. Somebody has copied it here:
-        keep the folder for examination, and do not start a server on it
+        log-0000000001 belongs to another data directory: its incarnation is
+        0000000000000007, this directory's is 123456789abcdef0. The file was copied here:
+        keep the directory for examination, and do not start a server on it
     "#]],
     );
 }
@@ -343,7 +343,7 @@ fn a_segment_of_an_older_copy_of_the_folder_is_refused() {
         &expect![[r#"
             the log makes no sense at log-0000000002 at offset 0: this segment does not
             follow the one before it. Entries from index 3 on may be lost, and votes with
-            them, so no server may start on this folder
+            them, so no server may start on this directory
         "#]],
     );
 }
@@ -358,8 +358,8 @@ fn a_newer_format_is_refused() {
     says(
         &judge(&disk).unwrap_err(),
         &expect![[r#"
-            log-0000000002 at offset 0 has format 3, this program reads up to 1: start a
-            newer version
+            log-0000000002 at offset 0 has format 3, this binary reads up to 1: start a newer
+            version
         "#]],
     );
 }
@@ -379,7 +379,7 @@ fn a_gap_between_entries_is_refused() {
         &expect![[r#"
             the log makes no sense at log-0000000001 at offset 152: entries are missing
             before it. Entries from index 1 on may be lost, and votes with them, so no server
-            may start on this folder
+            may start on this directory
         "#]],
     );
 }
@@ -403,7 +403,7 @@ fn an_entry_of_a_later_term_than_the_hard_state_is_refused() {
         &expect![[r#"
             the log makes no sense at log-0000000001 at offset 256: an entry is of a later
             term than the hard state. Entries from index 3 on may be lost, and votes with
-            them, so no server may start on this folder
+            them, so no server may start on this directory
         "#]],
     );
 }
@@ -423,7 +423,7 @@ fn an_entry_of_term_zero_is_refused() {
         &expect![[r#"
             the log makes no sense at log-0000000001 at offset 152: an entry is of term zero,
             in which nobody leads. Entries from index 1 on may be lost, and votes with them,
-            so no server may start on this folder
+            so no server may start on this directory
         "#]],
     );
 }

@@ -62,8 +62,8 @@ fn two_servers_cannot_use_one_folder() {
         &disk,
         1,
         &expect![[r#"
-        the data folder is in use by another server: stop that one, or give this one a
-        folder of its own
+        the data directory is in use by another server: stop that server, or give this
+        server a directory of its own
     "#]],
     );
     drop(first);
@@ -78,8 +78,8 @@ fn a_folder_of_another_node_is_refused() {
         &founded(),
         2,
         &expect![[r#"
-            this data folder belongs to server 1, but server 2 was started on it: start it
-            with the id or the folder that it means
+            this data directory belongs to server 1, but server 2 was started on it: correct
+            --id or --data
         "#]],
     );
 }
@@ -94,7 +94,7 @@ fn a_founded_folder_without_its_log_is_refused() {
         &expect![[r#"
             the file log-0000000001 of the log is missing, and no snapshot makes up for it.
             Entries from index 1 on may be lost, and votes with them, so no server may start
-            on this folder
+            on this directory
         "#]],
     );
     disk.plant(&segment(1), Some(vec![0; 1024]));
@@ -109,7 +109,7 @@ fn a_log_without_an_identity_is_refused() {
         &disk,
         1,
         &expect![[r#"
-            the data folder contains a log or a snapshot, but the file identity is missing
+            the data directory contains a log or a snapshot, but the file identity is missing
         "#]],
     );
 }
@@ -250,10 +250,10 @@ fn a_damaged_newest_snapshot_is_refused() {
         &expect![[r#"
         snapshot-00000000000000000002-1.snap is not readable at offset 64 (the checksum
         of a block is wrong): the snapshot of index 2 is damaged. No server may start on
-        this folder as it is: keep a copy of it. An intact snapshot of the same cluster
-        with the same or a higher index, from another server or from a copy of this
-        folder, may be put beside or in its place; the votes are in the log, which must
-        stay as it is
+        this directory as it is: keep a copy of it. An intact snapshot of the same
+        cluster with the same or a higher index, from another server or from a copy of
+        this directory, may be put beside the unusable snapshot or in its place. The
+        votes are in the log, which must stay as it is
     "#]],
     );
     // A newer snapshot of any server repairs the directory, and the vote stays.
@@ -275,9 +275,9 @@ fn a_snapshot_of_another_cluster_is_refused() {
         1,
         &expect![[r#"
         snapshot-00000000000000000002-1.snap is a snapshot of cluster
-        0000000000000000000000000000004d, and this folder is of cluster
-        5916299f5e8061f057cd28b34a02216b: somebody has copied it here; take it away, put
-        this cluster's own there, and do not start a server before
+        0000000000000000000000000000004d, and this directory is of cluster
+        5916299f5e8061f057cd28b34a02216b: the file was copied here. Replace it with a
+        snapshot of this cluster before you start a server
     "#]],
     );
     // Nor is it accepted in a directory without a cluster or an identity.
@@ -289,9 +289,9 @@ fn a_snapshot_of_another_cluster_is_refused() {
         1,
         &expect![[r#"
         snapshot-00000000000000000002-1.snap is a snapshot of cluster
-        0000000000000000000000000000004d, and this folder is of no cluster yet: somebody
-        has copied it here; take it away, put this cluster's own there, and do not start
-        a server before
+        0000000000000000000000000000004d, and this directory is of no cluster yet: the
+        file was copied here. Replace it with a snapshot of this cluster before you start
+        a server
     "#]],
     );
     let nobodys = SimDisk::new();

@@ -280,7 +280,8 @@ fn unsuitable_folders_cannot_be_recovered() {
         &disk,
         &expect![[r#"
         its server was never a member of a founded cluster: there is nothing in it to
-        recover; start it with the members it waits for, or remove it and begin anew
+        recover; start the server with the members that it waits for, or remove the
+        directory and start again
     "#]],
     );
     let identity = identity::load(&disk).unwrap().unwrap();
@@ -289,7 +290,7 @@ fn unsuitable_folders_cannot_be_recovered() {
         &disk,
         &expect![[r#"
         its log holds nothing, and there is no snapshot: there is nothing in it to
-        recover; remove it and begin anew
+        recover; remove the directory and start again
     "#]],
     );
 

@@ -167,8 +167,8 @@ fn a_restore_does_not_touch_a_folder_with_files() {
     disk.plant("letters", Some(b"dear".to_vec()));
     let error = restore(&disk, &backup).unwrap_err();
     expect![[r#"
-        the data folder is not empty: it holds letters; a backup is restored into an
-        empty or missing folder only
+        the data directory is not empty: it holds letters; a backup is restored into an
+        empty or missing directory only
     "#]]
     .assert_eq(&sentence(&error));
     assert_eq!(disk.names(), ["letters"], "not even a lock was made");
@@ -190,8 +190,8 @@ fn a_full_disk_leaves_a_folder_that_can_be_restored_again() {
     refusal(
         &disk,
         &expect![[r#"
-        a restore into this data folder was interrupted, so the folder holds no server's
-        data: run the same restore command again, or delete the folder
+        a restore into this data directory was interrupted, so the directory holds no
+        server's data: run the same restore command again, or delete the directory
     "#]],
     );
     disk.set_capacity_bytes(None);
@@ -211,9 +211,9 @@ fn the_restored_backup_cannot_be_replaced() {
     refusal(
         &disk,
         &expect![[r#"
-        this data folder was restored from the backup of cluster
+        this data directory was restored from the backup of cluster
         0000000000000000000000000000004d at 1234@7 (digest 0000000000d16e57), which is
-        not in it any more: restore it anew, in an empty folder
+        not in it any more: restore the backup again, into an empty directory
     "#]],
     );
     let (other, _) = shelf(old_cluster(), DIGEST + 1);
@@ -222,9 +222,9 @@ fn the_restored_backup_cannot_be_replaced() {
         &disk,
         &expect![[r#"
         snapshot-00000000000000001234-7.snap holds the state with the digest
-        0000000000d16e58, and this folder was restored from the backup of cluster
-        0000000000000000000000000000004d at 1234@7 (digest 0000000000d16e57): put that
-        one there, and do not start a server before
+        0000000000d16e58, and this directory was restored from the backup of cluster
+        0000000000000000000000000000004d at 1234@7 (digest 0000000000d16e57): replace the
+        file with that backup before you start a server
     "#]],
     );
     found(&disk);

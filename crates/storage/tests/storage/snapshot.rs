@@ -164,9 +164,9 @@ fn a_snapshot_of_another_name_cluster_or_format_is_refused() {
     let other = SnapshotFile::open(&disk, ClusterId::new(7).unwrap(), at(5, 2)).unwrap();
     expect![[r#"
         snapshot-00000000000000000005-2.snap is a snapshot of cluster
-        c1c2c3c4c5c6c7c8c9cacbcccdcecfd0, and this folder is of cluster
-        00000000000000000000000000000007: somebody has copied it here; take it away, put
-        this cluster's own there, and do not start a server before
+        c1c2c3c4c5c6c7c8c9cacbcccdcecfd0, and this directory is of cluster
+        00000000000000000000000000000007: the file was copied here. Replace it with a
+        snapshot of this cluster before you start a server
     "#]]
     .assert_eq(&sentence(&read(&other).unwrap_err()));
     bytes[12] = 2;
@@ -174,7 +174,7 @@ fn a_snapshot_of_another_name_cluster_or_format_is_refused() {
     bytes[8..12].copy_from_slice(&sum.to_le_bytes());
     disk.plant(&name, Some(bytes));
     expect![[r#"
-        snapshot-00000000000000000005-2.snap has format 2, and this program reads format
+        snapshot-00000000000000000005-2.snap has format 2, and this binary reads format
         1: start a newer version
     "#]]
     .assert_eq(&sentence(&read(&open(&disk, at(5, 2))).unwrap_err()));
@@ -187,10 +187,10 @@ fn the_error_for_damage_names_file_offset_and_index() {
     expect![[r#"
         snapshot-00000000000000000005-2.snap is not readable at offset 93 (the checksum
         of a block is wrong): the snapshot of index 5 is damaged. No server may start on
-        this folder as it is: keep a copy of it. An intact snapshot of the same cluster
-        with the same or a higher index, from another server or from a copy of this
-        folder, may be put beside or in its place; the votes are in the log, which must
-        stay as it is
+        this directory as it is: keep a copy of it. An intact snapshot of the same
+        cluster with the same or a higher index, from another server or from a copy of
+        this directory, may be put beside the unusable snapshot or in its place. The
+        votes are in the log, which must stay as it is
     "#]]
     .assert_eq(&sentence(&read(&open(&disk, at(5, 2))).unwrap_err()));
 }

@@ -85,14 +85,14 @@ fn sentinels_go_to_another_server_and_back() {
     all_watch(&sentinels, &old);
     let mut questions = Questions::open(&old.source).unwrap();
     let refused = refuse_without(&mut questions).unwrap_err().to_string();
-    assert!(refused.contains("Redis Sentinels on 127.0.0.1 watch the old server"), "{refused}");
+    assert!(refused.contains("Redis Sentinels on 127.0.0.1 watch the source"), "{refused}");
     let mut others = Questions::open(&new.source).unwrap();
     refuse_without(&mut others).unwrap();
     // The connections of Sentinels may have no names.
     let mut subscriber = Questions::open(&new.source).unwrap();
     subscriber.ask(&["SUBSCRIBE", CHANNEL]).unwrap();
     let refused = refuse_without(&mut others).unwrap_err().to_string();
-    assert!(refused.contains("Redis Sentinels watch the old server"), "{refused}");
+    assert!(refused.contains("Redis Sentinels watch the source"), "{refused}");
     drop(subscriber);
 
     LOGIN.set(new.source.login.clone().unwrap()).unwrap();

@@ -21,7 +21,7 @@ impl SourceControl {
     /// destination cluster.
     pub(in crate::import) fn meet_cluster(&mut self) -> anyhow::Result<()> {
         let (after, _) = step(self, [NO_RUN; 2], None)
-            .context("the old cluster needs this version of Quorate, and `quorate upgrade finish`")?;
+            .context("the source cluster needs this version of Quorate, and `quorate upgrade finish`")?;
         let run = getrandom::u64().context("no random numbers")? >> 1;
         (self.exit, self.closing, self.has_settings) = (Some(Exit { after, run }), Closing::Refuses, false);
         Ok(())
@@ -48,7 +48,8 @@ impl Exit {
     /// Fails if another run controls the source. Otherwise returns whether the source is closed.
     fn check(&self, (run, is_closed): (u64, bool)) -> anyhow::Result<bool> {
         if run != self.run {
-            bail!("another command has come between in the old cluster. Run the same command again");
+            bail!("another command has changed the migration in the source cluster meanwhile. Run the same \
+                 command again");
         }
         Ok(is_closed)
     }

@@ -87,7 +87,8 @@ pub(super) fn wait(
             }
             Stage::Lost => begun = send(leader, request, goal, before)?,
             Stage::Overtaken => {
-                let text = "the change was not made, because another one came first. Check the members, and run it again";
+                let text = "the change was not made, because another change came first. Check the members, and run \
+                     it again";
                 return Err(Failed::not_executed(text));
             }
         }
@@ -125,7 +126,7 @@ pub(super) fn await_new_folder(leader: &mut Leader, id: u64, patience: Duration)
             return Ok(());
         }
         if is_down {
-            progress.step(&format!("server {id} does not answer: start it with an empty data folder"), None);
+            progress.step(&format!("server {id} does not answer: start it with an empty data directory"), None);
         }
         pause();
     }

@@ -89,7 +89,7 @@ fn ports(args: &ProxyArgs, groups: u8) -> anyhow::Result<String> {
 /// proxy replaces it.
 fn check_socket(path: &Path) -> anyhow::Result<()> {
     SocketAddr::from_pathname(path)?;
-    ensure!(path.parent().is_some_and(Path::is_dir), "its folder does not exist");
+    ensure!(path.parent().is_some_and(Path::is_dir), "its directory does not exist");
     if let Ok(found) = path.symlink_metadata() {
         ensure!(found.file_type().is_socket(), "the file exists and is not a socket");
         ensure!(UnixStream::connect(path).is_err(), "another process listens there");

@@ -216,9 +216,9 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
         err
     };
     let error = restore(&["--at", "2200-01-01 00:00:00"]);
-    assert!(error.contains("The latest moment is 20"), "{error}");
+    assert!(error.contains("The latest point in time is 20"), "{error}");
     let error = restore(&["--at", "2001-01-01 00:00:00"]);
-    assert!(error.contains("choose a later moment"), "{error}");
+    assert!(error.contains("choose a later point in time"), "{error}");
 
     let (status, said, _) = run(&["verify", &archive], b"");
     assert!(status == 0 && said.contains("can be restored") && !said.contains("gap"), "{said}");
@@ -231,13 +231,13 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
     fs::write(second, &bytes[..bytes.len() - 1]).unwrap();
     let error = restore(&[]);
     assert!(
-        error.contains(second.file_name().unwrap().to_str().unwrap()) && error.contains("cut"),
+        error.contains(second.file_name().unwrap().to_str().unwrap()) && error.contains("truncated"),
         "{error}"
     );
     assert_eq!(run(&["verify", &archive], b"").0, 1);
     fs::remove_file(second).unwrap();
     let error = restore(&["--at", "2200-01-01 00:00:00"]);
-    assert!(error.contains("are missing. The latest moment before the gap is 20"), "{error}");
+    assert!(error.contains("are missing. The latest point in time before the gap is 20"), "{error}");
 
     // The archive of one cluster does not go on with another.
     let other = Cluster::start(1);
@@ -246,7 +246,7 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
     let spool = folder.path().join("other");
     let (status, _, error) = run(&[&arguments[..], &["--spool", spool.to_str().unwrap()]].concat(), b"");
     assert_eq!(status, 1);
-    assert!(error.contains("use another folder"), "{error}");
+    assert!(error.contains("use another directory"), "{error}");
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     let (status, said) = restore(&store, &mistake);
     assert!(status == 0 && said.contains(": 2 keys"), "{said}");
     let (status, said) = restore(&store, &first);
-    assert!(status == 1 && said.contains("choose a later moment"), "{said}");
+    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_full() {
     history(&archive, &["--key", "last"]);
     assert!(!first.exists());
     let (status, said) = restore(&archive, folder.path(), &["--before", &position(&meanwhile)]);
-    assert!(status == 1 && said.contains("choose a later moment"), "{said}");
+    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
 /// Then there is an empty folder in its place.
@@ -303,7 +303,7 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
     set(&mut client, "not yet");
     let now = Timestamp::now().to_string();
     let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     // The time of the cluster can be a little behind.
     wait_for("the moment", || {
         let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &servers]);
@@ -313,7 +313,7 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
     });
     let later = ["--at", "2200-01-01 00:00:00", "--servers", &servers];
     let (status, said) = restore(&archive, folder.path(), &later);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     let other = Cluster::start(1);
     set(&mut other.server(0).client(), "k");
     let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &other.addresses()]);
@@ -337,7 +337,7 @@ fn a_moment_is_only_there_if_everything_before_it_is() {
     let others = files(&archive, "log").into_iter().skip(1).chain(files(&archive, "snap"));
     others.for_each(|path| fs::remove_file(path).unwrap());
     let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
 }
 
 /// The part of the log with this entry.
@@ -409,7 +409,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
         with_damage(&part, 100, || {
             let (status, said) = verify();
             assert!(status == 1 && said.contains(name(&part)) && said.contains("damaged"), "{said}");
-            assert!(said.contains("The latest moment before it is "), "{said}");
+            assert!(said.contains("The latest point in time before it is "), "{said}");
             let (keys, said) = shown();
             let expected = if position == &first { "third fourth" } else { "first third fourth" };
             assert!(keys == expected && said.contains(name(&part)), "{keys}: {said}");
@@ -424,13 +424,13 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
 
     fs::remove_file(part_with(&archive, &second)).unwrap();
     let (status, said) = verify();
-    assert!(status == 0 && said.contains(" are missing. The latest moment before the gap is "), "{said}");
+    assert!(status == 0 && said.contains(" are missing. The latest point in time before the gap is "), "{said}");
     assert_eq!(shown().0, "first third fourth");
     fs::remove_file(part_with(&archive, &third)).unwrap();
     let (status, said) = verify();
     assert!(status == 1 && said.matches(" are missing. ").count() == 2, "{said}");
     let (status, said) = restore(&archive, folder.path(), &[]);
-    assert!(status == 1 && said.contains(" are missing. The latest moment before the gap is 20"), "{said}");
+    assert!(status == 1 && said.contains(" are missing. The latest point in time before the gap is 20"), "{said}");
 }
 
 #[test]
@@ -451,13 +451,13 @@ fn a_wrong_folder_or_file_is_named_with_what_to_do() {
 
     let data = folder.path().join("data").display().to_string();
     let (status, _, err) = run(&["restore", "--from", &archive, "--data", &data, "--id", "1"], b"");
-    assert!(status == 1 && err.contains("is an archive: write a backup of one moment first"), "{err}");
+    assert!(status == 1 && err.contains("is an archive: write a backup of one point in time first"), "{err}");
     let backup = folder.path().join("backup.snap").display().to_string();
     let (status, said) = restore(&archive, folder.path(), &[]);
     assert_eq!(status, 0, "{said}");
     fs::rename(folder.path().join("out"), &backup).unwrap();
     let (status, said) = restore(&backup, folder.path(), &["--at", "2026-12-22 10:00:00"]);
-    assert!(status == 1 && said.contains("is a file, and not the folder of"), "{said}");
+    assert!(status == 1 && said.contains("is a file, and not the directory of"), "{said}");
 }
 
 /// Each of two clusters has a folder `archive` where its archiver runs.

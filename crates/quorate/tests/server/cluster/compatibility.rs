@@ -269,7 +269,7 @@ fn an_archive_of_format_1_opens() {
     let (_folder, path) = unpacked("archive-format-1");
     let archive = path.join("archive").display().to_string();
     let (status, out, err) = run(&["verify", &archive], b"");
-    assert!(status == 0 && out.contains(": every moment from ") && !out.contains("missing"), "{out}{err}");
+    assert!(status == 0 && out.contains(": every point in time from ") && !out.contains("missing"), "{out}{err}");
     let (status, history, err) = run(&["history", &archive], b"");
     assert_eq!(status, 0, "{err}");
     let rest_of = |line: &str| line.split("  ").skip(2).collect::<Vec<_>>().join(" ");

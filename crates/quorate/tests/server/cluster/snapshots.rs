@@ -278,5 +278,5 @@ fn verify_checks_every_byte_of_a_stopped_folder_and_of_a_snapshot() {
         assert_eq!(run(wrong, b"").0, 2);
     }
     let (status, _, err) = run(&["verify", "--data", "/nowhere/at/all"], b"");
-    assert!(status == 1 && err.contains("no such folder"), "{status} {err}");
+    assert!(status == 1 && err.contains("no such directory"), "{status} {err}");
 }

@@ -214,7 +214,7 @@ fn a_file_is_damaged_and_a_folder_is_lost() {
     log.read_exact_at(&mut byte, 3_000).unwrap();
     log.write_all_at(&[byte[0] ^ 1], 3_000).unwrap();
     let (_, refusal) = plan.refused();
-    assert!(refusal.contains("damaged") && refusal.contains("Keep the folder for examination"), "{refusal}");
+    assert!(refusal.contains("damaged") && refusal.contains("Keep the directory for examination"), "{refusal}");
     site.shows(0, "servers-missing", "server 3");
 
     // The advice: an empty folder, and this command.

@@ -220,7 +220,7 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
         assert_eq!((status, out.as_str()), (1, ""), "{err}");
         assert!(err.contains(sentence) && err.contains(path(data)), "{err}");
     };
-    refused(&folder.path().join("none"), "no such folder");
+    refused(&folder.path().join("none"), "no such directory");
     refused(folder.path(), "no server was ever started on it");
 
     let plan = Plan::alone(&folder.path().join("running"));

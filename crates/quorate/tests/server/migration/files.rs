@@ -129,7 +129,7 @@ fn a_file_that_is_wrong_changes_nothing() {
     for (name, bytes, error) in [
         ("cut", &good[..good.len() - 20], "the file is incomplete"),
         ("flipped", &flipped, "its checksum is wrong"),
-        ("text", b"key,value\na,1\n", "this is no RDB file: it begins with \"key,value\""),
+        ("text", b"key,value\na,1\n", "this is not an RDB file: it begins with \"key,value\""),
         ("appendonly.aof", b"*2\r\n$6\r\nSELECT\r\n", "this is an append-only file. Run BGSAVE"),
         ("empty", b"", "the file is incomplete: it ends after 0 bytes"),
     ] {

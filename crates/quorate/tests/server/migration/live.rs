@@ -500,7 +500,7 @@ fn the_check_says_what_does_not_come_along() {
     for text in [
         "permissions    FAILED: CONFIG SET min-replicas-to-write 0: NOPERM",
         "; PSYNC: NOPERM",
-        "keys           FAILED: 1 key, and these cannot come along: 1 key with a value of more than 16.00M: large",
+        "keys           FAILED: 1 key, and these cannot be copied: 1 key with a value of more than 16.00M: large",
         "commands       FAILED: the cluster does not have SAVE (1 calls: every write is on disk already",
         "users          ok: 1 user: to copy them, add --users",
     ] {

@@ -90,7 +90,7 @@ fn users_that_change_are_named() {
     let said = BufReader::new(export.stderr.take().unwrap()).lines();
     let _export = Export(export);
     let is_named = thread::spawn(move || {
-        said.map_while(Result::ok).any(|line| line.contains("the user bob has changed. The old server"))
+        said.map_while(Result::ok).any(|line| line.contains("the user bob has changed. The source"))
     });
     let (mut client, mut count) = (cluster.server(0).client(), 0);
     // It may look at the users only after the first change.

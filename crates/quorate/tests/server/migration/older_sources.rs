@@ -117,7 +117,7 @@ fn an_address_can_end_with_a_database() {
         assert_eq!(err.contains("copies all databases, not only 3"), warns, "{err}");
     }
     let (status, _, err) = check("/x");
-    assert!(status == 1 && err.contains("x is no number of a database"), "{err}");
+    assert!(status == 1 && err.contains("x is not a database number"), "{err}");
 }
 
 /// Writes an authority (`NAME.crt`, `NAME.key`) and a certificate of it for a server (`NAME-server.crt`,

@@ -177,7 +177,7 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     // One of other servers.
     let other = Sentinel::start(free_port());
     let (status, _, err) = switch(&format!("redis://127.0.0.1:{}", other.port));
-    assert!(status == 1 && err.contains("does not watch the old server. Its masters: main"), "{err}");
+    assert!(status == 1 && err.contains("does not watch the source. Its masters: main"), "{err}");
     assert_eq!(Client::connect(redis.port).call(&["SET", "a", "1"]), ok());
     assert_eq!(named_by(sentinels[0].port), Some(redis.port));
 }

@@ -220,7 +220,7 @@ fn a_doubtful_value_keeps_its_meaning_and_causes_a_warning() {
         "QUORATE_REQUEST_TIMEOUT: 3600 has no unit, so it is read as milliseconds: 3.6s",
         "there is no setting QUORATE_MAXMEMORY: that is the name in Redis; use QUORATE_MEMORY_MAX",
         "there is no setting QUORATE_PROXY_WAITT: do you mean QUORATE_PROXY_WAIT?",
-        "QUORATE_LOG: \"verbose\" is not a level",
+        "QUORATE_LOG: \"verbose\" is not a log level",
     ];
     let report = machine.check(&variables);
     assert_says(&report, &warnings);
@@ -490,7 +490,7 @@ fn a_restored_folder_says_which_line_to_write() {
         }
     }
     let (code, said) = machine.run("serve --config quorate.toml --check", &[]);
-    assert!(code == 1 && said.contains("data folder    FAILED") && said.contains("remove --join"), "{said}");
+    assert!(code == 1 && said.contains("data directory FAILED") && said.contains("remove --join"), "{said}");
 
     machine.configure(&line);
     let _server = machine.serve(&[]);

@@ -133,7 +133,7 @@ fn verify_and_restore_name_the_gap_between_the_archives_of_groups() {
     let gap = "gap between the groups: group 2 ends at 2020-01-01T10:00:00Z, ";
     let (status, _, err) = run(&["verify", &archive], b"");
     assert!(
-        status == 1 && err.contains(gap) && err.contains("No moment after 2020-01-01T10:00:00Z"),
+        status == 1 && err.contains(gap) && err.contains("No point in time after 2020-01-01T10:00:00Z"),
         "{err}"
     );
     let (status, _, err) = run(&["restore", "--from", &archive, "--out", &machines.path("latest.snap")], b"");

@@ -260,5 +260,5 @@ fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
     answers(&mut proxy.client(), &[("exists a", ":1")]);
     // It ends before it listens.
     let (status, said) = machines.run(&["proxy", "--listen", "0.0.0.0:1"]);
-    assert!(status == 1 && said.contains("would take them for local ones"), "{said}");
+    assert!(status == 1 && said.contains("would treat them as local clients"), "{said}");
 }

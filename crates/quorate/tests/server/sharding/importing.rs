@@ -156,7 +156,7 @@ fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
     wait_for("the key", || (ours.call(&["GET", "k"]) == bulk("3")).then_some(()));
     drop(import);
     answers(&mut theirs, &[("swapdb 1 2", "+OK")]);
-    assert!(machines.run(&["import", "--switch", &source]).1.contains("has exchanged two databases"));
+    assert!(machines.run(&["import", "--switch", &source]).1.contains("has swapped two databases"));
     machines.succeeds(&["import", "--switch", &source]);
     answers(
         &mut ours,

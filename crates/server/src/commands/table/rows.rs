@@ -102,7 +102,7 @@ pub(super) static ROWS: &[Row] = &[
     row("connection", FAST.and(AT_ONCE), "select", 2, "1.0.0", connection::select)
         .about("index", "Selects a database."),
     row("server", SLOW.and(NOT_IN_MULTI), "acl|cat", -2, "6.0.0", acl::cat)
-        .about("[category]", "Lists the categories, or the commands of one."),
+        .about("[category]", "Lists the categories, or the commands of a category."),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|deluser", -3, "6.0.0", acl::deluser)
         .about("username [username ...]", "Deletes users."),
     row("server", ADMIN.and(NOT_IN_MULTI), "acl|dryrun", -4, "7.0.0", acl::dryrun).about(
@@ -128,11 +128,11 @@ pub(super) static ROWS: &[Row] = &[
     row("server", SLOW.and(NOT_IN_MULTI), "acl|whoami", 2, "6.0.0", acl::whoami)
         .about("", "Returns the user of the connection."),
     row("connection", SLOW.and(NOT_IN_MULTI), "client|caching", 3, "6.0.0", tracking::client_caching)
-        .about("YES | NO", "Says whether the client keeps what its next command reads."),
+        .about("YES | NO", "Says whether the client caches the keys that its next command reads."),
     row("connection", SLOW, "client|getname", 2, "2.6.9", connection::client_getname)
         .about("", "Returns the name of the connection."),
     row("connection", SLOW, "client|getredir", 2, "6.0.0", tracking::client_getredir)
-        .about("", "Returns the client that is told of changed keys instead of this one."),
+        .about("", "Returns the client that receives this connection's invalidation messages."),
     row("connection", SLOW, "client|id", 2, "5.0.0", connection::client_id)
         .about("", "Returns the id of the connection."),
     row("connection", SLOW, "client|info", 2, "6.2.0", connection::client_info)
@@ -149,12 +149,12 @@ pub(super) static ROWS: &[Row] = &[
     row("connection", SLOW, "client|maint_notifications", -3, OURS, maintenance_notices::client_maint_notifications)
         .about(
             "ON | OFF [moving-endpoint-type type]",
-            "Tells the client before this server stops where it should go.",
+            "Before this server stops, tells the client which server to use.",
         ),
     row("connection", SLOW, "client|no-touch", 3, "7.2.0", connection::client_no_touch)
         .about("ON | OFF", "Has no effect: reading a key never changes it."),
     row("connection", ADMIN.and(AUDITED), "client|pause", -3, "3.0.0", connection::client_pause)
-        .about("timeout [WRITE | ALL]", "Lets the commands of this server's clients wait."),
+        .about("timeout [WRITE | ALL]", "Pauses the commands of this server's clients."),
     row("connection", SLOW.and(NOT_IN_MULTI), "client|reply", 3, "3.2.0", connection::client_reply)
         .about("ON | OFF | SKIP", "Selects which commands are answered."),
     row("connection", SLOW, "client|setinfo", 4, "7.2.0", connection::client_setinfo)
@@ -165,13 +165,12 @@ pub(super) static ROWS: &[Row] = &[
         .about(
             "ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] \
              [NOLOOP]",
-            "Tells the client when keys change that it has read, so that it can keep them in its own \
-             memory.",
+            "Tells the client when keys that it has read change, for client-side caching.",
         ),
     row("connection", SLOW, "client|trackinginfo", 2, "6.2.0", tracking::client_trackinginfo)
-        .about("", "Returns which changed keys this client wants to know."),
+        .about("", "Returns the tracking settings of this connection."),
     row("connection", CHANGES, "client|unblock", -3, "5.0.0", connection::client_unblock)
-        .about("client-id [TIMEOUT | ERROR]", "Ends the waiting of a client of this server."),
+        .about("client-id [TIMEOUT | ERROR]", "Unblocks a client of this server."),
     row("connection", ADMIN.and(AUDITED), "client|unpause", 2, "6.2.0", connection::client_unpause)
         .about("", "Ends CLIENT PAUSE."),
     row("transactions", FAST.and(AT_ONCE), "discard", 1, "2.0.0", transaction::discard)
@@ -197,7 +196,8 @@ pub(super) static ROWS: &[Row] = &[
         .also(Categories::DANGEROUS)
         .about("", "Returns what this server knows about all servers, as JSON."),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
-        .about("[VERDICT]", "Returns the number of this server's group, that of all groups, its cluster, whether it leads, and the level of its log; or how the group is."),
+        .about("[VERDICT]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
+             format level. With VERDICT, returns the health of the group."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
         .about("[count]", "Returns the latest lines of this server's log."),
     row("server", SLOW, "info", -1, "1.0.0", info::info)
@@ -259,13 +259,13 @@ pub(super) static ROWS: &[Row] = &[
     // `SESSION AT` needs no permission: if it failed, the next write would get the sequence number of another
     // write.
     row("session", Flags::FAST.and(Flags::NO_LOGIN).and(AT_ONCE), "session|at", 3, OURS, session::at)
-        .about("sequence", "Says which number the next command of this connection has."),
+        .about("sequence", "Sets the sequence number of this connection's next command."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|close", 3, OURS, session::close)
         .also(Categories::WRITE)
         .about("session", "Closes a session."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|extend", 3, OURS, session::extend)
         .also(Categories::WRITE)
-        .about("session", "Lets the lifetime of a session begin again."),
+        .about("session", "Restarts the TTL of a session."),
     row("session", Flags::FAST.and(NOT_IN_MULTI), "session|open", -2, OURS, session::open)
         .also(Categories::WRITE)
         .about("[TTL milliseconds]", "Opens a session."),
@@ -292,20 +292,20 @@ pub(super) static ROWS: &[Row] = &[
         .about("number databases", "Lets this session write into databases that nothing else can change."),
     row("server", CHANGES, "import|move", -3, OURS, import::take_step).about(
         "LOOK | BEGIN run by source databases [REPLACE] | JOIN move after run by source | CHANGE move run phase next databases [note] | EXIT after run [OPEN | CLOSED] | USER move run phase name DELETE | USER move run phase name SET version [rule ...]",
-        "Takes a step of a move from another server or back, and returns how far all moves have come.",
+        "Takes a step of a migration, and returns the state of all migrations.",
     ),
     row("server", MEMBERS, "members|add", -4, OURS, members::add)
         .about("id address [FORCE]", "Adds a server as a voter once it has caught up."),
     row("server", MEMBERS, "members|demote", -3, OURS, members::demote)
         .about("id [FORCE]", "Turns a voter into a learner."),
     row("server", MEMBERS, "members|finish-upgrade", 2, OURS, members::finish_upgrade)
-        .about("", "Allows new formats, after which the older program cannot come back."),
+        .about("", "Allows new formats, after which the older version cannot come back."),
     row("server", ADMIN.and(NOT_IN_MULTI).and(Flags::BY_LEADER), "members|list", 2, OURS, members::list)
         .about("", "Describes the members and the servers that wait to join."),
     row("server", MEMBERS, "members|promote", -3, OURS, members::promote)
         .about("id [FORCE]", "Turns a learner into a voter once it has caught up."),
     row("server", MEMBERS, "members|rebuild", -3, OURS, members::rebuild)
-        .about("id [FORCE]", "Lets a member continue with an empty data folder."),
+        .about("id [FORCE]", "Lets a member continue with an empty data directory."),
     row("server", MEMBERS, "members|remove", -3, OURS, members::remove)
         .about("id [FORCE]", "Removes a server from the cluster."),
     row("server", MEMBERS, "members|replace", -5, OURS, members::replace)
@@ -314,7 +314,7 @@ pub(super) static ROWS: &[Row] = &[
         .about("id address [FORCE]", "Changes the address of a member."),
     row("server", MEMBERS, "members|skip-write", 4, OURS, members::skip_write).about(
         "index write",
-        "Skips a write that has ended servers, although not all of them have promised not to run it.",
+        "Skips a write that has crashed servers, although not all servers have promised not to run it.",
     ),
     row("server", MEMBERS, "members|transfer", -2, OURS, members::transfer)
         .about("[id] [FORCE]", "Transfers leadership to another member."),

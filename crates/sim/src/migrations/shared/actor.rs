@@ -86,7 +86,7 @@ impl Actor {
     }
 
     /// `None`: the act needs further requests.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the old server")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the source")]
     fn perform(
         &mut self,
         act: Act,
@@ -148,12 +148,12 @@ impl Actor {
         }
         match act {
             Act::EndEarlierRuns => old.first_connection = self.connection,
-            Act::CheckOpen if old.is_closed => return Err(("the old server is closed", false)),
-            Act::CheckClosed if !old.is_closed => return Err(("the old server is open", false)),
+            Act::CheckOpen if old.is_closed => return Err(("the source is closed", false)),
+            Act::CheckClosed if !old.is_closed => return Err(("the source is open", false)),
             Act::Close | Act::Open => old.is_closed = act == Act::Close,
             Act::Obey | Act::Promote => old.is_replica = act == Act::Obey,
             Act::AwaitLastChange if old.is_replica && is_returning => old.lists = in_cluster,
-            Act::AwaitLastChange => return Err(("the old server does not follow", false)),
+            Act::AwaitLastChange => return Err(("the source does not follow", false)),
             _ => {}
         }
         Ok(())
@@ -172,7 +172,7 @@ impl Actor {
             (now.number, self.run.number(), now.phase, self.used_databases(sides));
         let step = MigrationStep::Change { number, run, from, next: Some(from), databases, note: None };
         let Reply::Data(_) = sides.cluster.step(sides.now_ms, step) else {
-            return Err(("a database of the old server is in use", false));
+            return Err(("a database of the source is in use", false));
         };
         let owned = sides.move_of(self.source).map_or(0, |now| now.databases);
         let (key, mut commands) = (SOURCES[self.source], Vec::new());

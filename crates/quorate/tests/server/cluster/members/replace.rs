@@ -49,7 +49,7 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     let (gone, new_client) = (&cluster.plans[dead].port, &cluster.plans[new].port);
     assert!(status == 0 && shown.contains(&format!("\n127.0.0.1:{new_client} ")), "{shown}");
     let note = shown.lines().find(|line| line.starts_with(&format!("127.0.0.1:{gone}: ")));
-    assert!(note.is_some_and(|note| note.contains("leave this one out of --servers")), "{shown}");
+    assert!(note.is_some_and(|note| note.contains("leave this address out of --servers")), "{shown}");
     wait_for("all keys", || {
         let size = cluster.server(new).client().call(&["DBSIZE"]);
         (size == Frame::Integer(i64::try_from(keys).unwrap())).then_some(())
