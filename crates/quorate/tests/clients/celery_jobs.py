@@ -1,4 +1,4 @@
-"""Celery with our package as its broker: servers and workers are killed, and each job runs as its settings promise.
+"""Celery with our client library as its broker: servers and workers are killed, and each job runs as its settings promise.
 
 Argument: the addresses of all servers. Prints "now" when the servers should die.
 """

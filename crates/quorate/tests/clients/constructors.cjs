@@ -1,4 +1,4 @@
-// Our package accepts the arguments of ioredis, and other libraries find the address where they expect it.
+// Our client library accepts the arguments of ioredis, and other libraries find the address where they expect it.
 "use strict";
 
 const assert = require("node:assert");

@@ -1,4 +1,4 @@
-"""Our package accepts the arguments of redis-py, and other libraries find the address where they expect it."""
+"""Our client library accepts the arguments of redis-py, and other libraries find the address where they expect it."""
 
 import asyncio
 import sys

@@ -1,5 +1,5 @@
 // A shop whose servers die: each order must be counted once. Prints "now" when the first server may die.
-// Arguments: the package, the number of orders, and the addresses of the servers.
+// Arguments: the client library's directory, the number of orders, and the addresses of the servers.
 const assert = require("node:assert");
 
 const [, , folder, count, servers] = process.argv;

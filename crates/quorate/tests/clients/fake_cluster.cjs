@@ -1,4 +1,4 @@
-// Servers in this process that behave as Quorate does, as far as the tests of our package need it, until a test says otherwise.
+// Servers in this process that behave as Quorate does, as far as the tests of our client library need it, until a test says otherwise.
 "use strict";
 
 const net = require("node:net");

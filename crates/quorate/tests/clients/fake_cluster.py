@@ -185,7 +185,7 @@ class Connection:
         return b"+OK\r\n"
 
     def run_once(self, _, session, number, acknowledged, *words):
-        """The number is free, because only commands that end servers are asked for."""
+        """The number is free, because only commands that crash servers are asked for."""
         assert (session, int(number)) not in self.cluster.replies
         return b":0\r\n"
 

@@ -1,4 +1,4 @@
-// Our package with servers that cut connections, swallow answers or hang. Argument: the package.
+// Our client library with servers that cut connections, swallow answers or hang. Argument: the client library's directory.
 "use strict";
 
 const assert = require("node:assert");
@@ -324,7 +324,7 @@ const tests = {
     steps.disconnect(true);
     assert.strictEqual(await steps.incr("n"), 5);
     assert.strictEqual(await connect().continued(last).incr("n"), 5);
-    // Nobody knows what has run in a session that has ended.
+    // It is unknown what has run in a session that has ended.
     const expired = connect().continued("s1000:5");
     for (const attempt of [() => expired.state(), () => expired.incr("n"), () => expired.incr("n"), () => expired.state()]) {
       await assert.rejects(attempt(), /SESSIONEXPIRED/);

@@ -1,4 +1,4 @@
-"""Whatever breaks between our package and the servers, the program does not notice it, and each write runs once.
+"""Whatever breaks between our client library and the servers, the program does not notice it, and each write runs once.
 
 Each function is a scenario with its own servers. They run at the same time, because many of them wait. Arguments: names of some.
 """
@@ -380,7 +380,7 @@ class Stopped(Exception):
 
 
 def signals(cluster):
-    """They come at any moment. The next command must not get the answer of the one that was stopped."""
+    """Signals come at any time. The next command must not get the answer of the one that was stopped."""
 
     def stop(*_):
         raise Stopped

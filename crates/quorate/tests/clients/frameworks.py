@@ -1,4 +1,4 @@
-"""Libraries that create their own client get the connections of our package, as docs/guides/applications.md says. Each count is right while servers die.
+"""Libraries that create their own client get the connections of our client library, as docs/guides/applications.md says. Each count is right while servers die.
 
 Argument: the addresses of all servers. Prints "now" when the servers should die.
 """

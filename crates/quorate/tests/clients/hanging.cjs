@@ -1,5 +1,5 @@
 // Workers, and a reader of a stream, while one server after the other hangs. Prints "now" when the first one may hang, and ends when the
-// key "stop" exists. Arguments: the package, the addresses of the servers, and the certificate of their authority.
+// key "stop" exists. Arguments: the client library's directory, the addresses of the servers, and the certificate of their authority.
 "use strict";
 
 const assert = require("node:assert");

@@ -1,5 +1,5 @@
-// Plain ioredis behind a proxy, and our package, both start while the server is down. Each writes one key until that succeeds.
-// Arguments: the package, the port of the proxy, and the port of the server.
+// Plain ioredis behind a proxy, and our client library, both start while the server is down. Each writes one key until that succeeds.
+// Arguments: the client library's directory, the port of the proxy, and the port of the server.
 "use strict";
 
 const { setTimeout: sleep } = require("node:timers/promises");

@@ -1,6 +1,6 @@
-// Our package while real servers are frozen. It prints "now" when it is connected, and continues after a line on its input.
+// Our client library while real servers are frozen. It prints "now" when it is connected, and continues after a line on its input.
 //
-// Arguments: the package, and cases such as `fails,KEY,URL` (a write of this key must end with `NoAnswer`) and `waits,KEY,URL` (a `BLPOP`
+// Arguments: the client library's directory, and cases such as `fails,KEY,URL` (a write of this key must end with `NoAnswer`) and `waits,KEY,URL` (a `BLPOP`
 // must reach its own time-out).
 "use strict";
 

@@ -1,4 +1,4 @@
-"""Our package while real servers are frozen. It prints "now" when it is connected, and continues after a line on its input.
+"""Our client library while real servers are frozen. It prints "now" when it is connected, and continues after a line on its input.
 
 Arguments: cases such as `fails,KEY,URL` (a write of this key must end with `NoAnswer`) and `waits,KEY,URL` (a `BLPOP` must reach its own
 time-out). Each case runs with threads and with asyncio.

@@ -1,4 +1,4 @@
-// What happens to the servers while a connection of our package is idle, or while its command gets no further. Argument: the package.
+// What happens to the servers while a connection of our client library is idle, or while its command gets no further. Argument: the client library's directory.
 "use strict";
 
 const assert = require("node:assert");

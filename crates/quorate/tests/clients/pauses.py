@@ -1,4 +1,4 @@
-"""What happens to the servers while a connection of our package is idle, or while its command gets no further.
+"""What happens to the servers while a connection of our client library is idle, or while its command gets no further.
 
 Each function is a scenario with its own servers. They run at the same time, because all of them wait.
 """
@@ -15,7 +15,7 @@ from fake_cluster import Cluster
 from quorate import NoAnswer, Redis
 from redis.cache import CacheConfig
 
-# Longer than the pause after which the package confirms its session.
+# Longer than the pause after which the client library confirms its session.
 LONG_PAUSE = 5.2
 
 

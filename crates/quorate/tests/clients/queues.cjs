@@ -1,6 +1,6 @@
-// BullMQ with our package: connections are cut and servers die, and each job runs once.
+// BullMQ with our client library: connections are cut and servers die, and each job runs once.
 //
-// Arguments: the package, the addresses of all servers. Prints "now" when the servers should die.
+// Arguments: the client library's directory, the addresses of all servers. Prints "now" when the servers should die.
 "use strict";
 
 const assert = require("node:assert");

@@ -1,4 +1,4 @@
-"""RQ with our package: connections are cut and servers die, and each job runs once.
+"""RQ with our client library: connections are cut and servers die, and each job runs once.
 
 Argument: the addresses of all servers. Prints "now" when the servers should die.
 """

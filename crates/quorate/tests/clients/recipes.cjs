@@ -1,5 +1,5 @@
 // Runs the JavaScript code of docs/guides/applications.md while a server is killed.
-// Arguments: the package, the page, and the addresses of the servers.
+// Arguments: the client library's directory, the page, and the addresses of the servers.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const { promisify } = require("node:util");

@@ -1,5 +1,5 @@
-// The relay of our package follows the scripts of clients/rules.
-// Arguments: the package, and the folder of the scripts.
+// The relay of our client library follows the scripts of clients/rules.
+// Arguments: the client library's directory, and the directory of the scripts.
 "use strict";
 
 const assert = require("node:assert");

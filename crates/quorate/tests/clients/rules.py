@@ -1,4 +1,4 @@
-"""Runs the scripts of clients/rules with the relay of our package. Arguments: the scripts.
+"""Runs the scripts of clients/rules with the relay of our client library. Arguments: the scripts.
 
 With WRITE_RULES=1, it writes down what the relay does.
 """

@@ -1,6 +1,6 @@
 // Clients that come and go leave no sessions behind, because a cluster holds a limited number.
 //
-// Arguments: the package, the addresses of all servers.
+// Arguments: the client library's directory, the addresses of all servers.
 "use strict";
 
 const assert = require("node:assert");

@@ -1,5 +1,5 @@
 // Counts in each of three groups, until standard input ends. Only group 2 may have errors, because it dies.
-// Arguments: the package, and the addresses of the proxies.
+// Arguments: the client library's directory, and the addresses of the proxies.
 const assert = require("node:assert");
 const { setTimeout: sleep } = require("node:timers/promises");
 

@@ -1,4 +1,4 @@
-"""A group of consumers, and a queue that keeps its results in streams. They are connected to a follower, and the leader dies while
+"""A consumer group, and a queue that keeps its results in streams. They are connected to a follower, and the leader dies while
 they run.
 
 Argument: the port. Prints "now" when the leader should die. No call may fail, and no job may be lost or done twice.

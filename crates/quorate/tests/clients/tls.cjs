@@ -1,4 +1,4 @@
-// ioredis and node-redis with TLS. Arguments: the port, the file of the authority, the folder with the client's
+// ioredis and node-redis with TLS. Arguments: the port, the file of the authority, the directory with the client's
 // certificate.
 const assert = require("node:assert");
 const { readFileSync } = require("node:fs");

@@ -1,4 +1,4 @@
-"""redis-py with TLS. Arguments: the port, the file of the authority, the folder with the client's certificate."""
+"""redis-py with TLS. Arguments: the port, the file of the authority, the directory with the client's certificate."""
 
 import sys
 

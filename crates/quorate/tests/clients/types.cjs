@@ -1,4 +1,4 @@
-// Programs in TypeScript can use our package as they use ioredis. Argument: the package.
+// Programs in TypeScript can use our client library as they use ioredis. Argument: the client library's directory.
 "use strict";
 
 const fs = require("node:fs");

@@ -1,4 +1,4 @@
-"""RQ with our package: a pool of workers, and a scheduler. Argument: the addresses of all servers."""
+"""RQ with our client library: a pool of workers, and a scheduler. Argument: the addresses of all servers."""
 
 import operator
 import sys

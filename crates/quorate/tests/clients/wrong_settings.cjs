@@ -1,4 +1,4 @@
-// A client whose settings cannot work says at once what is wrong, and does not wait for servers that never answer. Argument: the package.
+// A client whose settings cannot work says at once what is wrong, and does not wait for servers that never answer. Argument: the client library's directory.
 "use strict";
 
 const assert = require("node:assert");

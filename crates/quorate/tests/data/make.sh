@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Writes a small data folder, a backup and an archive with an older program: make.sh QUORATE FILE.tar.gz [SCRIPT]
+# Writes a small data directory, a backup and an archive with an older binary: make.sh QUORATE FILE.tar.gz [SCRIPT]
 #
-# SCRIPT is the last command in the log. It may be one that the older program never finishes.
+# SCRIPT is the last command in the log. It may be one that the older binary never finishes.
 #
 #   git worktree add /tmp/old 766b211 && cargo build --release -p quorate --manifest-path /tmp/old/Cargo.toml
 #   crates/quorate/tests/data/make.sh /tmp/old/target/release/quorate crates/quorate/tests/data/766b211.tar.gz

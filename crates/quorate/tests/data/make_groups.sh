@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes the data folders and a backup of two groups with an older program: make_groups.sh QUORATE FILE.tar.gz
+# Writes the data directories and a backup of two groups with an older binary: make_groups.sh QUORATE FILE.tar.gz
 set -euo pipefail
 quorate=$1 out=$(realpath "$2") port=${PORT:-16379}
 folder=$(mktemp -d)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes the data folder of a server into which an older program imports a Redis: make_import.sh QUORATE FILE.tar.gz
+# Writes the data directory of a server into which an older binary imports a Redis: make_import.sh QUORATE FILE.tar.gz
 set -euo pipefail
 quorate=$1 out=$(realpath "$2") port=${PORT:-16379}
 folder=$(mktemp -d)

@@ -1,4 +1,4 @@
-//! Several groups behind proxies are one database.
+//! Sharding: the groups behind proxies are one database.
 
 mod backups;
 mod clients;
@@ -83,14 +83,14 @@ impl Machines {
         proxy
     }
 
-    /// Runs a command for all groups. Returns its exit status, and everything that it has said.
+    /// Runs a command for all groups. Returns its exit status, and all its output.
     fn run(&self, words: &[&str]) -> (i32, String) {
         let (groups, servers) = (self.groups.len().to_string(), self.addresses());
         let (status, out, err) = run(&[words, &["--groups", &groups, "--servers", &servers]].concat(), b"");
         (status, out + &err)
     }
 
-    /// The same if it must succeed.
+    /// Runs a command for all groups, which must succeed. Returns its output.
     #[track_caller]
     fn succeeds(&self, words: &[&str]) -> String {
         let (status, said) = self.run(words);

@@ -26,11 +26,11 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 
 pub(crate) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// The binary. The servers on this machine share a key in this folder instead of the user's own.
+/// The binary. The servers on this machine share a key in this directory instead of the user's own.
 pub(crate) fn quorate() -> Command {
     let mut command = Command::new(QUORATE);
     command.env("XDG_STATE_HOME", state_folder());
-    // Variables such as QUORATE_SEEDS are meant for the tests, and the program would warn about them.
+    // Variables such as QUORATE_SEEDS are meant for the tests, and the binary would warn about them.
     for (name, _) in std::env::vars_os() {
         let is_for_tests = |name: &str| {
             name.starts_with("QUORATE_") && !["QUORATE_LOG", "QUORATE_SOCKET_THREADS"].contains(&name)
@@ -108,7 +108,7 @@ impl Plan {
 
     /// Starts the server and waits until it is ready.
     #[track_caller]
-    /// The same with a library of this folder, which reads the variable.
+    /// Starts the server with a preloaded C library from `support`, which reads the environment variable.
     pub(crate) fn start_with_library(&self, source: &str, variable: (&str, &Path)) -> Server {
         let library = variable.1.with_extension("so");
         let source = format!("{}/tests/server/support/{source}", env!("CARGO_MANIFEST_DIR"));
@@ -128,12 +128,12 @@ impl Plan {
         server
     }
 
-    /// Starts it without waiting.
+    /// Starts the server without waiting.
     pub(crate) fn spawn(&self) -> Server {
         self.spawn_as(&mut self.command())
     }
 
-    /// Starts it with a modified [`Plan::command`].
+    /// Starts the server with a modified [`Plan::command`].
     pub(crate) fn spawn_as(&self, command: &mut Command) -> Server {
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Mutex::new(String::new()));
@@ -143,7 +143,7 @@ impl Plan {
         Server { child, port: self.port, log }
     }
 
-    /// Expects that it refuses to start. Returns its exit code and log.
+    /// Expects that the server refuses to start. Returns its exit code and log.
     #[track_caller]
     pub(crate) fn refused(&self) -> (i32, String) {
         let output = self.command().output().unwrap();
@@ -165,12 +165,12 @@ fn collect(err: impl Read + Send + 'static, log: &Arc<Mutex<String>>) {
 }
 
 impl Server {
-    /// Its log, which was not read until now.
+    /// Begins to read the server's log.
     pub(crate) fn read_log(&self, err: impl Read + Send + 'static) {
         collect(err, &self.log);
     }
 
-    /// Waits until it is ready. Call it once.
+    /// Waits until the server is ready. Call this once.
     #[track_caller]
     pub(crate) fn ready(&mut self, id: u64) {
         let line = self.ready_line();
@@ -219,7 +219,7 @@ impl Server {
         self.child.wait().unwrap()
     }
 
-    /// Waits until it ends. Returns its exit code and log.
+    /// Waits until the server exits. Returns its exit code and log.
     #[track_caller]
     pub(crate) fn ended(mut self) -> (Option<i32>, String) {
         let status = wait_for("the end of the server", || self.child.try_wait().unwrap());
@@ -244,7 +244,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -265,7 +265,7 @@ impl Cluster {
     pub(crate) fn start_with(count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::plan(count, flags);
         cluster.servers = cluster.plans.iter().map(|plan| Some(plan.start())).collect();
-        // Until all servers have met, they refuse what an older program would not understand.
+        // Until all servers have met, they refuse what an older version would not understand.
         let level = quorate_replica::cluster::versions::LEVEL_MAX.to_string();
         for server in cluster.servers.iter().flatten() {
             server.serving();
@@ -377,7 +377,7 @@ impl Client {
         self.receive_raw().map(|(frame, _)| frame)
     }
 
-    /// The same, with the bytes of the reply.
+    /// The next reply together with its bytes, or `None` if the connection is closed.
     #[track_caller]
     pub(crate) fn receive_raw(&mut self) -> Option<(Frame, Vec<u8>)> {
         let mut raw = Vec::new();
@@ -420,7 +420,7 @@ impl Client {
         bytes
     }
 
-    /// The same connection, for another thread.
+    /// A second handle of this connection, for another thread.
     pub(crate) fn sender(&self) -> TcpStream {
         self.stream.try_clone().unwrap()
     }

@@ -1,4 +1,4 @@
-//! `quorate backup --continuous`, and the way back to any moment.
+//! `quorate backup --continuous`, and point-in-time recovery.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +29,7 @@ impl Keeper {
         Self::start_as(&mut quorate(), folder, &[&["--servers", servers, "--to", &archive], flags].concat())
     }
 
-    /// What it says is in the file `said`.
+    /// Starts the archiver. Its messages go to the file `said`.
     pub(crate) fn start_as(command: &mut Command, folder: &Path, flags: &[&str]) -> Self {
         let said = fs::File::options().create(true).append(true).open(folder.join("said")).unwrap();
         command.args(["backup", "--continuous", "--spool"]).arg(folder.join("spool")).args(flags);
@@ -43,13 +43,13 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.0.kill();
         self.0.wait().unwrap();
     }
 }
 
-/// A folder for an archive, and its path.
+/// A directory for an archive, and its path.
 pub(crate) fn folder() -> (TempDir, String) {
     let folder = TempDir::new().unwrap();
     fs::create_dir(folder.path().join("archive")).unwrap();
@@ -70,7 +70,7 @@ pub(crate) fn position(line: &str) -> String {
     line.split("  ").nth(1).unwrap().to_owned()
 }
 
-/// A cluster with the state of a moment.
+/// A cluster that is restored to a point in time.
 fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
     let backup = folder.path().join("backup");
     let backup = backup.to_str().unwrap();
@@ -88,7 +88,7 @@ fn restored(archive: &str, folder: &TempDir, moment: &[&str]) -> Cluster {
     cluster
 }
 
-/// Meanwhile, the leader is killed, the archive cannot be reached, and its process dies.
+/// Meanwhile, the leader is killed, the archive cannot be reached, and the archiver dies.
 #[test]
 fn a_flushall_under_load_is_undone_exactly() {
     const WRITERS: usize = 4;
@@ -158,7 +158,7 @@ fn history_names_what_has_really_changed() {
     let mut client = cluster.server(0).client();
     let mut call = |line: &str| client.call(&line.split(' ').collect::<Vec<_>>());
     call("SET user:1 secret");
-    // These change nothing.
+    // These commands change nothing.
     call("SETNX user:1 other");
     call("INCR user:1");
     call("DEL missing");
@@ -184,7 +184,7 @@ fn history_names_what_has_really_changed() {
     let line = history(&archive, &["--key", "hid*", "--values"]);
     assert!(line.contains("\"secret\""), "{line}");
 
-    // Lifetimes go on from that moment.
+    // TTLs continue from that point in time.
     let restored = restored(&archive, &folder, &["--before", &position(all.lines().last().unwrap())]);
     let mut client = restored.server(1).client();
     client.call(&["SELECT", "3"]);
@@ -239,7 +239,7 @@ fn errors_name_the_latest_moment_that_can_be_restored() {
     let error = restore(&["--at", "2200-01-01 00:00:00"]);
     assert!(error.contains("are missing. The latest point in time before the gap is 20"), "{error}");
 
-    // The archive of one cluster does not go on with another.
+    // Another cluster cannot continue the archive of this cluster.
     let other = Cluster::start(1);
     assert_eq!(Client::connect(other.plans[0].port).call(&["SET", "a", "1"]), ok());
     let arguments = ["backup", "--continuous", "--servers", &other.addresses(), "--to", &archive];

@@ -33,7 +33,7 @@ fn add(member: &Plan, id: u64, folder: &Path) -> (Plan, Server) {
     (plan, server)
 }
 
-/// Removes a member of a cluster of two, and ends it.
+/// Removes a member of a cluster of two, and stops that server.
 fn remove(id: &str, server: Server, other: &Plan) {
     succeeds(&["members", "remove", id, "--force", "--servers", &address(other), "--timeout", "30s"]);
     server.kill();
@@ -45,7 +45,7 @@ fn has_snapshot(archive: &str) {
     wait_for("a snapshot", || fs::read_dir(archive).unwrap().flatten().any(is_snapshot).then_some(()));
 }
 
-/// Waits until `quorate status` begins with this word, and returns all that it says.
+/// Waits until `quorate status` begins with this word, and returns all its output.
 #[track_caller]
 fn status_becomes(plan: &Plan, word: &str) -> String {
     wait_for(word, || {

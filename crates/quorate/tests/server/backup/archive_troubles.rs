@@ -13,7 +13,7 @@ use crate::backup::series::Store;
 use crate::limits::capacity::{Mounted, NOT_TRIED};
 use crate::support::{Client, Cluster, ok, quorate, run, wait_for};
 
-/// Waits until the archiver has said this.
+/// Waits until the archiver has printed this text.
 #[track_caller]
 fn has_said(folder: &TempDir, text: &str) {
     let said = || fs::read_to_string(folder.path().join("said")).unwrap();
@@ -41,7 +41,7 @@ fn two_parts_wait(folder: &TempDir) {
     wait_for("two parts", || (waiting() >= 2).then_some(()));
 }
 
-/// Restores a moment. Returns the exit code, and everything that was said.
+/// Restores a point in time. Returns the exit code, and all output.
 fn restore(archive: &str, folder: &Path, moment: &[&str]) -> (i32, String) {
     let out = folder.join("out").display().to_string();
     let (status, said, err) = run(&[&["restore", "--from", archive, "--out", &out], moment].concat(), b"");
@@ -124,7 +124,7 @@ fn nothing_is_lost_while_the_disk_of_the_archiver_is_full() {
     set(&mut client, "after a restart");
     history(&archive, &["--key", "after a restart"]);
 
-    // Nothing has.
+    // The spool has no room, and the archive cannot be reached.
     let away = folder.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "last");
@@ -176,7 +176,7 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_full() {
     assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
-/// Then there is an empty folder in its place.
+/// An empty directory then stands in the place of the archive.
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
     let (folder, archive) = folder();
@@ -203,7 +203,7 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
     assert!(status == 0 && !out.contains("missing"), "{out}{err}");
 }
 
-/// Its output is a pipe that is full, or that was closed.
+/// The archiver's output is a pipe that is full, or that was closed.
 #[test]
 fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     let (folder, archive) = folder();
@@ -219,7 +219,7 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     let _keeper = Keeper::spawn(command.arg(spool).stderr(writer));
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
-    // Now it has something to say.
+    // Gives the archiver something to report.
     let away = folder.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "meanwhile");
@@ -231,7 +231,7 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     history(&archive, &["--key", "last"]);
 }
 
-/// A program that renews them writes them to the file that the tools of AWS read.
+/// A program that renews the credentials writes them to the file that the tools of AWS read.
 #[test]
 fn credentials_are_read_again_when_they_have_expired() {
     const PLACE: &str = "s3://backups/archive";
@@ -436,7 +436,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
 #[test]
 fn a_wrong_folder_or_file_is_named_with_what_to_do() {
     let folder = TempDir::new().unwrap();
-    // A name with a dot is one of a folder, too.
+    // A name with a dot can also name a directory.
     let archive = folder.path().join("archive").display().to_string() + ".2026";
     fs::create_dir(&archive).unwrap();
     let cluster = Cluster::start(1);
@@ -460,7 +460,7 @@ fn a_wrong_folder_or_file_is_named_with_what_to_do() {
     assert!(status == 1 && said.contains("is a file, and not the directory of"), "{said}");
 }
 
-/// Each of two clusters has a folder `archive` where its archiver runs.
+/// Each of two clusters has a directory `archive` where its archiver runs.
 #[test]
 fn archives_with_the_same_relative_path_do_not_mix() {
     let both = TempDir::new().unwrap();

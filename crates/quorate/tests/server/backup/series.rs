@@ -1,4 +1,4 @@
-//! Backups that run again and again: into a folder or a bucket, where only the newest ones stay.
+//! Backups that run again and again: into a directory or a bucket, where only the newest ones stay.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -124,13 +124,13 @@ impl Store {
         line.trim_end().to_owned()
     }
 
-    /// Sends an order to the store. Returns the names of all files.
+    /// Sends a request to the store. Returns the names of all files.
     pub(crate) fn order(&mut self, order: &str) -> Vec<String> {
         writeln!(self.stdin, "{order}").unwrap();
         self.line().split_terminator(' ').map(str::to_owned).collect()
     }
 
-    /// The program, with access to the store.
+    /// The binary, with access to the store.
     pub(crate) fn command(&self) -> Command {
         let mut command = quorate();
         command.env("AWS_ENDPOINT_URL", &self.endpoint);
@@ -147,7 +147,7 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

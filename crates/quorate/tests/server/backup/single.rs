@@ -57,7 +57,7 @@ fn restore(from: &Path, plan: &Plan) -> String {
     out
 }
 
-/// Starts all servers of a cluster whose folders were restored.
+/// Starts all servers of a cluster whose directories were restored.
 fn start(cluster: &mut Cluster) {
     for at in 0..cluster.plans.len() {
         cluster.restart(at);
@@ -79,7 +79,7 @@ fn members_restored_from_different_backups_found_no_cluster() {
     let mut cluster = Cluster::plan(3, &[]);
     restore(&first, &cluster.plans[0]);
     restore(&second, &cluster.plans[1]);
-    // The third begins with an empty folder.
+    // The third begins with an empty directory.
     for at in 0..3 {
         cluster.restart(at);
     }
@@ -96,7 +96,7 @@ fn members_restored_from_different_backups_found_no_cluster() {
         assert_eq!(client.info("quorate_standing"), "founding");
         cluster.server(at).has_logged(other);
     }
-    // The servers with the wrong folder are restored again, and the cluster starts.
+    // The servers with the wrong directory are restored again, and the cluster starts.
     for at in [1, 2] {
         cluster.take(at).kill();
         std::fs::remove_dir_all(&cluster.plans[at].data).unwrap();
@@ -124,7 +124,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
         for arguments in [&restored[..], &["verify", path(&backup)]] {
             let (status, out, err) = run(arguments, b"");
             assert_eq!((status, out.as_str()), (1, ""), "byte {at}");
-            // A flipped bit in the number of the format says that it is a newer one.
+            // A flipped bit in the format number makes the file look like a newer format.
             let says = err.contains("damaged at offset") || (12..16).contains(&at);
             assert!(says && err.contains(path(&backup)), "byte {at}: {err}");
         }
@@ -200,7 +200,7 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
         assert_eq!(client.call(&["SESSION", "CLOSE", &session]), ok());
         assert_eq!(client.call(&["GET", "log"]), bulk("entry"));
     }
-    // It works like any other cluster, also after all servers were killed.
+    // The restored cluster works like any other cluster, also after all servers were killed.
     let mut client = cluster.server(0).client();
     let session = text(&client.call(&["SESSION", "OPEN"]));
     let once = ["ONCE", &session, "1", "0", "APPEND", "log", "entry"];
@@ -225,7 +225,7 @@ fn a_restored_cluster_has_the_data_and_no_old_sessions() {
     }
 }
 
-/// Stops the threads when it is dropped. Without it, a failed test would never end.
+/// Stops the threads when it is dropped. Otherwise, a failed test would never end.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -242,9 +242,9 @@ struct Writer {
     acknowledged: AtomicU64,
 }
 
-/// Four Clerks write while a backup is taken and a server is killed; what is restored holds all that was
-/// acknowledged before, nothing that was sent only after, and of each writer's writes a beginning without a
-/// gap. And it is bit for bit what the backup says.
+/// Four Clerks write while a backup is taken and a server is killed. The restored cluster holds every write
+/// that was acknowledged before the backup, no write that was sent after it, and a prefix of each writer's
+/// writes without a gap. The restored state equals the backup bit for bit.
 #[test]
 fn a_backup_under_load_is_a_state_of_one_moment() {
     let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB"]);
@@ -304,8 +304,8 @@ fn a_backup_under_load_is_a_state_of_one_moment() {
     }
 }
 
-/// A cluster restored from this holds of each writer's writes a beginning that ends somewhere from `before`
-/// to `after`, and nothing else.
+/// A cluster that is restored from this backup holds a prefix of each writer's writes, and nothing else. Each
+/// prefix ends between `before` and `after`.
 fn holds_a_beginning_of_each(out: &Path, before: &[u64], after: &[u64]) {
     let mut restored = Cluster::plan(3, &[]);
     let said: Vec<String> = restored.plans.iter().map(|plan| restore(out, plan)).collect();
@@ -451,7 +451,7 @@ fn the_number_of_backups_is_limited_and_errors_say_why() {
     ] {
         assert!(text(&client.call(wrong)).starts_with("ERR "), "{wrong:?}");
     }
-    // It includes a write that the same connection sent just before.
+    // The backup includes a write that the same connection sent just before.
     client.send(&["SET", "last", "words"]);
     client.send(&["BACKUP", "END", &ids[0]]);
     client.send(&["BACKUP", "BEGIN"]);

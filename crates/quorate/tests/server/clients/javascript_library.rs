@@ -1,4 +1,4 @@
-//! Our package for JavaScript with the oldest and the newest version of ioredis that it admits.
+//! The client library for JavaScript with the oldest and the newest version of ioredis that it admits.
 
 use std::process::Command;
 
@@ -15,7 +15,7 @@ const OLDEST: &str = "ioredis@5.4.0";
 const NEWEST: &str = "ioredis@6.2.0";
 const TYPES: [&str; 2] = ["typescript@5.9.3", "@types/node@20.19.43"];
 
-/// Runs a script that gets our package as the first argument.
+/// Runs a script that gets our client library as the first argument.
 fn node(ioredis: &str, name: &str) -> Command {
     let mut node = Command::new("node");
     let packages = node_packages(&format!("{ioredis}-with-types"), &[&[ioredis][..], &TYPES].concat());

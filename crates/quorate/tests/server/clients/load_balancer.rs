@@ -18,7 +18,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// A DNS server. All names have the address 127.0.0.N, or do not exist if that is 0.
 fn dns(last_byte: Arc<AtomicU8>) -> u16 {
-    /// Type, class, lifetime in seconds, and length of an address.
+    /// Type, class, TTL in seconds, and length of an address.
     const ADDRESS: [u8; 12] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4];
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let port = socket.local_addr().unwrap().port();

@@ -1,5 +1,5 @@
-//! The time limits and health checks of the proxy, the Rust client and the packages, while servers are frozen
-//! or gone.
+//! The time limits and health checks of the proxy, the Rust client and the client libraries for Python and
+//! JavaScript, while servers are frozen or gone.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -24,7 +24,7 @@ const HIREDIS: &str = "hiredis==3.5.0";
 const RETRY_FOR: Duration = Duration::from_secs(3);
 const BLOCK_FOR_SECONDS: f64 = 9.0;
 
-/// Python with our package. redis-py uses hiredis whenever that is installed.
+/// Python with our client library. redis-py uses hiredis whenever that is installed.
 fn python_with_hiredis() -> Command {
     python_with(python_packages("redis-py-with-hiredis", &[REDIS_PY, HIREDIS]))
 }
@@ -38,12 +38,12 @@ fn javascript(file: &str) -> Command {
 /// What each of the three libraries does during an outage.
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
-    /// If so, a `BLPOP` must reach its own time-out. Otherwise, a write must fail at the time limit of the
+    /// If true, a `BLPOP` must reach its own time-out. Otherwise, a write must fail at the time limit of the
     /// library.
     pub(crate) is_served: bool,
     pub(crate) key: &'static str,
     pub(crate) servers: String,
-    /// Its password is `secret`.
+    /// The user's password is `secret`.
     pub(crate) user: Option<&'static str>,
 }
 
@@ -127,7 +127,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -40,7 +40,7 @@ fn trouble(cluster: &mut Cluster, mut is_over: impl FnMut() -> bool) {
             cluster.take(server).kill();
             cluster.restart(server);
         } else {
-            // Longer than the proxy is patient.
+            // Longer than the proxy waits for a silent server.
             cluster.server(server).signal(Signal::STOP);
             wait_until(Instant::now() + Duration::from_secs(3));
             cluster.server(server).signal(Signal::CONT);
@@ -112,9 +112,9 @@ fn run_unchanged(mut program: Command) {
     let mut cluster = cluster_for_applications();
     let proxy = start(&cluster.addresses(), &[]);
     run_application(program.arg(proxy.port.to_string()), || {
-        // The proxy refuses a command if two of its servers crash within a second. It begins with the first
-        // server, but can move to any other during an election. So only one server dies before that one: the
-        // leader, if that is another one.
+        // The proxy refuses a command if two of its servers crash within a second. The proxy begins with the
+        // first server, but can change to any other server during an election. So only one server dies before
+        // the first server: the leader, if the first server does not lead.
         for server in [cluster.leader().max(1), 0] {
             cluster.take(server).kill();
             cluster.restart(server);
@@ -200,7 +200,7 @@ fn a_waiting_command_leaves_a_server_that_hangs() {
     assert_eq!(worker.call(&["GET", "a"]), bulk("1"));
 }
 
-/// It took the proxy's refusal of its `SELECT` for an answer, and went on in database 0.
+/// Regression: the client took the proxy's refusal of its `SELECT` for a reply, and continued in database 0.
 #[test]
 fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
     let mut cluster = Cluster::start(1);
@@ -223,8 +223,8 @@ fn a_client_with_a_session_keeps_its_database_through_a_long_outage() {
     assert!(matches!(answer, Err(Unanswered::Late { .. })), "{answer:?}");
 }
 
-/// The proxy took the error for one about its own session. The client never heard of it, and so opened no
-/// other one.
+/// Regression: the proxy took the error for an error about its own session. The client never received the
+/// error, and so opened no new session.
 #[test]
 fn a_client_hears_that_the_session_of_its_command_has_ended() {
     let cluster = Cluster::start(1);
@@ -443,7 +443,7 @@ fn the_next_client_can_be_another_user() {
     let proxy = start(&cluster.addresses(), &[]);
     for _ in 0..3 {
         assert_eq!(proxy.client().call(&["SET", "a", "1"]), ok());
-        // It gets the connection of the client that has left, but not its session.
+        // The next client gets the connection of the client that has left, but not its session.
         let mut other = proxy.client();
         assert_eq!(other.call(&["AUTH", "app", "secret"]), ok());
         assert_eq!(other.call(&["SET", "a", "2"]), ok());

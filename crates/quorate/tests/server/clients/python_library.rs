@@ -1,5 +1,5 @@
-//! The package for Python with each major version of redis-py: the rules that all clients share, and servers
-//! that break.
+//! The client library for Python with each major version of redis-py: the rules that all clients share, and
+//! servers that break.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ fn a_shop_serves_clients_that_come_and_go_while_servers_hang() {
     assert_eq!(lines.next().as_deref(), Some("ready"));
     for at in (0..3).cycle() {
         cluster.server(at).signal(Signal::STOP);
-        // Longer than the clients are patient.
+        // Longer than the clients wait for a silent server.
         wait_until(Instant::now() + Duration::from_secs(2));
         cluster.server(at).signal(Signal::CONT);
         wait_until(Instant::now() + Duration::from_secs(2));

@@ -1,5 +1,5 @@
 //! Popular client libraries with their default settings, against every server. The libraries are installed
-//! below the target folder once. That needs access to the package registries.
+//! below the target directory once. That needs access to the package registries.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub(crate) fn run(command: &mut Command) -> String {
     out.into_owned()
 }
 
-/// Installs a package in its own folder, and keeps it for the next run.
+/// Installs a package in its own directory, and keeps it for the next run.
 pub(crate) fn installed(name: &str, install: impl FnOnce(&Path)) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients").join(name.replace(['=', '@'], "-"));
     std::fs::create_dir_all(folder.parent().unwrap()).unwrap();
@@ -159,7 +159,8 @@ pub(crate) fn run_application(command: &mut Command, interfere: impl FnOnce()) {
     assert!(child.wait().unwrap().success());
 }
 
-/// The same applications with TLS and a password. Afterwards, the authority is replaced, and they run again.
+/// Runs the applications with TLS and a password. Afterwards, the authority is replaced, and the applications
+/// run again.
 #[test]
 fn applications_with_tls_and_a_password_keep_working() {
     let certificates = Certificates::create();
@@ -216,7 +217,7 @@ fn python_scripts_keep_working_while_the_leader_dies() {
     run_while_the_leader_dies(Command::new("python3").env("PYTHONPATH", packages).arg(script("scripted.py")));
 }
 
-/// Groups of consumers, and queues that use streams.
+/// Consumer groups, and queues that use streams.
 #[test]
 fn python_streams_keep_working_while_the_leader_dies() {
     let packages = python_packages("python-streams", &PYTHON_STREAMS);
@@ -251,8 +252,8 @@ fn node_scripts_keep_working_while_the_leader_dies() {
     run_while_the_leader_dies(Command::new("node").env("NODE_PATH", packages).arg(script("scripted.cjs")));
 }
 
-/// Runs a program that uses one of our packages, while connections are cut, and one server after the other is
-/// killed.
+/// Runs a program that uses one of our client libraries, while connections are cut, and one server after the
+/// other is killed.
 #[track_caller]
 pub(crate) fn run_while_all_servers_die(command: &mut Command) {
     let mut cluster = cluster_for_applications();
@@ -269,7 +270,7 @@ pub(crate) fn package(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients").join(path)
 }
 
-/// Python with our package.
+/// Python with our client library.
 fn python() -> Command {
     python_with(python_packages("redis-py", &[REDIS_PY]))
 }
@@ -281,7 +282,7 @@ pub(crate) fn python_with(packages: PathBuf) -> Command {
     python
 }
 
-/// Runs a script that gets our package as the first argument.
+/// Runs a script that gets our client library as the first argument.
 fn node_with_package(name: &str) -> Command {
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_packages(IOREDIS, &[IOREDIS])).arg(script(name)).arg(package("javascript"));

@@ -123,7 +123,7 @@ fn a_transaction_that_has_run_before_two_crashes_keeps_its_replies_and_its_datab
     assert_eq!(driver.out.client[4..], replies.map(Answer::Reply));
 }
 
-/// A relay repeats the transaction on a new connection, without its `WATCH`. The answer nil would make the
+/// A relay retries the transaction on a new connection, without its `WATCH`. The answer nil would make the
 /// application run it again.
 #[test]
 fn once_with_exec_gets_its_stored_reply_after_the_watch_was_lost() {

@@ -112,7 +112,7 @@ async fn clones_share_a_connection_that_survives_its_server() {
     assert!(db.blpop::<_, Option<(String, String)>>("nothing", 0.1).await.unwrap().is_none());
 }
 
-/// A new cluster reaches its level a moment after it is founded.
+/// A new cluster reaches its format level shortly after it is founded.
 #[test]
 fn a_session_can_begin_as_soon_as_the_cluster_does() {
     for _ in 0..3 {
@@ -146,7 +146,7 @@ fn errors_say_what_to_do() {
     let refused = redis::cmd("MULTI").exec(&mut db).unwrap_err().to_string();
     assert!(refused.contains("send a transaction as one pipeline, from MULTI to EXEC"), "{refused}");
     assert_eq!(db.get::<_, String>("a").unwrap(), "text");
-    // These end the connection, but not the client.
+    // These commands end the connection, but not the client.
     for (command, answer) in [("QUIT", "OK"), ("RESET", "RESET")] {
         assert_eq!(redis::cmd(command).query::<String>(&mut db).unwrap(), answer);
         assert_eq!(db.get::<_, String>("a").unwrap(), "text");

@@ -1,4 +1,4 @@
-//! Data of every released version opens in this one. `tests/data/make.sh` wrote it.
+//! Data of every released version opens in this version. `tests/data/make.sh` wrote it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,7 +50,7 @@ fn a_folder_and_a_backup_of_766b211_open() {
     server.serving();
     check(&mut server.client(), "hello after the snapshot");
     assert_eq!(server.info("quorate_level"), "1", "the older program can still come back");
-    // An old program could not read a script in the log.
+    // An older version could not read a script in the log.
     let refusal = server.client().call(&["SCRIPT", "LOAD", "return 1"]);
     assert!(text(&refusal).contains("run `quorate upgrade finish`"), "{refusal:?}");
     let address = format!("127.0.0.1:{}", plan.port);
@@ -130,7 +130,7 @@ fn a_folder_and_a_backup_of_4d840e8c_open() {
     opens_with_its_archive("4d840e8c", "11");
 }
 
-/// Opens the folder, the backup and the archive that the program of this commit wrote at this level.
+/// Opens the directory, the backup and the archive that the binary of this commit wrote at this format level.
 fn opens_with_its_archive(commit: &str, level: &str) {
     let (_folder, path) = unpacked(commit);
     let plan = Plan::alone(&path.join("data"));
@@ -164,7 +164,8 @@ fn opens_with_its_archive(commit: &str, level: &str) {
 }
 
 /// `tests/data/make_groups.sh` wrote it. Group 1 has the key `b`, and group 2 has `a`. The last entry of each
-/// log is a script without keys that appends the result of `DBSIZE` to that key, which level 12 refuses.
+/// log is a script without keys that appends the result of `DBSIZE` to that key, which format level 12
+/// refuses.
 #[test]
 fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
     let (_folder, path) = unpacked("4d840e8c-groups");
@@ -192,7 +193,8 @@ fn the_groups_of_4d840e8c_open_and_replay_unchanged() {
     }
 }
 
-/// That program copied a Redis into it, and guessed how far it was. The Redis still has everything.
+/// An older binary copied a Redis into this data directory, and guessed how far the import was. The Redis
+/// still has everything.
 #[test]
 fn an_import_that_bcc8f6d5_has_begun_starts_again() {
     let redis = Redis::start();

@@ -43,7 +43,7 @@ fn a_new_server_says_what_it_waits_for_and_joins() {
     server.serving();
     assert_eq!(server.client().call(&["GET", "k"]), bulk("v"));
     assert_eq!(server.client().call(&["APPEND", "k", "w"]), quorate_resp::Frame::Integer(2));
-    // The log does not contain the founders' addresses: it learns them from the founders.
+    // The log does not contain the founders' addresses: the new server learns them from the founders.
     wait_for("ways to all", || (connected(&server) == 3 && connected(cluster.server(0)) == 3).then_some(()));
     // After a restart --join is ignored.
     server.stop();

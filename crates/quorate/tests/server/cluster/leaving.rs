@@ -31,7 +31,7 @@ struct Appender {
     port: u16,
     name: String,
     calls: AtomicU64,
-    /// Its longest call since this was last set to zero, in microseconds.
+    /// The client's longest call since this field was last set to zero, in microseconds.
     longest_us: AtomicU64,
     /// Connections that the server has closed.
     closed: AtomicU64,
@@ -196,7 +196,7 @@ fn a_command_that_has_begun_to_arrive_is_answered_before_the_server_ends() {
     let (mut idle, mut half, mut many) = (server.client(), server.client(), server.client());
     assert_eq!(idle.call(&["PING"]), Frame::simple("PONG"));
     half.send_raw(HALVES.0);
-    // They are too many for one read, and all have arrived before the signal.
+    // The commands are too many for one read, and all have arrived before the signal.
     for number in 1..=2_000 {
         many.send(&["APPEND", "log", "x"]);
         if number == 1 {

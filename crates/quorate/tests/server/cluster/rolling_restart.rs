@@ -92,7 +92,7 @@ struct Caller {
     port: u16,
     key: String,
     calls: AtomicU64,
-    /// Its longest call in microseconds, without those during a restart of its own server.
+    /// The client's longest call in microseconds, without those during a restart of its own server.
     longest_us: AtomicU64,
 }
 
@@ -112,7 +112,7 @@ impl Caller {
                 let begun = Instant::now();
                 let length = match client.try_call(&["APPEND", &self.key, "x"]) {
                     Some(Frame::Integer(length)) => length.cast_unsigned(),
-                    // Its own server is being restarted. Continue when it is back.
+                    // The client's own server is being restarted. Continue when the server is back.
                     answer if was_restarting || is_restarting() => {
                         ended += u64::from(answer.is_none());
                         wait_for("its server", || {

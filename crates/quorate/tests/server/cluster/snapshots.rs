@@ -1,5 +1,5 @@
-//! Snapshots: the data folder stays small, nothing is lost while they are written, a server that was away
-//! long gets one, and a start reads little more than the newest.
+//! Snapshots: the data directory stays small, nothing is lost while they are written, a server that was away
+//! for a long time gets a snapshot, and a start reads little more than the newest snapshot.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::support::{Client, Cluster, Plan, bulk, ok, run, wait_for};
 
-/// Stops the threads when it is dropped. Without it, a failed test would never end.
+/// Stops the threads when it is dropped. Otherwise, a failed test would never end.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -64,8 +64,8 @@ fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
         fill(&mut client, round * KEYS..(round + 1) * KEYS, KEYS);
         largest = largest.max(folder_bytes(folder.path(), |_| true));
     }
-    // Twenty megabytes were written. A log of one, as much again while a snapshot is written, and three
-    // snapshots of half.
+    // Twenty megabytes were written. The directory may hold one megabyte of log, as much again while a
+    // snapshot is written, and three snapshots of half a megabyte.
     println!("{largest} bytes at most");
     assert!(largest < 6 << 20, "{largest}");
     wait_for("the last snapshot", || (number(&mut client, "rdb_bgsave_in_progress") == 0).then_some(()));

@@ -11,7 +11,7 @@ use crate::support::{Cluster, QUORATE, ok, quorate, run, wait_for};
 
 const OLD: &str = env!("CARGO_PKG_VERSION");
 
-/// The same program, but its version begins with these letters. Returns the version, too.
+/// A copy of the binary whose version begins with these letters. Returns the version, too.
 fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
     // The compiler may put the first four letters and the rest in different places.
     let (old, rest) = OLD.as_bytes().split_first_chunk::<4>().unwrap();
@@ -30,12 +30,12 @@ fn program_called(new: [u8; 4], folder: &Path) -> (PathBuf, String) {
     (path, version)
 }
 
-/// Stops a server, and starts it with another program.
+/// Stops a server, and starts it with another binary.
 fn install(cluster: &mut Cluster, at: usize, program: &Path) {
     install_with(cluster, at, program, &[]);
 }
 
-/// The same with variables in its environment.
+/// Stops a server, and starts it with another binary and these environment variables.
 fn install_with(cluster: &mut Cluster, at: usize, program: &Path, variables: &[(&str, &Path)]) {
     assert!(cluster.take(at).stop().success());
     let plan = &cluster.plans[at];
@@ -56,7 +56,7 @@ fn upgrade_next(cluster: &mut Cluster, to: &str, program: &Path) -> usize {
     command.args(["upgrade", "next", "--to", to, "--servers", &cluster.addresses()]);
     let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines().map_while(Result::ok);
-    // It may report a change of leader first.
+    // The command may report a change of leader first.
     let line = lines.find(|line| line.starts_with("Server ")).expect("the name of a server");
     let at = (0..3).find(|at| line.starts_with(&format!("Server {} (127.0.0.1:", at + 1)));
     let at = at.unwrap_or_else(|| panic!("no server: {line}"));
@@ -95,7 +95,7 @@ fn an_upgrade_server_by_server_and_back() {
     assert!(status == 1 && err.contains(" is "), "{err}");
 }
 
-/// Lifetimes follow the clock of such a leader.
+/// If a server of that version leads, TTLs follow its clock.
 #[test]
 fn a_slightly_wrong_clock_is_reported_beside_the_program_that_depends_on_it() {
     let folder = TempDir::new().unwrap();

@@ -36,7 +36,7 @@ fn every_server_takes_every_command() {
     });
 }
 
-/// Before it knows what all its servers support, it does not ask for the end of an upgrade.
+/// Until the cluster knows what all its servers support, it does not ask the operator to finish an upgrade.
 #[test]
 fn a_new_cluster_lets_clients_try_again() {
     let mut cluster = Cluster::plan(3, &[]);

@@ -25,7 +25,7 @@ fn an_element_from_another_server_ends_the_wait() {
     let [first, second, third] = [0, 1, 2].map(|at| cluster.server(at));
     let mut early = first.client();
     early.send(&words("BLPOP a b 0"));
-    // It waits for the answer before it.
+    // This command waits until `BLPOP` has its reply.
     early.send(&words("ECHO next"));
     are_blocked(first, 1);
     let mut late = first.client();
@@ -77,7 +77,7 @@ fn a_key_can_have_another_type_while_clients_wait() {
     are_blocked(server, 2);
     assert_eq!(other.call(&words("RPUSH k2 v")), Frame::Integer(1));
     assert_eq!(for_elements.receive(), Some(list(&["k2", "v"])));
-    // It becomes a string while the client waits.
+    // The key becomes a string while the client waits.
     for_elements.send(&words("BLPOP k3 0.3"));
     are_blocked(server, 2);
     assert_eq!(other.call(&words("SET k3 text")), ok());
@@ -148,7 +148,7 @@ fn an_operator_can_end_the_wait() {
         assert_eq!(waiter.receive(), Some(answer));
         are_blocked(server, 0);
     }
-    // It has not taken the element for a client that has stopped waiting.
+    // The server has not taken the element for a client that has stopped waiting.
     assert_eq!(other.call(&words("RPUSH a v")), Frame::Integer(1));
     assert_eq!(waiter.call(&words("BLPOP a 0")), list(&["a", "v"]));
 }

@@ -1,5 +1,5 @@
 //! Random commands run on Redis and on Quorate, and the answers must be equal, byte for byte. Three
-//! connections take turns, two of them with RESP3, and another one listens to the key events. If the answers
+//! connections alternate, two of them with RESP3, and another one listens to the key events. If the answers
 //! or events differ, the test looks for a short sequence that shows it.
 //!
 //! `QUORATE_DIFFERENTIAL_SEEDS=1000` runs more sequences than usual.
@@ -191,7 +191,7 @@ impl Redis {
 
 impl Drop for Redis {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -260,7 +260,7 @@ impl Pair {
             let is_aborted = name == "exec" && expected.0 != Frame::Null && found.0 == Frame::Null;
             let has_other_effect = name.ends_with("incrbyfloat") || name == "xsetid";
             if is_aborted || has_other_effect && expected.0 != found.0 {
-                // See DIFFERENCES. From here on, the databases are different.
+                // `DIFFERENCES` allows this. From here on, the databases are different.
                 return None;
             }
             let is_exec = ["exec", "discard"].contains(&&*name);

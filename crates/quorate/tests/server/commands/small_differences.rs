@@ -85,7 +85,7 @@ fn a_pause_of_writes_does_not_stop_scripts_that_only_read() {
     assert_eq!(client.call(&["EVALSHA", &name, "0"]), Frame::Integer(1));
     assert_eq!(client.call(&["FCALL", "f", "0"]), Frame::Integer(2));
     assert_eq!(client.call(&["SCRIPT", "FLUSH"]), ok());
-    // Behind a paused write of its own client, it keeps its place.
+    // `SCRIPT LOAD` keeps its place behind a paused write of the same client.
     client.send(&["SET", "k", "v"]);
     client.send(&["SCRIPT", "LOAD", "return 1"]);
     let mut other = server.client();

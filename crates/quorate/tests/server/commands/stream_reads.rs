@@ -133,16 +133,16 @@ fn changes_reach_their_readers_on_every_server() {
     }
     (0..3).for_each(|at| are_blocked(cluster.server(at), 1));
     let mut writer = cluster.server(1).client();
-    // Changes of other keys do not end the wait, …
+    // Changes of other keys do not end the wait.
     (0..100).for_each(|_| drop(writer.call(&["INCR", "other"])));
     (0..3).for_each(|at| are_blocked(cluster.server(at), 1));
     writer.call(&["SET", "user:1", "a"]);
     let found: BTreeSet<_> = readers.iter_mut().flat_map(|reader| changes(reader.receive())).collect();
-    // … and all get the same position, …
+    // All readers get the same position.
     assert_eq!(found.len(), 1, "{found:?}");
     let (position, key) = found.into_iter().next().unwrap();
     assert_eq!(key, "user:1");
-    // … which they can use elsewhere, also after a restart.
+    // The position is valid on other servers, also after a restart.
     writer.call(&["DEL", "user:1"]);
     cluster.take(2).kill();
     cluster.restart(2);

@@ -166,12 +166,12 @@ fn a_client_that_keeps_values_is_told_when_they_change() {
     assert_eq!(reader.call(&words("CLIENT TRACKING ON NOLOOP")), ok());
     assert_eq!(reader.call(&words("GET k")), Frame::Null);
     writer.call(&words("SET k 1"));
-    // Before the answer to a later command.
+    // The invalidation arrives before the reply to a later command.
     reader.send(&words("EXISTS other"));
     let invalid = |key: &str| Some(Frame::Push(vec![bulk("invalidate"), Frame::Array(vec![bulk(key)])]));
     assert_eq!(reader.receive(), invalid("k"));
     assert_eq!(reader.receive(), Some(Frame::Integer(0)));
-    // It was told once, and its own changes are no news.
+    // The reader is told only once, and is not told of its own changes.
     writer.call(&words("SET k 2"));
     // After this answer, its server has seen the write.
     assert_eq!(reader.call(&words("EXISTS other")), Frame::Integer(0));
@@ -222,7 +222,7 @@ fn a_client_is_told_when_keys_change_that_its_scripts_have_read() {
         let told = Frame::Push(vec![bulk("invalidate"), Frame::Array(vec![bulk("k")])]);
         assert_eq!(reader.receive(), Some(told));
     }
-    // What a client writes itself, it hears after the answer.
+    // A client is told of its own write after the reply.
     reader.call(&words("GET k"));
     assert_eq!(reader.call(&words("SET k 2")), ok());
     assert!(matches!(reader.receive(), Some(Frame::Push(_))));

@@ -1,4 +1,4 @@
-//! Data folders that a server must refuse: the error says why, and nothing in them changes.
+//! Data directories that a server must refuse: the error says why, and nothing in them changes.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -98,7 +98,7 @@ fn an_empty_folder_with_a_known_id_is_refused_while_the_others_serve() {
     }
     assert_eq!(refused.call(&["PING"]), Frame::simple("PONG"));
     assert_eq!(client.call(&["APPEND", "k", "w"]), Frame::Integer(2));
-    // It does not count towards a majority.
+    // The refused server does not count towards a majority.
     cluster.take(1).kill();
     let answer = text(&client.call(&["SET", "k", "x"]));
     assert!(answer.starts_with("CLUSTERDOWN") || answer.starts_with("INDOUBT"), "{answer}");

@@ -1,5 +1,5 @@
-//! One server has a small trouble for a long time, and another one restarts. The healthy ones must serve, and
-//! serve rightly.
+//! One server is degraded for a long time, and another server restarts. The healthy servers must serve, with
+//! correct replies.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ fn locks(client: &mut Client, owner: &str, ms: &str) -> bool {
     client.call(&["SET", "lock", owner, "NX", "PX", ms]) == ok()
 }
 
-/// It once voted again before its vote was on the disk.
+/// Regression: the server voted again before its vote was on the disk.
 #[test]
 fn a_single_server_with_a_slow_disk_serves() {
     let folder = TempDir::new().unwrap();
@@ -205,7 +205,7 @@ fn a_server_serves_if_nothing_reads_its_standard_output() {
     assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
 }
 
-/// Its process would end without a word.
+/// Otherwise, the server's process would end without a message.
 #[test]
 fn a_server_says_that_the_size_of_its_files_is_limited() {
     let folder = TempDir::new().unwrap();

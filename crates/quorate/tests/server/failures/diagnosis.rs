@@ -45,7 +45,7 @@ impl Site {
         Self { cluster, http }
     }
 
-    /// Starts server `at` with a library of this folder, which reads the variable.
+    /// Starts server `at` with a preloaded C library from `support`, which reads the environment variable.
     fn start_with_library(&mut self, at: usize, source: &str, variable: (&str, &Path)) {
         self.cluster.servers[at] = Some(self.cluster.plans[at].start_with_library(source, variable));
     }
@@ -71,7 +71,7 @@ impl Site {
         text
     }
 
-    /// The same for a problem that stops the service of server `at`.
+    /// Like [`Self::shows`], for a problem that stops the service of server `at`.
     #[track_caller]
     fn stops(&self, at: usize, name: &str, cause: &str) -> String {
         let advice = self.shows(at, name, cause);
@@ -91,7 +91,7 @@ impl Site {
         assert_eq!(self.cluster.server(at).client().call(&["SET", "k", "v"]), ok());
     }
 
-    /// The same after a repair: the log says that the problem is over.
+    /// Waits until server `at` sees no problem after a repair, and its log says that the problem is over.
     #[track_caller]
     fn is_repaired(&self, at: usize, name: &str) {
         self.is_healthy(at);
@@ -217,7 +217,7 @@ fn a_file_is_damaged_and_a_folder_is_lost() {
     assert!(refusal.contains("damaged") && refusal.contains("Keep the directory for examination"), "{refusal}");
     site.shows(0, "servers-missing", "server 3");
 
-    // The advice: an empty folder, and this command.
+    // The advice: an empty directory, and this command.
     std::fs::rename(&plan.data, plan.data.with_extension("damaged")).unwrap();
     let mut server = plan.spawn();
     assert!(server.ready_line().starts_with("ready id=3 "));

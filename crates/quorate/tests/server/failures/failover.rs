@@ -86,7 +86,8 @@ fn a_paused_leader_returns_no_stale_data_when_it_wakes() {
     let mut old = cluster.server(leader).client();
     assert_eq!(old.call(&["SET", "k", "old"]), ok());
     cluster.server(leader).signal(Signal::STOP);
-    // These commands are in its socket when it wakes, before it can know that it has lost leadership.
+    // These commands are in the old leader's socket when it wakes, before it can know that it has lost
+    // leadership.
     for _ in 0..100 {
         old.send(&["GET", "k"]);
     }

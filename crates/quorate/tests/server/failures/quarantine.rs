@@ -1,5 +1,5 @@
-//! A write that has ended every server twice. The records that such processes leave behind are written here,
-//! because no command is known that does it.
+//! A write that has crashed every server twice. The records that such processes leave behind are written
+//! here, because no command is known that does it.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +21,7 @@ fn write(client: &mut Client, key: &str) -> WritePlace {
     })
 }
 
-/// Pretends that two processes on this folder have ended in this write.
+/// Pretends that two processes on this directory have crashed in this write.
 fn ended_twice(folder: &Path, place: WritePlace) {
     let file = folder.join(PROCESS_FILE);
     let record = ProcessRecord::decode(&fs::read(&file).unwrap()).unwrap();
@@ -30,7 +30,7 @@ fn ended_twice(folder: &Path, place: WritePlace) {
     fs::write(&file, record.encode()).unwrap();
 }
 
-/// A cluster whose servers were ended by the write of `bad`, between those of `before` and `after`.
+/// A cluster whose servers were crashed by the write of `bad`, between those of `before` and `after`.
 fn ended() -> Cluster {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.server(0).client();

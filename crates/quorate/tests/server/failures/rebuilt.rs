@@ -1,5 +1,5 @@
-//! Servers with a lost folder, or an older copy of it: they neither vote nor serve, say what to do, and join
-//! automatically once that is done.
+//! Servers with a lost directory, or an older copy of it: they neither vote nor serve, say what to do, and
+//! join automatically once that is done.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -88,7 +88,7 @@ fn a_server_with_an_older_copy_of_its_folder_is_refused_until_it_is_rebuilt() {
     let older = aside.path().join("older");
     cluster.take(2).kill();
     copy(&cluster.plans[2].data, &older);
-    // It continues with the original folder.
+    // The server continues with the original data directory.
     cluster.restart(2);
     let mut client = cluster.server(2).client();
     wait_for("service", || (client.call(&["SET", "k", "w"]) == ok()).then_some(()));

@@ -44,12 +44,12 @@ fn lost() -> (Cluster, Vec<String>) {
     (cluster, once)
 }
 
-/// The same server as a cluster of one.
+/// The plan of this server as a cluster of one.
 fn alone(plan: &Plan) -> Plan {
     Plan { peers: format!("{}=127.0.0.1:{}", plan.id, plan.peer_port), ..plan.clone() }
 }
 
-/// Adds two servers with empty folders and the old ids.
+/// Adds two servers with empty directories and the old ids.
 fn make_three_of_it(plan: &Plan, survivor: Server, new_cluster: &str) {
     let folder = TempDir::new().unwrap();
     let servers = format!("127.0.0.1:{}", plan.port);
@@ -236,7 +236,7 @@ fn a_folder_that_cannot_be_recovered_is_refused() {
     waiting.start().kill();
     refused(&waiting.data, "never a member of a founded cluster");
 
-    // A damaged folder gives the same error as `verify`, and is not changed.
+    // A damaged directory gives the same error as `verify`, and is not changed.
     let log = plan.data.join("log-0000000001");
     let whole = std::fs::read(&log).unwrap();
     let mut flipped = whole.clone();

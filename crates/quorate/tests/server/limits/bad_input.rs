@@ -321,7 +321,8 @@ fn a_large_answer_leaves_no_memory_in_use() {
     assert!(kept < CLIENTS * value.len() / 2, "{kept} bytes for {} clients", clients.len());
 }
 
-/// Its socket stays open for up to a second, and the server has a limited number of files.
+/// The socket of a lingering connection stays open for up to a second, and the server has a limited number of
+/// files.
 #[test]
 fn a_lingering_connection_counts_until_it_is_closed() {
     let folder = TempDir::new().unwrap();

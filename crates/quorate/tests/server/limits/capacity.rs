@@ -143,7 +143,7 @@ fn unread_answers_count_if_only_they_keep_the_values_in_memory() {
         reader.sender().read_exact(&mut vec![0; 4 * 4_000_000]).unwrap();
     }
     assert_eq!(number(&server, "evicted_clients"), 0);
-    // Each of these keeps four values that no key has any more.
+    // Each of these clients keeps four values that no key has any more.
     let silent: Vec<Client> = (0..10)
         .map(|round| {
             let mut client = server.client();
@@ -200,7 +200,7 @@ fn a_client_may_send_everything_before_it_reads() {
     for _ in 0..45 {
         assert_eq!(client.receive(), Some(bulk(&value)));
     }
-    // It would never be disconnected, so it must not grow.
+    // A client with `CLIENT NO-EVICT` is never disconnected, so its memory must not grow.
     let mut protected = server.client();
     assert_eq!(protected.call(&["CLIENT", "NO-EVICT", "ON"]), ok());
     protected.sender().set_write_timeout(Some(Duration::from_secs(1))).unwrap();

@@ -13,7 +13,7 @@ const VALUE_BYTES: usize = 8 << 20;
 /// Values on each connection, all sent at once.
 const VALUES: usize = 10;
 /// Terms that may begin during the test, because a busy machine pauses servers now and then. When heartbeats
-/// shared one queue with up to 64 MiB of values, and turns had no limit, eleven began.
+/// shared one queue with up to 64 MiB of values, and loop iterations had no limit, eleven terms began.
 const ELECTIONS_MAX: u64 = 3;
 
 /// Large values that may finish while one small command waits. Three connections have two values in progress

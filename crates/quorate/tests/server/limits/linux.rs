@@ -1,4 +1,4 @@
-//! What a server needs from Linux: the memory that is really available, no huge pages, and its own program.
+//! What a server needs from Linux: the memory that is really available, no huge pages, and its own binary.
 
 use std::process::{Command, Stdio};
 
@@ -49,7 +49,7 @@ fn a_server_uses_no_transparent_huge_pages() {
     assert!(status.contains("THP_enabled:\t0\n"), "{status}");
 }
 
-/// A server that is rebuilt from an old copy of its folder restarts itself.
+/// A server that is rebuilt from an old copy of its directory restarts itself.
 #[test]
 fn a_server_restarts_itself_after_a_package_manager_has_replaced_its_program() {
     let mut cluster = Cluster::start(3);

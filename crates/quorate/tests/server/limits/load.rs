@@ -61,7 +61,7 @@ fn a_slow_reader_does_not_delay_others() {
     for _ in 0..READS {
         slow.send(&["GET", "big"]);
     }
-    // It asks for two gigabytes and reads nothing.
+    // The client asks for two gigabytes and reads nothing.
     let begun = Instant::now();
     for number in 0..200 {
         assert_eq!(client.call(&["SET", "k", &number.to_string()]), ok());

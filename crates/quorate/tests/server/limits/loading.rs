@@ -1,5 +1,5 @@
-//! A server that loads a large data folder: clients can connect, see the progress, and get no answers about
-//! data.
+//! A server that loads a large data directory: clients can connect, see the progress, and get no answers
+//! about data.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::support::{Client, Plan, Server, bulk, ok, run, text, wait_for};
 const KEYS: usize = 1_700;
 const VALUE_BYTES: usize = 60_000;
 
-/// The data folder of a stopped server with a snapshot of a hundred megabytes.
+/// The data directory of a stopped server with a snapshot of a hundred megabytes.
 fn large_folder(folder: &TempDir) -> Plan {
     let plan = Plan::alone(folder.path());
     let server = plan.start();
@@ -42,8 +42,8 @@ fn connect(server: &Server) -> Client {
     wait_for("an open port", || Client::try_connect(server.port))
 }
 
-/// What one write of many commands was answered: by the first and the last, whether the folder was being read
-/// all the while.
+/// The replies to many commands that are sent at once. The first and the last reply show whether the server
+/// was loading all the while.
 fn ask_all(client: &mut Client, new_key: &str) -> (bool, Vec<Frame>) {
     let commands: [&[&str]; 12] = [
         &["INFO", "persistence"],
@@ -112,7 +112,7 @@ fn clients_see_the_progress_of_loading() {
     println!("{rounds} rounds of questions, up to {last} %, in {:?}", begun.elapsed());
     assert!(rounds > 0, "nothing was seen of loading");
     server.ready(plan.id);
-    // The same connection continues to work.
+    // The connection that was opened during the loading continues to work.
     wait_for("service", || matches!(client.call(&["DBSIZE"]), Frame::Integer(_)).then_some(()));
     for key in &refused_keys {
         assert_eq!(client.call(&["EXISTS", key]), Frame::Integer(0), "{key} was refused, and is there");

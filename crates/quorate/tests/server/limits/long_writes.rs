@@ -1,5 +1,5 @@
-//! A write that takes longer than an election timeout costs no leader its office. This test counts elections
-//! instead of time, because other tests run on the same machine.
+//! A write that takes longer than an election timeout causes no election. This test counts elections instead
+//! of time, because other tests run on the same machine.
 
 use std::time::{Duration, Instant};
 
@@ -10,15 +10,15 @@ use crate::support::{Client, Cluster, ok, wait_for};
 /// Longer than the longest election timeout.
 const LASTS: Duration = Duration::from_millis(550);
 const WRITES: u64 = 6;
-/// A busy machine pauses servers now and then. Without signs of life, nearly every write causes an election.
+/// A busy machine pauses servers now and then. Without keepalives, nearly every write causes an election.
 const ELECTIONS_MAX: u64 = 2;
-/// A beginning, and what a script then repeats.
+/// The first statements of a script, and the statements that it then repeats.
 type Work = [&'static str; 2];
 const COUNTING: Work = ["local n = 0", "n = n + 1"];
-/// Debug builds need several times as long for it as it pays for. Otherwise, its limit would end before an
-/// election timeout.
+/// In a debug build, this work takes several times as long as it is charged for. Otherwise, the script's
+/// budget would end before an election timeout.
 const UNPACKING: Work = ["local t = {} for i = 1, 7900 do t[i] = i end", "local n = unpack(t)"];
-/// More would be refused. On a fast machine, they take less than [`LASTS`].
+/// More repetitions would be refused. On a fast machine, these repetitions take less than [`LASTS`].
 const UNPACKING_MAX: u128 = 4_900;
 
 fn term(cluster: &Cluster) -> u64 {
@@ -34,8 +34,8 @@ fn run(client: &mut Client, [first, repeated]: Work, repetitions: u128) -> Durat
     begun.elapsed()
 }
 
-/// The same for a client of the leader, while no server works on anything else. Each of them answers a read
-/// when it has applied all earlier writes.
+/// Runs a script on the leader while no server works on anything else, and returns how long that took. Each
+/// server answers a read when it has applied all earlier writes.
 fn run_alone(cluster: &Cluster, repetitions: u128) -> Duration {
     (0..3).for_each(|at| drop(cluster.server(at).client().call(&["GET", "runs"])));
     run(&mut cluster.server(cluster.leader()).client(), UNPACKING, repetitions)
@@ -65,7 +65,7 @@ const TURNS_MIN: usize = 4;
 #[test]
 fn batch_jobs_leave_others_their_turn() {
     const JOBS: usize = 6;
-    /// Each job pays for 0.4 seconds, and rests for as long, however fast the machine is.
+    /// Each job is charged for 0.4 seconds, and rests for as long, however fast the machine is.
     const REPETITIONS: u128 = 15_000_000;
     let cluster = Cluster::start_with(3, &["--request-timeout", "60s", "--election-hold", "60s"]);
     let port = cluster.plans[0].port;
@@ -98,7 +98,7 @@ fn a_job_that_ends_while_it_rests_leaves_no_connection_behind() {
         run(&mut job, COUNTING, 5_000_000);
         assert_eq!(server.client().call(&["SET", "k", "v"]), ok());
     }
-    // Others have written since the first one, so it has to rest now.
+    // Other clients have written since the first script, so the job has to rest after this script.
     run(&mut job, COUNTING, 5_000_000);
     drop(job);
     wait_for("the end of its connection", || (server.info("connected_clients") == "1").then_some(()));

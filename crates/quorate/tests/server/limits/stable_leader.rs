@@ -183,7 +183,7 @@ fn clients_that_do_not_read_cause_no_leader_change() {
     });
 }
 
-/// Together the answers are many times larger than what the main loop may write in one turn.
+/// Together the answers are many times larger than what the main loop may write in one loop iteration.
 #[test]
 fn many_clients_that_ask_for_large_values_cause_no_leader_change() {
     const CLIENTS: usize = 800;

@@ -1,4 +1,4 @@
-//! Nothing that an import writes can arrive after the switch, and nothing that was deleted comes back.
+//! Nothing that an import writes can arrive after the cutover, and nothing that was deleted comes back.
 
 use quorate_resp::Frame;
 
@@ -20,7 +20,7 @@ fn can_log_in(port: u16, name: &str, password: &str) -> bool {
     Client::connect(port).call(&["AUTH", name, password]) == ok()
 }
 
-/// An import has read the users, and sleeps until the switch is over. `flags` name the cluster, and `ports`
+/// An import has read the users, and sleeps until the cutover is over. `flags` name the cluster, and `ports`
 /// has one server of each group.
 pub(crate) fn sleep_through_the_switch(flags: &[&str], ports: &[u16]) {
     let (old, source) = redis();
@@ -50,7 +50,7 @@ fn an_import_that_has_slept_through_the_switch_writes_no_user() {
     sleep_through_the_switch(&["--servers", &cluster.addresses()], &[cluster.server(0).port]);
 }
 
-/// The switch has no `--users` here.
+/// The cutover has no `--users` here.
 #[test]
 fn the_switch_brings_copied_users_up_to_date() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
@@ -60,7 +60,7 @@ fn the_switch_brings_copied_users_up_to_date() {
     drop(Import::start(&[&source, "--users", "--servers", &cluster.addresses()]));
     set_user(&mut ours, "eve", "changed-here");
     assert_eq!(theirs.call(&["ACL", "DELUSER", "bob"]), Frame::Integer(1));
-    // This change comes when the switch has already looked at the users once.
+    // This change comes when the cutover has already looked at the users once.
     let slow = Disguise::start(old.port, &[]);
     slow.hold("+CONTINUE");
     let switch =
@@ -82,7 +82,7 @@ fn the_permission_to_import_is_not_enough_to_change_users() {
     assert_eq!(client.call(&["ACL", "SETUSER", "mover", "on", ">x", "+import"]), ok());
     let step =
         |change: &[&'static str]| [&["IMPORT", "MOVE", "USER", "1", "1", "copying", "bob"], change].concat();
-    // There is no such move.
+    // There is no such migration.
     assert_eq!(client.call(&step(&["SET", "1", "on"])), Frame::Null);
     assert_eq!(client.call(&["AUTH", "mover", "x"]), ok());
     for change in [&["SET", "1", "on"][..], &["DELETE"]] {
@@ -125,7 +125,7 @@ fn a_repeated_import_does_nothing_after_another_move_has_taken_its_database() {
     let (old, source) = &sources[0];
     let (status, said) = import(&["--switch", source], &cluster);
     assert_eq!((status, ours.call(&["GET", "job"])), (0, Frame::Null), "{said}");
-    // Undoing it opens its old server, and deletes nothing of the other move.
+    // Undoing the migration opens its source, and deletes nothing of the other migration.
     assert_eq!(ours.call(&["SET", "job", "2"]), ok());
     let (status, said) = import(&["--abort", "--discard-writes", source], &cluster);
     assert_eq!((status, ours.call(&["GET", "job"])), (0, bulk("2")), "{said}");

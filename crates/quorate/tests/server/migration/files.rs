@@ -12,7 +12,7 @@ use crate::commands::differential::Redis;
 use crate::commands::dumps::{VALUES, assert_equal, call, words};
 use crate::support::{Client, Cluster, Plan, bulk, ok, run, wait_for};
 
-/// A cluster of one server, and a folder for files.
+/// A cluster of one server, and a directory for files.
 pub(crate) struct Target {
     _server: crate::support::Server,
     pub(crate) port: u16,
@@ -94,7 +94,7 @@ fn a_value_that_is_larger_than_a_command_comes_in_pieces() {
     assert_eq!(target.import(&["-"], &file).0, 0);
     assert_equal(b"list", &mut theirs, &mut ours);
     assert_equal(b"bits", &mut theirs, &mut ours);
-    // Again, in place of what exists now.
+    // A second import replaces the existing keys.
     assert_eq!(target.import(&["-", "--replace"], &file).0, 0);
     assert_equal(b"list", &mut theirs, &mut ours);
     assert_equal(b"bits", &mut theirs, &mut ours);

@@ -108,7 +108,7 @@ impl Import {
 
 impl Drop for Import {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -134,7 +134,7 @@ fn a_redis_moves_while_it_is_used() {
     let mut ours = cluster.server(0).client();
     assert!(text(&ours.call(&["SET", "intruder", "x"])).starts_with("READONLY "));
     drop(first);
-    // It goes on where it was, also when the connection breaks and the leader dies.
+    // The import continues where it was, also when the connection breaks and the leader dies.
     let second = Import::start(&arguments);
     let leader = cluster.leader();
     cluster.take(leader).kill();
@@ -147,12 +147,12 @@ fn a_redis_moves_while_it_is_used() {
     stops.store(true, Ordering::Relaxed);
     let mut ours = cluster.server(cluster.leader()).client();
     for (seed, writer) in writers {
-        // Its last write may have been refused.
+        // The writer's last write may have been refused.
         let sum = writer.join().unwrap();
         assert_eq!(ours.call(&["GET", &format!("sum{seed}")]), theirs.call(&["GET", &format!("sum{seed}")]));
         assert_eq!(text(&ours.call(&["GET", &format!("sum{seed}")])), sum.to_string());
     }
-    // Some of the questions are writes for it.
+    // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     assert_same(&mut theirs, &mut ours);
     assert_eq!(ours.call(&["SET", "a", "b"]), ok());
@@ -220,7 +220,7 @@ fn a_source_that_does_not_answer_is_named() {
     assert!(status == 1 && err.contains(&format!("redis://127.0.0.1:{port}: ")), "{err}");
 }
 
-/// Waits until everything that has happened to the old server has reached the cluster.
+/// Waits until everything that has happened to the source has reached the cluster.
 #[track_caller]
 fn catch_up(old: &OldServer, ours: &mut Client) {
     let end = format!("end{}", old.heard("").len());
@@ -281,7 +281,7 @@ fn a_key_is_read_again_only_once() {
     assert_eq!(old.heard("DUMP a").len(), 1);
 }
 
-/// Until the old server refuses writes, it can accept some more.
+/// Until the source refuses writes, it can accept some more.
 #[test]
 fn writes_after_an_early_end_of_the_pause_come_along() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
@@ -309,7 +309,7 @@ fn an_import_goes_on_with_the_server_that_takes_over() {
     let first = Import::start(&arguments);
     old.fail_over(true);
     drop(first);
-    // Its history has another name from then on, and the database is still selected.
+    // The source's replication history has another id from then on, and the database is still selected.
     old.change(3, &[("b", Some(string("2")))], &["INCR b"]);
     drop(Import::start(&arguments));
     let _third = Import::start(&arguments);
@@ -328,7 +328,7 @@ fn an_import_goes_on_with_the_server_that_takes_over() {
     assert_eq!(ours.call(&["EXISTS", "lost"]), Frame::Integer(0));
 }
 
-/// It has never had the last change, but goes on with the stream.
+/// The new source has never had the last change, but continues the replication stream.
 #[test]
 fn changes_that_a_new_source_has_never_had_disappear() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
@@ -348,7 +348,7 @@ fn changes_that_a_new_source_has_never_had_disappear() {
     assert_eq!(ours.call(&["MGET", "kept", "lost"]), Frame::Array(vec![bulk("x"), Frame::Null]));
 }
 
-/// Some keys of them are ahead at that moment.
+/// During the swap, the copies of some keys in these databases are ahead of the stream.
 #[test]
 fn databases_can_be_exchanged_during_an_import() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
@@ -372,7 +372,7 @@ fn databases_can_be_exchanged_during_an_import() {
     check("1", "00", 1);
     // With the last change and the record of the import.
     check("0", "1", 3);
-    // The same if the import ends before it gets there.
+    // The swap also works if the import ends before it reaches the swap.
     old.hold("EXEC", 0);
     old.change(0, &[("a", Some(string("11")))], &["FUTURE a"]);
     old.is_held();
@@ -454,7 +454,7 @@ fn both_sides_are_equal_after_the_switch() {
     assert_eq!(ours.call(&["LRANGE", "large", "0", "-1"]), Frame::Array(elements.map(bulk).to_vec()));
 }
 
-/// It has changes that the old server may have forgotten.
+/// The import holds changes that the source may have forgotten.
 #[test]
 fn the_switch_waits_for_an_import_that_is_behind() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
@@ -510,7 +510,7 @@ fn the_check_says_what_does_not_come_along() {
     assert_eq!(theirs.info("sync_full"), "0");
 }
 
-/// Its master would still accept writes.
+/// The replica's master would still accept writes.
 #[test]
 fn a_replica_is_not_switched_off() {
     let (master, replica, cluster) = (Redis::start(), Redis::start(), Cluster::start(1));
@@ -561,7 +561,7 @@ fn an_encrypted_redis_comes_with_its_users() {
 }
 
 /// Redis 6.2 refuses only the writes outside of them. So they wait from the beginning, however long the
-/// switch takes.
+/// cutover takes.
 #[test]
 fn scripts_of_an_old_redis_cannot_write_after_the_switch() {
     for (version, pause, ends) in [("6.2.5", "31536000000", 0), ("7.0.0", "20000", 1)] {

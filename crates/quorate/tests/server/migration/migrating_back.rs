@@ -1,4 +1,4 @@
-//! `quorate export --listen`: a Redis server follows the cluster, so that a move can be undone.
+//! `quorate export --listen`: a Redis server follows the cluster, so that a migration can be undone.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -26,13 +26,13 @@ impl Export {
 
 impl Drop for Export {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Returns when the old server has everything that the cluster has now.
+/// Returns when the source has everything that the cluster has now.
 fn catch_up(number: u32, ours: &mut Client, theirs: &mut Client) {
     let number = number.to_string();
     assert_eq!(ours.call(&["SET", "last-change", &number]), ok());
@@ -61,7 +61,7 @@ fn an_old_server_follows_the_cluster_and_takes_over_again() {
     catch_up(1, &mut ours, &mut theirs);
     assert_eq!(theirs.call(&["GET", "of before"]), Frame::Null);
 
-    // It goes on after each of these.
+    // The source continues to follow after each of these faults.
     cluster.take(leader).kill();
     cluster.restart(leader);
     catch_up(2, &mut ours, &mut theirs);
@@ -93,7 +93,7 @@ fn users_that_change_are_named() {
         said.map_while(Result::ok).any(|line| line.contains("the user bob has changed. The source"))
     });
     let (mut client, mut count) = (cluster.server(0).client(), 0);
-    // It may look at the users only after the first change.
+    // The export may look at the users only after the first change.
     wait_for("the name", || {
         count += 1;
         assert_eq!(client.call(&["ACL", "SETUSER", "bob", &format!("~{count}")]), ok());

@@ -47,7 +47,7 @@ fn the_beginning_of_an_append_only_file_is_refused() {
     assert_eq!(target.keys(), Frame::Integer(0));
 }
 
-/// It ends with a mark that is no part of the file.
+/// The output ends with a mark that is not part of the file.
 #[test]
 fn the_output_of_redis_cli_can_be_piped() {
     let (target, redis) = (Target::start(), Redis::start_as("repl-diskless-sync-delay 0\n"));
@@ -207,7 +207,7 @@ fn the_password_of_sentinels_can_be_in_the_environment() {
     assert!(said.contains("refuses SENTINEL: ERR unknown command"), "{said}");
 }
 
-/// The switch asks nothing while it waits for the copy.
+/// The cutover asks nothing while it waits for the copy.
 #[test]
 fn a_redis_that_closes_idle_connections_can_be_switched_off() {
     let settings = "timeout 1\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 4\n";
@@ -263,7 +263,7 @@ impl Followed {
 
 impl Drop for Followed {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -277,7 +277,7 @@ fn a_limit_for_replicas_that_is_too_small_is_named() {
 }
 
 fn a_small_limit_for_replicas_is_named(diskless: &str) {
-    // It writes its copy slowly.
+    // The source writes its copy slowly.
     let settings = format!(
         "client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\nrepl-diskless-sync {diskless}\n\
          repl-diskless-sync-delay 0\nrdb-key-save-delay 3000\n"
@@ -301,7 +301,7 @@ fn a_redis_that_cannot_write_its_dump_is_named() {
     let source = format!("redis://127.0.0.1:{}", redis.port);
     let mut theirs = Client::connect(redis.port);
     theirs.call(&["SET", "a", "1"]);
-    // Root may write into any folder, but not into one that is gone.
+    // Root may write into any directory, but not into one that is gone.
     fs::remove_dir_all(folder_of(&mut theirs)).unwrap();
     let (status, out, err) = run(&["import", &source, "--servers", &cluster.addresses()], b"");
     assert!(status == 1 && err.contains("CONFIG SET repl-diskless-sync yes"), "{out}{err}");
@@ -369,7 +369,7 @@ fn a_redis_cluster_with_one_shard_moves() {
     let (status, out, err) = run(&[&["import", "--check"], &arguments[..]].concat(), b"");
     assert!(status == 0, "{out}{err}");
     let import = Import::start(&arguments);
-    // These differ, and are copied again.
+    // These keys differ, and are copied again.
     let silently = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])";
     (0..50).for_each(|key| drop(theirs.call(&["EVAL", silently, "1", &format!("n{key}")])));
     count(&mut theirs);
@@ -395,7 +395,7 @@ fn a_part_of_a_redis_cluster_is_refused() {
     assert_eq!(ours.call(&["SET", "a", "b"]), ok());
 }
 
-/// `DUMP` would block the old server for seconds.
+/// `DUMP` would block the source for seconds.
 #[test]
 fn large_values_are_compared_in_parts() {
     let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));
@@ -410,12 +410,12 @@ fn large_values_are_compared_in_parts() {
     let _import = Import::start(&arguments);
     let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
-    // It is asked for the record of the import, which only the cluster has.
+    // The only `DUMP` asks for the record of the import, which only the cluster has.
     assert!(
         text(&theirs.call(&["INFO", "commandstats"])).contains("cmdstat_dump:calls=1,"),
         "a large value was read at once"
     );
-    // Some of the questions are writes for it.
+    // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     for key in ["set", "hash", "zset", "list", "stream", "string"] {
         assert_equal(key.as_bytes(), &mut theirs, &mut ours);
@@ -442,7 +442,7 @@ fn a_difference_in_a_large_value_is_found() {
     theirs.call(&["EVAL", change, "0"]);
     let (status, out, err) = run(&[&["import", "--switch"], &arguments[..]].concat(), b"");
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
-    // Some of the questions are writes for it.
+    // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     for key in ["set", "hash", "zset", "list", "stream", "string"] {
         assert_equal(key.as_bytes(), &mut theirs, &mut ours);

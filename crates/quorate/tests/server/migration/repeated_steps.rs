@@ -1,4 +1,4 @@
-//! A move cannot lose a write, whichever command is repeated, late, or interrupted.
+//! A migration cannot lose a write, whichever command is repeated, late, or interrupted.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ fn redis() -> (Redis, String) {
     (redis, source)
 }
 
-/// Runs `quorate import`, and returns its exit status and everything that it has said.
+/// Runs `quorate import`, and returns its exit status and all its output.
 fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
     let (status, out, err) =
         run(&[&["import"], arguments, &["--servers", &cluster.addresses()]].concat(), b"");
     (status, out + &err)
 }
 
-/// As a supervisor does that does not know of the switch.
+/// As a supervisor does that does not know of the cutover.
 #[test]
 fn an_import_that_is_repeated_after_the_switch_does_nothing() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
@@ -50,7 +50,7 @@ fn an_import_that_is_repeated_after_the_switch_does_nothing() {
     let (status, said) = import(&["--abort", &source], &cluster);
     assert!(status == 1 && said.contains("applications have written there"), "{said}");
     assert_eq!(ours.call(&["GET", "a"]), bulk("new"));
-    // The old server may be gone.
+    // The source may be gone.
     drop(old);
     let (status, said) = import(&[&source, "--replace"], &cluster);
     assert!(status == 0 && said.contains("nothing to do"), "{said}");
@@ -88,7 +88,7 @@ fn a_switch_after_a_failed_import_copies_everything() {
     assert_eq!(cluster.server(0).client().call(&["GET", "a"]), bulk("1"));
 }
 
-/// Both commands have succeeded, and the writes since were gone.
+/// Regression: both commands succeeded, and the writes since were gone.
 #[test]
 fn an_abort_wins_against_a_switch_in_its_pause() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));
@@ -102,7 +102,7 @@ fn an_abort_wins_against_a_switch_in_its_pause() {
     let abort = ["import", "--abort", &source, "--servers", &cluster.addresses()];
     let mut abort = quorate().args(abort).stdout(Stdio::null()).spawn().unwrap();
     old.is_held();
-    // It continues when the switch has ended.
+    // The abort continues when the cutover has ended.
     kill_process(Pid::from_child(&abort), Signal::STOP).unwrap();
     old.release();
     let (status, out, err) = switch.join().unwrap();
@@ -116,7 +116,8 @@ fn an_abort_wins_against_a_switch_in_its_pause() {
     assert!(status == 1 && said.contains("there is no import to abort"), "{said}");
 }
 
-/// It went on in a new session, and wrote its old values over those of the applications.
+/// Regression: the import continued in a new session, and wrote its old values over those of the
+/// applications.
 #[test]
 fn a_copy_that_has_slept_through_the_switch_changes_nothing() {
     const KEYS: i64 = 60_000;
@@ -154,7 +155,7 @@ fn a_second_old_server_takes_only_its_own_databases() {
     assert_eq!(ours.call(&["SET", "order", "1"]), ok());
     let following = Import::start(&[&two, "--replace", "--servers", &cluster.addresses()]);
     assert_eq!(ours.call(&["SET", "order", "2"]), ok());
-    // It begins to use another one, which is free, and then one that is not.
+    // The source begins to use another database, which is free, and then a database that is in use.
     theirs.call(&["SELECT", "5"]);
     theirs.call(&["SET", "c", "3"]);
     ours.call(&["SELECT", "5"]);
@@ -172,7 +173,7 @@ fn a_second_old_server_takes_only_its_own_databases() {
     assert_eq!(found, ["2", "2", "3"]);
 }
 
-/// It has restarted without its data.
+/// The source has restarted without its data.
 #[test]
 fn an_old_server_that_comes_back_empty_does_not_delete_the_copy() {
     let (old, cluster) = (OldServer::start(), Cluster::start(1));

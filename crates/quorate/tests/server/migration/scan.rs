@@ -50,7 +50,7 @@ fn a_managed_redis_moves_while_it_is_used() {
     assert!(status == 0 && out.contains("the cluster has taken over"), "{out}{err}");
     drop(second);
     stops.store(true, Ordering::Relaxed);
-    // Their last writes wait, and must not happen after all.
+    // The last writes of the applications wait, and must not happen after all.
     theirs.call(&["CLIENT", "KILL", "TYPE", "normal"]);
     theirs.call(&["CLIENT", "UNPAUSE"]);
     let mut ours = cluster.server(cluster.leader()).client();

@@ -1,4 +1,5 @@
-//! Applications that ask a Redis Sentinel for their server move to the cluster without a change.
+//! Applications that ask a Redis Sentinel for their server follow the cutover to the cluster without a
+//! change.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -60,12 +61,12 @@ impl Sentinel {
         all
     }
 
-    /// What it thinks of its master, such as `master` or `s_down,master`.
+    /// The flags that the Sentinel reports for its master, such as `master` or `s_down,master`.
     fn flags(&self) -> String {
         flags(&Client::connect(self.port).call(&["SENTINEL", "MASTER", "main"]))
     }
 
-    /// The same for its replicas.
+    /// The flags that the Sentinel reports for each replica.
     fn flags_of_replicas(&self) -> Vec<String> {
         let replicas = Client::connect(self.port).call(&["SENTINEL", "REPLICAS", "main"]);
         let Frame::Array(replicas) = replicas else { panic!("{replicas:?}") };
@@ -86,7 +87,7 @@ fn flags(entry: &Frame) -> String {
 
 impl Drop for Sentinel {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -145,7 +146,7 @@ fn applications_follow_their_sentinels() {
     let confirmed: i64 = counters.into_iter().map(|counter| counter.join().unwrap()).sum();
     assert_eq!(read(&mut ours), confirmed);
 
-    // They find another server when this one dies.
+    // The Sentinels find another server when the named server dies.
     for sentinel in &sentinels {
         assert_eq!(named_by(sentinel.port), Some(first));
         let mut client = Client::connect(sentinel.port);
@@ -161,7 +162,7 @@ fn applications_follow_their_sentinels() {
     }
 }
 
-/// One that comes back later would lead the others back to the old server.
+/// A Sentinel that comes back later would lead the other Sentinels back to the source.
 #[test]
 fn a_sentinel_that_is_away_prevents_the_switch() {
     let (redis, cluster) = (Redis::start(), Cluster::start(1));
@@ -174,7 +175,7 @@ fn a_sentinel_that_is_away_prevents_the_switch() {
     };
     let (status, _, err) = switch(&sentinel);
     assert!(status == 1 && err.contains("all Sentinels must change together. Start redis://"), "{err}");
-    // One of other servers.
+    // A Sentinel that watches other servers.
     let other = Sentinel::start(free_port());
     let (status, _, err) = switch(&format!("redis://127.0.0.1:{}", other.port));
     assert!(status == 1 && err.contains("does not watch the source. Its masters: main"), "{err}");
@@ -232,7 +233,7 @@ fn sentinels_find_a_server_that_was_loading_when_they_logged_in() {
     sentinel.finds_its_master();
     server.stop();
     wait_for("the Sentinel to miss it", || sentinel.flags().contains("s_down").then_some(()));
-    // It loads for some seconds, because each sync takes half of one.
+    // The server loads for some seconds, because each sync takes half a second.
     let slow = folder.path().join("slow");
     fs::write(&slow, "").unwrap();
     let server = plan.start_with_library("slow_disk.c", ("QUORATE_TEST_SLOW_DISK", &slow));
@@ -317,7 +318,7 @@ fn a_cluster_that_applications_cannot_use_does_not_take_over() {
     let (status, out, err) = switch(&["--ca", &ca]);
     assert!(status == 1 && err.contains("without --require-tls"), "{out}{err}");
     server.stop();
-    // The same without a login.
+    // The cutover is also refused if applications connect without a login.
     plan.flags.pop();
     let server = plan.start();
     server.serving();

@@ -23,7 +23,7 @@ pub(crate) fn redis() -> (Redis, String) {
     (redis, source)
 }
 
-/// Runs `quorate import`, which must end by itself. Returns its exit status and everything that it has said.
+/// Runs `quorate import`, which must end by itself. Returns its exit status and all its output.
 #[track_caller]
 pub(crate) fn import(arguments: &[&str], cluster: &Cluster) -> (i32, String) {
     Running::start(quorate().arg("import").args(arguments).args(["--servers", &cluster.addresses()])).ended()
@@ -47,7 +47,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -134,7 +134,7 @@ fn the_check_finds_a_configuration_file_that_cannot_be_written() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));
     let (status, said) = import(&["--check", &source], &cluster);
     assert!(status == 0, "{said}");
-    // Root may write every file, but cannot replace a folder by one.
+    // Root may write every file, but cannot replace a directory by one.
     let file = Client::connect(old.port).info("config_file");
     std::fs::remove_file(Path::new(&file)).unwrap();
     std::fs::create_dir(Path::new(&file)).unwrap();
@@ -154,7 +154,7 @@ fn an_import_warns_if_the_source_counts_it_as_a_replica() {
     }
 }
 
-/// The copy opens more sessions than a move can have, so the cluster closes the oldest ones.
+/// The copy opens more sessions than a migration can have, so the cluster closes the oldest ones.
 #[test]
 fn a_source_with_keys_in_all_databases_moves() {
     let ((old, source), cluster) = (redis(), Cluster::start(1));

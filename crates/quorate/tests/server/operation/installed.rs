@@ -26,7 +26,7 @@ fn blocks_of(page: &str, section: &str, language: &str) -> Vec<String> {
     blocks.filter_map(|rest| Some(rest.split_once("```")?.0.to_owned())).collect()
 }
 
-/// The archive that the page names, with the program of these tests.
+/// The archive that the page names, with the binary of these tests.
 fn release(folder: &Path, program: &str) {
     let name = program.split_whitespace().find_map(|word| word.strip_suffix(".tar.gz")).expect("an archive");
     let inside = folder.join("release").join(name);
@@ -68,7 +68,7 @@ fn follow_on_bare_machines(own: &[(&str, &str)], verdict: &str) {
     }
     let debian = installed("debian", |folder| {
         let release = std::fs::read_to_string("/etc/os-release").unwrap();
-        // The program of these tests needs the C library of this machine.
+        // The binary of these tests needs the C library of this machine.
         let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let mut command = Command::new("debootstrap");
         command.args(["--variant=minbase", "--include=systemd", suite.unwrap_or("stable")]);

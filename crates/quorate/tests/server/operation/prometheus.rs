@@ -86,7 +86,7 @@ fn prometheus_understands_metrics_alerts_and_the_dashboard() {
 fn an_alert_comes_days_before_the_disk_is_full() {
     let alerts =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/alerts.yml").canonicalize().unwrap();
-    // It loses 10 GB a day. On the first day, it has room for ten.
+    // The disk loses 10 GB of free space a day. On the first day, it has room for ten days.
     let tests = format!(
         r#"
 rule_files: ["{}"]

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::support::ports::free_port;
 use crate::support::{Client, Plan, SOON, Server, ok, quorate, text, wait_for};
 
-/// A folder in which the program runs, and free ports for one server.
+/// A directory in which the binary runs, and free ports for one server.
 struct Machine {
     folder: TempDir,
     plan: Plan,
@@ -63,7 +63,7 @@ impl Machine {
         command
     }
 
-    /// Returns the exit code, and all that the program has printed.
+    /// Returns the exit code, and all that the binary has printed.
     fn run(&self, arguments: &str, variables: &[(&str, &str)]) -> (i32, String) {
         let output = self.command(arguments, variables).output().unwrap();
         (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())

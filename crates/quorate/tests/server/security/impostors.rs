@@ -1,4 +1,4 @@
-//! Servers that use another server's id, another cluster or another data folder: they can neither stop a
+//! Servers that use another server's id, another cluster or another data directory: they can neither stop a
 //! server nor depose a leader.
 
 use std::io::Write;
@@ -43,7 +43,7 @@ fn frame(envelope: &PeerEnvelope) -> BytesMut {
 const HOSTILE_TERM_MIN: u64 = 1_000;
 
 /// Messages that would depose a leader if it believed them: heartbeats and votes in later terms, and claims
-/// that its data folder is unknown.
+/// that its data directory is unknown.
 fn hostile() -> Vec<PeerMessage> {
     let raft = |term, body| PeerMessage::Raft(Message { term: Term(term), body });
     let last = Position::new(Term(HOSTILE_TERM_MIN), Index(1_000));

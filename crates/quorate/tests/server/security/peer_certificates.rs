@@ -1,4 +1,4 @@
-//! Who may connect to the peer port: only servers that prove that they belong to the cluster.
+//! The peer port admits only servers that prove that they belong to the cluster.
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +20,7 @@ fn new_key(folder: &Path, name: &str) -> PathBuf {
     key
 }
 
-/// Connects with the certificate in a folder, greets as node 2 of the cluster, and returns the server's
+/// Connects with the certificate in a directory, greets as node 2 of the cluster, and returns the server's
 /// answer.
 fn greet_from(plan: &Plan, server: &Server, folder: &Path) -> Vec<u8> {
     let cluster = u128::from_str_radix(&server.info("quorate_cluster"), 16).unwrap();

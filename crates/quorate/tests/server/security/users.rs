@@ -195,7 +195,7 @@ fn rules_with_hashes_of_redis_work_here() {
     for password in ["one", "two"] {
         assert_eq!(server.client().call(&["AUTH", "alice", password]), ok());
     }
-    // The same password is not added twice, and our own list can be used as rules, too.
+    // A password is not added twice, and our own list can be used as rules, too.
     let Frame::Array(before) = ours.call(&["ACL", "LIST"]) else { panic!("no list") };
     accepts(&mut ours, &["ACL SETUSER alice >two"]);
     assert_eq!(ours.call(&["ACL", "LIST"]), Frame::Array(before.clone()));
@@ -340,7 +340,7 @@ fn many_clients_log_in_at_once() {
     let mut other = server.client();
     let begun = Instant::now();
     clients.iter_mut().for_each(|client| client.send(&["AUTH", "bob", "secret"]));
-    // Others do not wait for them.
+    // Other clients do not wait for these logins.
     let pinged = Instant::now();
     other.call(&["PING"]);
     let ping = pinged.elapsed();

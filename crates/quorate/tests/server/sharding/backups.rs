@@ -41,7 +41,7 @@ fn every_tool_checks_the_group_of_the_server() {
     let own = |group: u8| machines.path(&format!("group-{group}/backup.snap"));
     assert!([file.clone(), own(1), own(2)].iter().all(|path| !Path::new(path).exists()));
 
-    // An older program may have written such files.
+    // An older version may have written such files.
     machines.succeeds(&backup);
     fs::copy(own(2), own(1)).unwrap();
     refuses(&["verify", &file], &[], "group 1: it is the state of group 2 of 3, not of group 1 of 3");
@@ -75,7 +75,7 @@ fn status_names_users_whose_passwords_differ() {
     let expected = "Degraded: the groups have different users.\nThe passwords of these users differ between the groups: shop.";
     assert!(said.starts_with(expected) && !said.contains("argon2"), "{said}");
 
-    // A hash with a salt of its own, as older programs made them.
+    // A hash with a salt of its own, as older versions made them.
     let hash =
         "$argon2id$v=19$m=19456,t=2,p=1$c29tZXNhbHRzb21lc2FsdA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
     answers(&mut machines.groups[0][0].client(), &[(&format!("acl setuser shop resetpass {hash}"), "+OK")]);

@@ -1,4 +1,4 @@
-//! Libraries and our packages in front of several groups.
+//! Ordinary libraries and our client libraries with a sharded cluster.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -75,7 +75,7 @@ fn proxies(machines: &Machines) -> Vec<Server> {
     (0..machines.plans.len()).map(|machine| machines.proxy_of(machine, &[])).collect()
 }
 
-/// The programs that test the packages with one group.
+/// The programs that test the client libraries with one group.
 #[test]
 fn the_packages_do_in_a_whole_database_what_they_do_with_one_group() {
     for mut program in [python_package("exactly_once.py"), javascript_package("exactly_once.cjs")] {
@@ -176,7 +176,7 @@ fn a_session_continues_through_another_proxy() {
     answers(&mut proxies[1].client(), &[(&settle(6), ":2"), (&settle(9), "+OK")]);
     answers(&mut machines.groups[0][0].client(), &[("session at 5", "-ERR SESSION AT must follow")]);
 
-    // They must not take a number that a later command has.
+    // The following commands must not take a sequence number that a later command has.
     let later = format!("session use {session} 20 9");
     #[rustfmt::skip]
     answers(&mut proxies[1].client(), &[
@@ -233,7 +233,7 @@ fn the_sentinel_of_the_first_group_names_a_proxy() {
     answers(&mut proxy.client(), &[("role", "*3 $6 master"), ("set a 1", "+OK"), ("set b 1", "+OK")]);
 }
 
-/// Its clients log in themselves, so the servers refuse its own reads at once.
+/// The proxy's clients log in themselves, so the servers refuse the proxy's own reads at once.
 #[test]
 fn a_proxy_without_a_login_notices_a_group_without_a_majority() {
     let mut machines = Machines::start(3, 2, &[]);
@@ -258,7 +258,7 @@ fn a_proxy_encrypts_and_lets_no_stranger_count_as_local() {
     assert_eq!(run(&["put", "a", "-", "--servers", &servers, "--ca", &ca], value.as_bytes()).1, "OK\n");
     assert_eq!(run(&["get", "a", "--servers", &servers, "--ca", &ca], b"").1.len(), value.len() + 1);
     answers(&mut proxy.client(), &[("exists a", ":1")]);
-    // It ends before it listens.
+    // The proxy exits before it listens.
     let (status, said) = machines.run(&["proxy", "--listen", "0.0.0.0:1"]);
     assert!(status == 1 && said.contains("would treat them as local clients"), "{said}");
 }

@@ -1,4 +1,4 @@
-//! Users that an import copies into several groups.
+//! Users that an import copies into a sharded cluster.
 
 use super::Machines;
 use crate::migration::fencing::sleep_through_the_switch;

@@ -1,4 +1,4 @@
-//! Files, Redis and clusters with one group move into several groups.
+//! Migrations from files, from Redis and from clusters with one group into a sharded cluster.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -49,8 +49,8 @@ fn a_file_with_three_times_what_one_process_holds_fits_into_four_groups() {
     assert!(machines.run(&["import", &machines.path("dump.rdb")]).1.contains("keys already"));
 }
 
-/// Applications write to these ports of the old side while the import is killed and servers die. They use
-/// keys of several groups together.
+/// Applications write to these ports of the source while the import is killed and servers die. They use keys
+/// of several groups together.
 fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
     let (stops, servers, mut theirs) =
         (AtomicBool::new(false), machines.addresses(), Client::connect(ports[0]));
@@ -75,7 +75,7 @@ fn move_while_used(source: &str, ports: &[u16], machines: &mut Machines) {
             );
         });
         let result = moved.join();
-        // After a switch, they end by themselves.
+        // After a cutover, they end by themselves.
         stops.store(result.is_err(), std::sync::atomic::Ordering::Relaxed);
         let sums = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
         result.unwrap();
@@ -98,7 +98,7 @@ fn a_redis_moves_into_groups_while_it_is_used() {
     let mut theirs = Client::connect(redis.port);
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     move_while_used(&format!("redis://127.0.0.1:{}", redis.port), &[redis.port; 3], &mut machines);
-    // Some of the questions are writes for it.
+    // The source counts some commands of the comparison as writes.
     theirs.call(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
     assert_same(&mut theirs, &mut machines.proxy(&[]).client());
 }

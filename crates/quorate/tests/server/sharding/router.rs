@@ -37,8 +37,8 @@ fn a_script_that_a_client_has_sent_works_in_every_group() {
         &[(&exists, "*2 :1 :0"), ("select 1", "+OK"), (&exists, "*2 :1 :0"), ("select 0", "+OK")],
     );
 
-    // The same from inside a transaction, for a user who may not load scripts, and in a session, whose
-    // numbers the proxy must leave alone.
+    // A script also reaches all groups from inside a transaction, for a user who may not load scripts, and in
+    // a session, whose numbers the proxy must leave alone.
     answers(
         &mut other,
         &[("acl setuser app on >secret ~* +eval +evalsha +@transaction +@string +exists +session", "+OK")],
@@ -126,7 +126,7 @@ fn a_session_that_was_opened_without_a_group_says_that_nothing_has_run() {
     let never_run = "-SESSIONEXPIRED nothing has run";
     answers(&mut proxy.client(), &[(&again, "+OK"), ("incr a", never_run), ("incr b", never_run)]);
     answers(&mut proxy.client(), &[(&first, "+OK"), ("flushall", never_run)]);
-    // Only group 1 has this user. If the second write ran, the answer above would be wrong after a repeat.
+    // Only group 1 has this user. If the second write ran, the answer above would be wrong after a retry.
     answers(
         &mut proxy.client(),
         &[("auth app secret", "+OK"), (&first, "+OK"), ("incr a", "-WRONGPASS"), ("incr b", "-TRYAGAIN")],
@@ -209,7 +209,7 @@ fn the_commands_of_a_client_that_has_closed_run_and_the_client_is_not_kept() {
     let mut client = proxy.client();
     wait_for("all keys", || (call(&mut client, "dbsize") == quorate_resp::Frame::Integer(100)).then_some(()));
 
-    // It closes only its own side, so it sees when the proxy lets it go.
+    // The client closes only its own side, so it sees when the proxy closes the connection.
     answers(&mut machines.groups[1][0].client(), &[("client pause 600000 write", "+OK")]);
     client.send_raw(b"set a 1\r\n");
     client.sender().shutdown(std::net::Shutdown::Write).unwrap();

@@ -1,4 +1,4 @@
-//! Operators see several groups as one cluster.
+//! Operators see the groups of a sharded cluster as one cluster.
 
 use std::fs;
 

@@ -28,7 +28,7 @@ pub(crate) struct Greeting {
 }
 
 impl Greeting {
-    /// The greeting of a server with the same program.
+    /// The greeting of a server with the same binary.
     pub(crate) fn new(from: u64, to: u64, cluster: u128) -> Self {
         Self {
             protocol: (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION),

@@ -42,7 +42,7 @@ pub(crate) fn shared_key() -> PathBuf {
     state_folder().join("quorate/loopback.key")
 }
 
-/// Writes a certificate for this node id into a new folder.
+/// Writes a certificate for this node id into a new directory.
 pub(crate) fn issue_into(out: &Path, node: u64, key: &Path, more: &[&str]) {
     let (node, out, key) = (node.to_string(), out.to_str().unwrap(), key.to_str().unwrap());
     let arguments = ["certs", "issue", &node, "--cluster-key", key, "--out", out];
@@ -63,7 +63,7 @@ pub(crate) fn connect(peer_port: u16, node: u64) -> StreamOwned<ClientConnection
     connect_with(peer_port, issue(node))
 }
 
-/// The same with the certificate in this folder.
+/// Connects to the peer port of a server on this machine with the certificate in this directory.
 pub(crate) fn connect_from(peer_port: u16, folder: &Path) -> StreamOwned<ClientConnection, TcpStream> {
     connect_with(peer_port, read(folder))
 }

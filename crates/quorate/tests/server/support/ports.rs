@@ -13,7 +13,7 @@ pub(crate) fn free_port() -> u16 {
     free_ports([0])
 }
 
-/// The same if the ports at these distances above it must be free, too.
+/// A free port, above which the ports at these distances are free, too.
 pub(crate) fn free_ports(distances: impl IntoIterator<Item = u16>) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     const FIRST: u16 = 21_000;

@@ -1,5 +1,5 @@
 //! A server that speaks as much of the protocol of Redis as an import needs. A test decides what happens at
-//! which moment.
+//! which step.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,7 @@ use quorate_resp::{
 
 use crate::support::{SOON, text};
 
-/// See the module. It ends with the process.
+/// A scripted source of an import. It runs until the test process ends.
 pub(crate) struct OldServer {
     pub(crate) port: u16,
     shared: Arc<Shared>,
@@ -132,7 +132,7 @@ impl OldServer {
         self.change(0, &[(name, Some(string(value)))], &[&format!("SET {name} {value}")]);
     }
 
-    /// An application exchanges two databases.
+    /// An application swaps two databases.
     pub(crate) fn swap(&self, first: u8, second: u8) {
         let mut state = self.shared.lock();
         let other = |number| match number {
@@ -166,7 +166,8 @@ impl OldServer {
         self.shared.changed.notify_all();
     }
 
-    /// Another server with these keys takes its place. `continues`: replicas can go on with the stream.
+    /// Another server with these keys takes the place of the source. `continues`: replicas can go on with the
+    /// stream.
     pub(crate) fn fail_over(&self, continues: bool) {
         let mut state = self.shared.lock();
         state.era += 1;
@@ -182,7 +183,8 @@ impl OldServer {
         self.shared.changed.notify_all();
     }
 
-    /// Another server takes its place that has never got the last change, which has set this key.
+    /// Another server takes the place of the source. That server never received the last change, which set
+    /// this key.
     pub(crate) fn fail_over_without(&self, name: &str) {
         let mut state = self.shared.lock();
         state.keys.remove(&(0, name.as_bytes().to_vec())).unwrap();
@@ -192,7 +194,7 @@ impl OldServer {
         self.fail_over(true);
     }
 
-    /// Changes a key of database 0, or removes it, without a word to replicas.
+    /// Changes a key of database 0, or removes it, without telling replicas.
     pub(crate) fn alter(&self, name: &str, payload: Option<Vec<u8>>) {
         let (mut state, name) = (self.shared.lock(), (0, name.as_bytes().to_vec()));
         match payload {
@@ -206,12 +208,12 @@ impl OldServer {
         self.shared.lock().position()
     }
 
-    /// It is this version of Redis.
+    /// Makes the source report this version of Redis.
     pub(crate) fn is_version(&self, version: &str) {
         self.shared.lock().settings.insert("version".to_owned(), version.to_owned());
     }
 
-    /// It is a Redis before 6.0, which has no users, with this password.
+    /// Makes the source act as a Redis before 6.0, which has no users, with this password.
     pub(crate) fn requires(&self, password: &str) {
         self.shared.lock().settings.insert("requirepass".to_owned(), password.to_owned());
     }

@@ -42,7 +42,7 @@ pub(super) fn done(cluster: &Cluster, words: &[&str]) -> String {
 }
 
 impl Plan {
-    /// Its address for the other servers.
+    /// The server's address for the other servers.
     pub(super) fn peer_address(&self) -> String {
         format!("127.0.0.1:{}", self.peer_port)
     }
@@ -92,7 +92,7 @@ pub(super) fn waits(cluster: &Cluster, id: u64) {
     });
 }
 
-/// Kills a server, and starts it with an empty folder.
+/// Kills a server, and starts it with an empty directory.
 #[track_caller]
 pub(super) fn wipe(cluster: &mut Cluster, at: usize) {
     cluster.take(at).kill();

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use super::cases::{VOTE, column, fields, join, members, report, restart, rows, waits, wipe};
 use crate::support::{Client, Cluster, ok, wait_for};
 
-/// The moment of the kill.
+/// The step at which the server is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// The leader has accepted the change.
@@ -27,7 +27,7 @@ enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
     Leader,
-    /// The server that the command is about. If one joins, it is that one.
+    /// The server that the command is about. If a server joins, this is the joining server.
     Target,
 }
 
@@ -35,7 +35,7 @@ enum Victim {
 struct Case {
     servers: usize,
     command: &'static str,
-    /// The server that it is about.
+    /// The server that the command is about.
     target: u64,
     voters: &'static [u64],
     learners: &'static [u64],
@@ -51,7 +51,7 @@ const ADD: Case = Case {
     steps: &[Step::Begun, Step::Joining, Step::Joint, Step::Done],
 };
 const REPLACE: Case = Case { command: "REPLACE 3 4 ADDRESS", voters: &[1, 2, 4], ..ADD };
-// A server without its folder counts as failed, and a second one is killed: that takes five servers.
+// A server without its directory counts as failed, and a second one is killed: that takes five servers.
 const REBUILD: Case = Case { servers: 5, command: "REBUILD 4", voters: &[1, 2, 3, 4, 5], ..ADD };
 const REMOVE: Case = Case {
     servers: 4,
@@ -179,7 +179,7 @@ fn words(case: &Case, cluster: &Cluster) -> Vec<String> {
 }
 
 fn shell_words(words: &[&str]) -> Vec<&'static str> {
-    // The sub-command is the command in lower case; leaked, as the words of a test may be.
+    // The subcommand is the command in lower case. Leaking it does no harm in a test.
     words.iter().map(|word| &*word.to_lowercase().leak()).collect()
 }
 
@@ -251,8 +251,8 @@ fn is_committed(report: &BTreeMap<String, Frame>) -> bool {
     commit >= index
 }
 
-/// Waits until this leader shows the step. A leader that was cut off may step down; then the step is in its
-/// log.
+/// Waits until this leader shows the step. A leader that was partitioned from the others may step down; then
+/// the step is in its log.
 fn observe(cluster: &Cluster, leader: usize, is_reached: impl Fn(&BTreeMap<String, Frame>) -> bool) {
     wait_for("a step of the change", || {
         let reply = Client::try_connect(cluster.server(leader).port)?.try_call(&["MEMBERS", "LIST"])?;

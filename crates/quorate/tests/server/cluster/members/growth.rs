@@ -61,7 +61,7 @@ fn change(cluster: &Cluster, words: &[&str]) {
     });
 }
 
-/// Sets a key until it is over. Returns the number of calls and the longest time.
+/// Sets a key until the test is over. Returns the number of calls and the longest time.
 fn sets_until(port: u16, over: &AtomicBool) -> (u64, Duration) {
     let mut client = Client::connect(port);
     let (mut calls, mut longest) = (0, Duration::ZERO);

@@ -104,7 +104,7 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause() {
     }
     let servers = cluster.addresses();
     assert_eq!(run(&["snapshot", "--servers", &servers, "--timeout", "60s"], b"").0, 0);
-    // The folder of the new server.
+    // The directory of the new server.
     let folder = cluster.plans[0].data.with_file_name("joined-4");
     let Some(disk) = Mounted::new(&folder, 16 << 20) else {
         return println!("{NOT_TRIED}");

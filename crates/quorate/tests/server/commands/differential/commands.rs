@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[&str] = &[
     "client nonsense",
 ];
 
-/// The same for hashes, sets, sorted sets and lists.
+/// Commands with placeholders for hashes, sets, sorted sets and lists.
 pub(super) const COLLECTIONS: &[&str] = &[
     "hset K N V",
     "hset K N V N V",
@@ -219,8 +219,8 @@ pub(super) const COLLECTIONS: &[&str] = &[
     "watch K",
 ];
 
-/// The same for streams. R stands for a group or a consumer, E for an id, Z for an end of a range, J for a
-/// small number.
+/// Commands with placeholders for streams. R stands for a group or a consumer, E for an id, Z for an end of a
+/// range, J for a small number.
 pub(super) const STREAMS: &[&str] = &[
     "xadd K E N V",
     "xadd K E N V N V",
@@ -285,8 +285,8 @@ pub(super) const STREAMS: &[&str] = &[
     "copy K K replace",
 ];
 
-/// The same for places, `SORT`, `HyperLogLog`s and the values of other keys. Q stands for a coordinate, H for
-/// a distance, A for a pattern.
+/// Commands with placeholders for places, `SORT`, `HyperLogLog`s and the values of other keys. Q stands for a
+/// coordinate, H for a distance, A for a pattern.
 pub(super) const OTHERS: &[&str] = &[
     "geoadd K Q Q N",
     "geoadd K Q Q N Q Q N",
@@ -351,7 +351,7 @@ pub(super) const UNORDERED: [&str; 12] = [
     "zscan",
 ];
 
-/// Their answers depend on the moment. Two seconds make no difference.
+/// The replies of these commands depend on the time. They may differ by two seconds.
 pub(super) const TIMES: [&str; 4] = ["ttl", "pttl", "expiretime", "pexpiretime"];
 
 /// Scripts that run the command in their arguments.

@@ -172,7 +172,7 @@ fn observe(nodes: &Nodes, known: &BTreeMap<String, Described>) -> BTreeMap<Strin
             for (step, line) in scenario.split("; ").enumerate() {
                 // This version of Redis does not have the command.
                 let Some(name) = name_of(line, known) else { continue };
-                // They would only show again that a replica of Quorate accepts writes.
+                // These scenarios would only show again that a replica of Quorate accepts writes.
                 if at_replicas && WRITES.contains(scenario) && ["dbsize", "function|list"].contains(&&*name) {
                     continue;
                 }

@@ -129,7 +129,8 @@ fn essence(name: &str, answer: Frame, nodes: &Nodes) -> String {
             let lines = text(&answer);
             distinct(lines.split(' ').filter(|flags| flags.starts_with("myself")).map(str::to_owned))
         }
-        // These describe one process or one moment, or they list everything that the program has.
+        // These commands describe one process or one point in time, or they list everything that the server
+        // has.
         "acl|cat" | "acl|dryrun" | "acl|genpass" | "acl|getuser" | "acl|list" | "client|id"
         | "client|info" | "client|list" | "cluster|myid" | "cluster|myshardid" | "cluster|replicas"
         | "cluster|shards" | "cluster|slaves" | "command" | "command|count" | "command|docs"
