@@ -134,7 +134,7 @@ impl fmt::Display for DiskOperation {
             Self::List => "list",
             Self::Remove => "remove",
             Self::Rename => "rename",
-            Self::SyncFolder => "sync the folder of",
+            Self::SyncFolder => "sync the directory of",
             Self::Lock => "lock",
             Self::FreeBytes => "ask the free space of",
             Self::Read => "read",
@@ -150,7 +150,7 @@ impl fmt::Display for DiskOperation {
 pub struct DiskError {
     /// The operation that failed.
     pub operation: DiskOperation,
-    /// The file name, or the name for the whole directory if the error concerns the directory itself.
+    /// The file name, or "the data directory" if the error concerns the directory itself.
     pub file: String,
     /// The offset of a failed read or write.
     pub offset: Option<u64>,
@@ -166,7 +166,7 @@ impl DiskError {
 
     /// An error that concerns the directory itself.
     pub fn folder(operation: DiskOperation, source: io::Error) -> Self {
-        Self::new(operation, "the data folder", source)
+        Self::new(operation, "the data directory", source)
     }
 
     /// Adds the offset.

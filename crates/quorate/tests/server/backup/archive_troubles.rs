@@ -13,7 +13,7 @@ use crate::backup::series::Store;
 use crate::limits::capacity::{Mounted, NOT_TRIED};
 use crate::support::{Client, Cluster, ok, quorate, run, wait_for};
 
-/// Waits until the archiver has said this.
+/// Waits until the archiver has printed this text.
 #[track_caller]
 fn has_said(folder: &TempDir, text: &str) {
     let said = || fs::read_to_string(folder.path().join("said")).unwrap();
@@ -41,7 +41,7 @@ fn two_parts_wait(folder: &TempDir) {
     wait_for("two parts", || (waiting() >= 2).then_some(()));
 }
 
-/// Restores a moment. Returns the exit code, and everything that was said.
+/// Restores a point in time. Returns the exit code, and all output.
 fn restore(archive: &str, folder: &Path, moment: &[&str]) -> (i32, String) {
     let out = folder.join("out").display().to_string();
     let (status, said, err) = run(&[&["restore", "--from", archive, "--out", &out], moment].concat(), b"");
@@ -100,7 +100,7 @@ fn an_archive_in_a_bucket_survives_a_store_in_trouble() {
     let (status, said) = restore(&store, &mistake);
     assert!(status == 0 && said.contains(": 2 keys"), "{said}");
     let (status, said) = restore(&store, &first);
-    assert!(status == 1 && said.contains("choose a later moment"), "{said}");
+    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn nothing_is_lost_while_the_disk_of_the_archiver_is_full() {
     set(&mut client, "after a restart");
     history(&archive, &["--key", "after a restart"]);
 
-    // Nothing has.
+    // The spool has no room, and the archive cannot be reached.
     let away = folder.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "last");
@@ -173,10 +173,10 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_full() {
     history(&archive, &["--key", "last"]);
     assert!(!first.exists());
     let (status, said) = restore(&archive, folder.path(), &["--before", &position(&meanwhile)]);
-    assert!(status == 1 && said.contains("choose a later moment"), "{said}");
+    assert!(status == 1 && said.contains("choose a later point in time"), "{said}");
 }
 
-/// Then there is an empty folder in its place.
+/// An empty directory then stands in the place of the archive.
 #[test]
 fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
     let (folder, archive) = folder();
@@ -203,7 +203,7 @@ fn nothing_is_lost_while_the_disk_of_the_archive_is_not_mounted() {
     assert!(status == 0 && !out.contains("missing"), "{out}{err}");
 }
 
-/// Its output is a pipe that is full, or that was closed.
+/// The archiver's output is a pipe that is full, or that was closed.
 #[test]
 fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     let (folder, archive) = folder();
@@ -219,7 +219,7 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     let _keeper = Keeper::spawn(command.arg(spool).stderr(writer));
     set(&mut client, "before");
     history(&archive, &["--key", "before"]);
-    // Now it has something to say.
+    // Gives the archiver something to report.
     let away = folder.path().join("away");
     fs::rename(&archive, &away).unwrap();
     set(&mut client, "meanwhile");
@@ -231,7 +231,7 @@ fn an_archiver_goes_on_if_nothing_reads_its_messages() {
     history(&archive, &["--key", "last"]);
 }
 
-/// A program that renews them writes them to the file that the tools of AWS read.
+/// A program that renews the credentials writes them to the file that the tools of AWS read.
 #[test]
 fn credentials_are_read_again_when_they_have_expired() {
     const PLACE: &str = "s3://backups/archive";
@@ -303,7 +303,7 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
     set(&mut client, "not yet");
     let now = Timestamp::now().to_string();
     let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     // The time of the cluster can be a little behind.
     wait_for("the moment", || {
         let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &servers]);
@@ -313,7 +313,7 @@ fn what_is_not_in_the_archive_yet_comes_from_the_cluster() {
     });
     let later = ["--at", "2200-01-01 00:00:00", "--servers", &servers];
     let (status, said) = restore(&archive, folder.path(), &later);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
     let other = Cluster::start(1);
     set(&mut other.server(0).client(), "k");
     let (status, said) = restore(&archive, folder.path(), &["--at", &now, "--servers", &other.addresses()]);
@@ -337,7 +337,7 @@ fn a_moment_is_only_there_if_everything_before_it_is() {
     let others = files(&archive, "log").into_iter().skip(1).chain(files(&archive, "snap"));
     others.for_each(|path| fs::remove_file(path).unwrap());
     let (status, said) = restore(&archive, folder.path(), &["--at", &now]);
-    assert!(status == 1 && said.contains("The latest moment is 20"), "{said}");
+    assert!(status == 1 && said.contains("The latest point in time is 20"), "{said}");
 }
 
 /// The part of the log with this entry.
@@ -409,7 +409,7 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
         with_damage(&part, 100, || {
             let (status, said) = verify();
             assert!(status == 1 && said.contains(name(&part)) && said.contains("damaged"), "{said}");
-            assert!(said.contains("The latest moment before it is "), "{said}");
+            assert!(said.contains("The latest point in time before it is "), "{said}");
             let (keys, said) = shown();
             let expected = if position == &first { "third fourth" } else { "first third fourth" };
             assert!(keys == expected && said.contains(name(&part)), "{keys}: {said}");
@@ -424,19 +424,25 @@ fn what_is_damaged_or_missing_does_not_hide_the_rest() {
 
     fs::remove_file(part_with(&archive, &second)).unwrap();
     let (status, said) = verify();
-    assert!(status == 0 && said.contains(" are missing. The latest moment before the gap is "), "{said}");
+    assert!(
+        status == 0 && said.contains(" are missing. The latest point in time before the gap is "),
+        "{said}"
+    );
     assert_eq!(shown().0, "first third fourth");
     fs::remove_file(part_with(&archive, &third)).unwrap();
     let (status, said) = verify();
     assert!(status == 1 && said.matches(" are missing. ").count() == 2, "{said}");
     let (status, said) = restore(&archive, folder.path(), &[]);
-    assert!(status == 1 && said.contains(" are missing. The latest moment before the gap is 20"), "{said}");
+    assert!(
+        status == 1 && said.contains(" are missing. The latest point in time before the gap is 20"),
+        "{said}"
+    );
 }
 
 #[test]
 fn a_wrong_folder_or_file_is_named_with_what_to_do() {
     let folder = TempDir::new().unwrap();
-    // A name with a dot is one of a folder, too.
+    // A name with a dot can also name a directory.
     let archive = folder.path().join("archive").display().to_string() + ".2026";
     fs::create_dir(&archive).unwrap();
     let cluster = Cluster::start(1);
@@ -451,16 +457,16 @@ fn a_wrong_folder_or_file_is_named_with_what_to_do() {
 
     let data = folder.path().join("data").display().to_string();
     let (status, _, err) = run(&["restore", "--from", &archive, "--data", &data, "--id", "1"], b"");
-    assert!(status == 1 && err.contains("is an archive: write a backup of one moment first"), "{err}");
+    assert!(status == 1 && err.contains("is an archive: write a backup of one point in time first"), "{err}");
     let backup = folder.path().join("backup.snap").display().to_string();
     let (status, said) = restore(&archive, folder.path(), &[]);
     assert_eq!(status, 0, "{said}");
     fs::rename(folder.path().join("out"), &backup).unwrap();
     let (status, said) = restore(&backup, folder.path(), &["--at", "2026-12-22 10:00:00"]);
-    assert!(status == 1 && said.contains("is a file, and not the folder of"), "{said}");
+    assert!(status == 1 && said.contains("is a file, and not the directory of"), "{said}");
 }
 
-/// Each of two clusters has a folder `archive` where its archiver runs.
+/// Each of two clusters has a directory `archive` where its archiver runs.
 #[test]
 fn archives_with_the_same_relative_path_do_not_mix() {
     let both = TempDir::new().unwrap();

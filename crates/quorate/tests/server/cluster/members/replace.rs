@@ -49,7 +49,7 @@ fn a_dead_server_is_replaced_on_a_terminal() {
     let (gone, new_client) = (&cluster.plans[dead].port, &cluster.plans[new].port);
     assert!(status == 0 && shown.contains(&format!("\n127.0.0.1:{new_client} ")), "{shown}");
     let note = shown.lines().find(|line| line.starts_with(&format!("127.0.0.1:{gone}: ")));
-    assert!(note.is_some_and(|note| note.contains("leave this one out of --servers")), "{shown}");
+    assert!(note.is_some_and(|note| note.contains("leave this address out of --servers")), "{shown}");
     wait_for("all keys", || {
         let size = cluster.server(new).client().call(&["DBSIZE"]);
         (size == Frame::Integer(i64::try_from(keys).unwrap())).then_some(())
@@ -104,7 +104,7 @@ fn a_new_server_whose_disk_is_too_small_is_named_with_the_cause() {
     }
     let servers = cluster.addresses();
     assert_eq!(run(&["snapshot", "--servers", &servers, "--timeout", "60s"], b"").0, 0);
-    // The folder of the new server.
+    // The directory of the new server.
     let folder = cluster.plans[0].data.with_file_name("joined-4");
     let Some(disk) = Mounted::new(&folder, 16 << 20) else {
         return println!("{NOT_TRIED}");
