@@ -386,7 +386,7 @@ impl Router {
     /// This group has refused a setting or the session. The command that was about to go there gets the
     /// refusal.
     fn cannot_use(&mut self, group: u8, refusal: Bytes, out: &mut Output) {
-        let refusal = self.for_session(refusal);
+        let refusal = self.for_retry(self.for_session(refusal));
         self.hold_back_after(group, &refusal);
         if let Some(round) = &mut self.round {
             round.answered(group, refusal);

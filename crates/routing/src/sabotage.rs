@@ -65,6 +65,11 @@ pub(crate) fn for_session(answer: &Bytes) -> Option<Bytes> {
     is_on("repeat-called-unsent").then(|| answer.clone())
 }
 
+/// The retry of a command that has run gets the error of a group that refuses the login.
+pub(crate) fn for_retry(refusal: &Bytes) -> Option<Bytes> {
+    is_on("retry-called-refused").then(|| refusal.clone())
+}
+
 /// Only the group that runs a script gets its text.
 pub(crate) fn spread() -> Option<bool> {
     is_on("script-in-one-group").then_some(true)

@@ -61,6 +61,11 @@ impl Session {
         Some(Self { id, first, latest, next: first, counted: Default::default(), has_lost_watch, halt: None })
     }
 
+    /// Whether the client had sent the command with this number before its `SESSION USE`.
+    pub(crate) fn was_sent(&self, number: u64) -> bool {
+        number <= self.latest
+    }
+
     /// The `SESSION USE` that the connection to this group still needs, if any.
     pub(crate) fn missing_use(&self, group: u8, has_watched: bool) -> Option<Bytes> {
         let part = part_of(&self.id, group)

@@ -202,6 +202,20 @@ impl Router {
             false => answer,
         }
     }
+
+    /// Replaces a group's refusal of the connection by `INDOUBT` if the next command is a retry. A refusal
+    /// such as `WRONGPASS` promises that the command was not executed, but its first attempt may have run.
+    pub(super) fn for_retry(&self, refusal: Bytes) -> Bytes {
+        sabotage!(for_retry(&refusal));
+        let is_retry = self.session.as_ref().is_some_and(|session| {
+            session.was_sent(self.round.as_ref().map_or(session.next, |round| round.number))
+        });
+        if !is_retry || is_sent_again(&refusal) {
+            return refusal;
+        }
+        let reason = text_of(&refusal);
+        error(&format!("INDOUBT the command may have run, and its group refuses the retry: {reason}"))
+    }
 }
 
 fn has_lost_watch(session: &Session) -> bool {

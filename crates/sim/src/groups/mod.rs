@@ -31,11 +31,11 @@ const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
 const SCENES: [Scene; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
 
 /// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 40] = [
+pub const BUGS: [(&str, &str, Scene); 41] = [
     ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
     ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
-    ("proxy-waits-for-frozen-servers", "the same for --wait alone", outages::run),
-    ("package-waits-for-frozen-servers", "the same for retry_for alone", outages::run),
+    ("proxy-waits-for-frozen-servers", "--wait never ends while servers are frozen", outages::run),
+    ("package-waits-for-frozen-servers", "retry_for never ends while servers are frozen", outages::run),
     ("idle-connection-trusted", "a write gets SESSIONEXPIRED although it was never sent", outages::run),
     ("old-session-kept", "a retry finds that its session had expired before the first attempt", outages::run),
     ("health-check-names-key", "one failed group makes all proxies look dead", outages::run),
@@ -45,7 +45,7 @@ pub const BUGS: [(&str, &str, Scene); 40] = [
     ("round-waits-for-failed-group", "a write for a healthy group waits behind SESSION OPEN", outages::run),
     ("flush-without-a-part", "FLUSHALL runs in some groups, although all are healthy", outages::run),
     ("script-in-one-group", "EVALSHA fails in another group than EVAL", outages::run),
-    ("script-missed-for-good", "the same in a group that was down", outages::run),
+    ("script-missed-for-good", "EVALSHA fails in a group that was down during EVAL", outages::run),
     ("group-of-settings", "a restored group answers for the wrong keys", restores::run),
     ("declared-keys-only", "a script writes a key in a group in which no client reads it", ROUTING),
     ("script-counts-one-group", "a script takes the keys of its group for all keys", ROUTING),
@@ -54,24 +54,29 @@ pub const BUGS: [(&str, &str, Scene); 40] = [
     ("database-in-one-group", "a command runs in another database", ROUTING),
     ("transaction-without-multi", "the commands of a transaction run one by one", ROUTING),
     ("on-after-given-up-setting", "after an outage, commands run in another database", ROUTING),
-    ("numbers-of-one-group", "a repeated write has another number, and runs twice", packages::run),
+    ("numbers-of-one-group", "a retried write has another number, and runs twice", packages::run),
     ("on-after-expiry", "a later write runs, and again in the next session", packages::run),
     ("on-after-refusal", "a write behind a refused login runs, and again in the next session", packages::run),
-    ("used-session-extended", "a repeat finds no session, and the application gets an error", packages::run),
+    ("used-session-extended", "a retry finds no session, and the application gets an error", packages::run),
     ("lost-watch-untold", "a transaction runs although no one has watched its keys", packages::run),
     ("unsent-is-an-answer", "a write runs on a connection that has missed its login", packages::run),
     ("repeat-called-unsent", "a write that has run is reported as not sent", packages::run),
+    ("retry-called-refused", "a write that has run gets WRONGPASS", packages::run),
     ("first-subscription-counts", "a subscriber misses the messages of a group", ROUTING),
-    ("returned-group-unheard", "the same for a group that was down when it subscribed", ROUTING),
+    ("returned-group-unheard", "a subscriber misses the messages of a group that was down", ROUTING),
     ("first-change-counts", "a revoked user still writes in another group", ROUTING),
-    ("change-without-a-group", "the same in a group that was down", ROUTING),
+    ("change-without-a-group", "a revoked user still writes in a group that was down", ROUTING),
     ("any-cluster-accepted", "writes go to a group and to its restored copy", restores::run),
-    ("first-claim-counts", "the same through two proxies", restores::run),
+    ("first-claim-counts", "two proxies write to different copies of a group", restores::run),
     ("one-position", "an import that is started again skips changes", import::run),
-    ("one-server-paused", "the old cluster confirms a write that is not copied", import::run),
-    ("old-run-connected", "a run that has slept opens the old cluster again", import::run),
-    ("group-opens-first", "a group accepts writes, and then the old cluster does again", import::run),
-    ("other-groups-left-closed", "a switch that was interrupted leaves a group closed for good", import::run),
+    ("one-server-paused", "the source confirms a write that is not copied", import::run),
+    ("old-run-connected", "a run that has slept opens the source again", import::run),
+    ("group-opens-first", "a group accepts writes, and then the source does again", import::run),
+    (
+        "other-groups-left-closed",
+        "a cutover that was interrupted leaves a group closed for good",
+        import::run,
+    ),
 ];
 
 /// Runs one seed. Returns the number of writes that have run in each scene.

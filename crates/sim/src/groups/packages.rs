@@ -70,6 +70,8 @@ struct Scene {
     /// In this run, proxies give up commands before a group is back. No key is watched then, because a
     /// transaction behind a refused `WATCH` would run, as in Redis.
     gives_up: bool,
+    /// Groups refuse the login for a while, and the application changes between the groups all the time.
+    changes_passwords: bool,
 }
 
 pub(super) fn run(seed: u64) -> Result<u64, String> {
@@ -86,6 +88,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
     };
     let (is_rough, groups) = (prng.chance(0.5), [(); 2].map(|()| Group::new(BEGIN_MS)));
     let gives_up = is_rough && prng.chance(0.5);
+    let changes_passwords = gives_up && prng.chance(0.5);
     let mut scene = Scene {
         prng,
         now_ms: BEGIN_MS,
@@ -96,6 +99,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         orphans: Vec::new(),
         is_rough,
         gives_up,
+        changes_passwords,
     };
     while scene.events < FAULTY_EVENTS || !scene.application.expected.is_empty() {
         if scene.events > LAST_EVENTS_MAX {
@@ -124,7 +128,12 @@ impl Scene {
                 self.serving =
                     (1..).zip(&self.groups).filter(|(_, it)| it.is_up).map(|(number, _)| number).collect();
             }
-            80..180 if is_faulty => self.application.act(&mut self.prng, self.events, !self.gives_up),
+            80..180 if is_faulty => {
+                if self.changes_passwords {
+                    self.application.usual = group;
+                }
+                self.application.act(&mut self.prng, self.events, !self.gives_up);
+            }
             180..220 if !self.orphans.is_empty() => {
                 let at = self.prng.below(self.orphans.len() as u64) as usize;
                 let (group, line) = &mut self.orphans[at];
@@ -135,9 +144,16 @@ impl Scene {
             220..280 if self.gives_up && !self.groups[group].is_up => {
                 self.application.connection.iter_mut().for_each(|it| it.lines[group].give_up());
             }
-            280..290 if self.gives_up => {
-                self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.3);
+            280..320 if self.changes_passwords => {
+                self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.4);
             }
+            320..335 if self.changes_passwords && is_faulty => {
+                // The next session has no part in this group.
+                self.groups[group].is_up = false;
+                self.end_line(group);
+                self.groups[1 - group].close_sessions(self.now_ms);
+            }
+            335..350 if self.changes_passwords && is_faulty => self.disconnect(),
             _ => self.pass_on(group)?,
         }
         self.application.hear().or_else(|error| {
@@ -288,7 +304,8 @@ impl Application {
 
     /// Checks the application's answers. Also returns `Err` if an answer is `SESSIONEXPIRED`.
     fn hear(&mut self) -> Result<(), String> {
-        let is_unsent = |text: &[u8]| super::text(text).contains(UNSENT);
+        let is_unexecuted =
+            |text: &[u8]| [UNSENT, "WRONGPASS"].iter().any(|it| super::text(text).contains(it));
         let mut result = Ok(());
         for answer in self.out.client.drain(..) {
             match (self.expected.pop_front().ok_or("an answer without a command")?, answer) {
@@ -302,13 +319,12 @@ impl Application {
                 {
                     self.refused.insert(number);
                 }
-                (number, Answer::Reply(Frame::Error(text)))
-                    if is_unsent(&text) && !number.is_some_and(|number| self.written.contains(&number)) =>
+                (number, Answer::Reply(Frame::Error(text)) | Answer::Refused(text))
+                    if is_unexecuted(&text)
+                        && !number.is_some_and(|number| self.written.contains(&number)) =>
                 {
                     self.refused.extend(number);
                 }
-                // This attempt has not run, but an earlier one may have.
-                (_, Answer::Reply(Frame::Error(text))) if super::text(&text).contains("WRONGPASS") => {}
                 (None, Answer::Reply(Frame::Simple(_))) => {}
                 (expected, answer) => return Err(format!("{expected:?} is answered with {answer:?}")),
             }
