@@ -108,7 +108,7 @@ class Connection extends Duplex {
   /** Returns where the next connection of this client continues. */
   leaveState() {
     this.relay.giveUp();
-    return this.relay.isSaved ? this.relay.state() : this.saved;
+    return this.relay.isSaved ? this.relay.savedState() : this.saved;
   }
 
   /** What another process needs to continue. */
@@ -122,7 +122,7 @@ class Connection extends Duplex {
 
   /** Answers those who want to save the state, as soon as the server knows the session. */
   save() {
-    const state = this.relay.isBeginning ? "" : this.relay.state();
+    const state = this.relay.isBeginning ? "" : this.relay.savedState();
     if (state) this.savers.splice(0).forEach(({ resolve }) => resolve(state));
   }
 

@@ -1,9 +1,9 @@
 "use strict";
 
 const { encode, texts } = require("./frames.js");
-const { Role, isForRelay, isOnce, isRead } = require("./order.js");
+const { Role, isForRelay, isOnce, isRead } = require("./request.js");
 const { Queue } = require("./queue.js");
-const { Link, OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
+const { ConnectionState, OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 
 // A command that ends a server would end all of them if it was sent to one after the other. So a command during which two servers have
 // crashed is not sent to a third. Its number shows whether it has run: if so, the client gets its answer. If not, it never will.
@@ -20,7 +20,7 @@ const IN_DOUBT = line(
 );
 
 /** Questions about a stopped command. Each takes its number, so that it never runs if it has not run yet. */
-const Question = {
+const Probe = {
   /** `EXISTS` gets its usual answer only if the number was free. */
   IS_FREE: "is free",
   /** `DISCARD` gets the answer of what has run, and else `OK`. So `OK` says that the command has run, … */
@@ -138,34 +138,34 @@ function repeatTransaction(relay) {
 }
 
 /** Asks whether the next command has run. Without a question, it asks the first one. */
-function ask(relay, question) {
+function askForOutcome(relay, probe) {
   const command = relay.commands.at(relay.sent);
-  relay.question = question ?? (command.role === Role.STOPPED_EXEC ? Question.ANSWER_OF_EXEC : Question.IS_FREE);
-  const words = relay.question === Question.IS_FREE ? ["EXISTS", texts(command.frame)[1] ?? "quorate"] : ["DISCARD"];
+  relay.probe = probe ?? (command.role === Role.STOPPED_EXEC ? Probe.ANSWER_OF_EXEC : Probe.IS_FREE);
+  const words = relay.probe === Probe.IS_FREE ? ["EXISTS", texts(command.frame)[1] ?? "quorate"] : ["DISCARD"];
   relay.toServer.push(encode(["ONCE", relay.session, command.number, 0, ...words]));
-  relay.link = Link.SETTLING;
+  relay.state = ConnectionState.AWAITING_OUTCOME;
   // If the server counts the commands on this connection, it counts the question, too.
   relay.isCounted = false;
 }
 
 /** The server has answered that question. */
-function settled(relay, reply, error) {
-  const { question } = relay;
+function onOutcome(relay, reply, error) {
+  const { probe } = relay;
   const isOk = String(reply) === "+OK\r\n";
   const length = lengthOf(reply);
-  relay.link = Link.TALKING;
-  if (question === Question.IS_FREE && error) {
-    ask(relay, error.endsWith("used for another command") ? Question.ANSWER_OF_RUN : Question.ANSWER);
-  } else if (question === Question.IS_FREE || (isOk && question === Question.ANSWER_OF_EXEC)) {
-    relay.takeNext(STOPPED);
-  } else if ((isOk && question === Question.ANSWER) || error.startsWith("OOM")) {
+  relay.state = ConnectionState.AWAITING_REPLIES;
+  if (probe === Probe.IS_FREE && error) {
+    askForOutcome(relay, error.endsWith("used for another command") ? Probe.ANSWER_OF_RUN : Probe.ANSWER);
+  } else if (probe === Probe.IS_FREE || (isOk && probe === Probe.ANSWER_OF_EXEC)) {
+    relay.answerNextWith(STOPPED);
+  } else if ((isOk && probe === Probe.ANSWER) || error.startsWith("OOM")) {
     // Without memory, nothing can note that it never runs.
-    relay.takeNext(IN_DOUBT);
+    relay.answerNextWith(IN_DOUBT);
   } else if (length >= 0 && length + 1 < relay.commands.at(relay.sent).transaction?.length) {
     repeatTransaction(relay);
   } else {
-    relay.takeNext(reply);
+    relay.answerNextWith(reply);
   }
 }
 
-module.exports = { STOPPED, ask, countCrash, refuseTransaction, settled, stop, waits };
+module.exports = { STOPPED, askForOutcome, countCrash, refuseTransaction, onOutcome, stop, waits };

@@ -2,16 +2,16 @@
 
 /** What the server knows about a client that listens. */
 export class Listener {
-  hasBegun: boolean;
-  isEnding: boolean;
+  hasFirstReply: boolean;
+  isUnsubscribing: boolean;
   hasChannels: boolean;
   hasShards: boolean;
-  isBound: boolean;
+  isPinned: boolean;
   readonly isSubscribed: boolean;
   note(reply: object): number | undefined;
 }
 
 export function pass(relay: object, command: object): void;
-export function listen(relay: object): void;
-export function heard(relay: object, reply: object, error: string): void;
-export function heardLast(relay: object, reply: object, error: string): void;
+export function sendSubscriptions(relay: object): void;
+export function onMessage(relay: object, reply: object, error: string): void;
+export function onPongOrMessage(relay: object, reply: object, error: string): void;

@@ -1,8 +1,8 @@
 "use strict";
 
 const { encode, texts } = require("./frames.js");
-const { Role, changesSettings, endsSubscription } = require("./order.js");
-const { Link, isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
+const { Role, changesSettings, endsSubscription } = require("./request.js");
+const { ConnectionState, isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
 
 // While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at which
 // the last subscription has ended, because it numbers the commands again from then on.
@@ -16,9 +16,9 @@ const BINDING = [Role.MULTI, Role.WATCH, Role.REPLY_ON, Role.REPLY_OFF, Role.REP
 /** What the server knows about a client that listens. */
 class Listener {
   /** The first reply has come. */
-  hasBegun = false;
+  hasFirstReply = false;
   /** The last command ends a subscription. */
-  isEnding = false;
+  isUnsubscribing = false;
   /** The client has channels or patterns. */
   hasChannels = false;
   /** The client has sharded channels, which a server counts separately. */
@@ -27,7 +27,7 @@ class Listener {
    * The client has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so it
    * cannot continue on another connection, even after the last subscription.
    */
-  isBound = false;
+  isPinned = false;
 
   get isSubscribed() {
     return this.hasChannels || this.hasShards;
@@ -44,44 +44,44 @@ class Listener {
 /** Sends a command without a number. */
 function pass(relay, command) {
   relay.toServer.push(command.frame);
-  relay.listener.isBound ||= changesSettings(command) || BINDING.includes(command.role);
-  relay.listener.isEnding = endsSubscription(command.frame);
+  relay.listener.isPinned ||= changesSettings(command) || BINDING.includes(command.role);
+  relay.listener.isUnsubscribing = endsSubscription(command.frame);
 }
 
 /** Sends the subscriptions at the beginning of the queue. They stay there until the first reply, so that they can be sent again. */
-function listen(relay) {
-  if (relay.link !== Link.LISTENING) relay.listener = new Listener();
-  relay.link = Link.LISTENING;
+function sendSubscriptions(relay) {
+  if (relay.state !== ConnectionState.AWAITING_MESSAGES) relay.listener = new Listener();
+  relay.state = ConnectionState.AWAITING_MESSAGES;
   for (; relay.commands.at(relay.sent)?.role === Role.LISTEN; relay.sent += 1) pass(relay, relay.commands.at(relay.sent));
 }
 
 /** Sends the commands that have waited, and goes on listening. */
-function listenOn(relay) {
+function keepListening(relay) {
   for (; relay.commands.length > 0; relay.missing -= 1) pass(relay, relay.commands.shift());
-  relay.link = Link.LISTENING;
+  relay.state = ConnectionState.AWAITING_MESSAGES;
 }
 
 /** A reply or a message for a client that listens. */
-function heard(relay, reply, error) {
+function onMessage(relay, reply, error) {
   const { listener } = relay;
   const left = listener.note(reply);
-  const isRefused = !listener.hasBegun && relay.sent === 1 && error !== "";
+  const isRefused = !listener.hasFirstReply && relay.sent === 1 && error !== "";
   relay.toClient.push(reply);
   relay.isCounted = false;
-  listener.hasBegun = true;
+  listener.hasFirstReply = true;
   for (; relay.sent > 0; relay.sent -= 1) {
     relay.commands.shift();
     relay.missing -= 1;
   }
   if (isRefused) {
-    relay.link = Link.TALKING;
-  } else if (listener.isEnding && left === 0 && !listener.isSubscribed && !listener.isBound) {
+    relay.state = ConnectionState.AWAITING_REPLIES;
+  } else if (listener.isUnsubscribing && left === 0 && !listener.isSubscribed && !listener.isPinned) {
     // More than one command may have ended subscriptions, and each gets messages.
     relay.toServer.push(encode(["PING", MARK]));
-    relay.link = Link.ENDING;
-    listener.isEnding = false;
+    relay.state = ConnectionState.AWAITING_PONG;
+    listener.isUnsubscribing = false;
   } else {
-    listenOn(relay);
+    keepListening(relay);
   }
 }
 
@@ -93,7 +93,7 @@ function isAnswerToMark(reply, error) {
 }
 
 /** A reply that comes while the relay waits for the answer to its `PING`. */
-function heardLast(relay, reply, error) {
+function onPongOrMessage(relay, reply, error) {
   if (!isAnswerToMark(reply, error)) {
     relay.listener.note(reply);
     // These errors can answer the `PING` or a command of the client, so later replies could go to the wrong commands.
@@ -101,10 +101,10 @@ function heardLast(relay, reply, error) {
     relay.toClient.push(reply);
   } else if (relay.listener.isSubscribed) {
     // A command that was already on its way has subscribed again.
-    listenOn(relay);
+    keepListening(relay);
   } else {
-    relay.link = Link.TALKING;
+    relay.state = ConnectionState.AWAITING_REPLIES;
   }
 }
 
-module.exports = { Listener, heard, heardLast, listen, pass };
+module.exports = { Listener, onMessage, onPongOrMessage, sendSubscriptions, pass };

@@ -1,15 +1,15 @@
 "use strict";
 
-const { STOPPED, ask, countCrash, refuseTransaction, settled, stop } = require("./crashes.js");
+const { STOPPED, askForOutcome, countCrash, refuseTransaction, onOutcome, stop } = require("./crashes.js");
 const { Slice, encode, texts } = require("./frames.js");
-const { Listener, heard, heardLast, listen, pass } = require("./listening.js");
-const order = require("./order.js");
+const { Listener, onMessage, onPongOrMessage, sendSubscriptions, pass } = require("./listening.js");
+const request = require("./request.js");
 const { Queue } = require("./queue.js");
 const replies = require("./reply.js");
 
-const { Role, REFUSALS, changesSettings, isRead, namesSession, roleOf, selectsNoDatabase, settingName, startAfter, unknownStart } = order;
+const { Role, REFUSALS, changesSettings, isRead, namesSession, roleOf, selectsNoDatabase, settingName, startAfter, unknownStart } = request;
 const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, REFUSED_LOGIN } = replies;
-const { Link, errorOf, isNil, isNotSent, isTemporary, line } = replies;
+const { ConnectionState, errorOf, isNil, isNotSent, isTemporary, line } = replies;
 
 /** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
 const SESSION_TTL_MS = 600_000;
@@ -29,7 +29,7 @@ const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
 /** What to do with the next command. */
-const Next = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, LOOK: 3, LISTEN: 4, ANSWER: 5, SETTLE: 6, REPLACE_SESSION: 7 };
+const Step = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, ASK_FOR_LAST_ENTRY: 3, SEND_SUBSCRIPTIONS: 4, ANSWER_LOCALLY: 5, ASK_FOR_OUTCOME: 6, REPLACE_SESSION: 7 };
 
 /**
  * Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends, the relay
@@ -48,9 +48,9 @@ class Relay {
     /** What it wants to send. The caller takes it. */
     this.toServer = [];
     this.toClient = [];
-    this.link = Link.CLOSED;
+    this.state = ConnectionState.DISCONNECTED;
     /** While it prepares a connection: how many answers are missing. */
-    this.preparing = 0;
+    this.setupRepliesMissing = 0;
     this.listener = new Listener();
     this.session = "";
     /** The caller's monotonic clock when the client sent its latest command, and when the session was requested. */
@@ -74,7 +74,7 @@ class Relay {
     /** What is sent next belongs to a transaction. */
     this.sendsTransaction = false;
     /** `MULTI` was answered, and its transaction has not ended. */
-    this.isCollecting = false;
+    this.isQueueing = false;
     /** The commands that each connection begins with, by name. */
     this.settings = new Map();
     this.hasWatched = false;
@@ -102,26 +102,26 @@ class Relay {
 
   /** Whether it needs a connection and has none. */
   get needsConnection() {
-    return this.link === Link.CLOSED && !this.isOver && (!this.isIdle || this.isBeginning || this.caches);
+    return this.state === ConnectionState.DISCONNECTED && !this.isOver && (!this.isIdle || this.isBeginning || this.caches);
   }
 
   /** Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent. */
   get isWaiting() {
-    return this.link === Link.TALKING ? this.answered < this.sent : this.link !== Link.CLOSED;
+    return this.state === ConnectionState.AWAITING_REPLIES ? this.answered < this.sent : this.state !== ConnectionState.DISCONNECTED;
   }
 
   get getsMessages() {
-    return this.link === Link.ENDING || (this.link === Link.LISTENING && this.listener.hasBegun);
+    return this.state === ConnectionState.AWAITING_PONG || (this.state === ConnectionState.AWAITING_MESSAGES && this.listener.hasFirstReply);
   }
 
   /** Whether the server has everything. */
   get isSent() {
-    return this.link === Link.LISTENING || this.sent === this.commands.length;
+    return this.state === ConnectionState.AWAITING_MESSAGES || this.sent === this.commands.length;
   }
 
   /** Whether it uses a connection. If not, the caller closes the one that it may have. */
   get isConnected() {
-    return this.link !== Link.CLOSED;
+    return this.state !== ConnectionState.DISCONNECTED;
   }
 
   /** Whether the client caches keys, so that it must hear of every change. */
@@ -141,7 +141,7 @@ class Relay {
     const role = roleOf(frame);
     const command = { frame, role, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
     if (role !== Role.ORDINARY || this.isAborted) this.examine(command);
-    if (this.link === Link.LISTENING && this.listener.hasBegun) {
+    if (this.state === ConnectionState.AWAITING_MESSAGES && this.listener.hasFirstReply) {
       pass(this, command);
       return;
     }
@@ -151,7 +151,7 @@ class Relay {
     }
     this.commands.push(command);
     this.missing += 1;
-    if (this.link === Link.LISTENING) listen(this);
+    if (this.state === ConnectionState.AWAITING_MESSAGES) sendSubscriptions(this);
     else this.send();
   }
 
@@ -204,7 +204,7 @@ class Relay {
    */
   wasIdle() {
     // A saved session lives for a day, and the server must keep its answers until the next state is saved.
-    if (this.link === Link.TALKING && this.commands.length === 0 && !this.isSaved) this.kept = Math.max(this.kept, this.keptMax);
+    if (this.state === ConnectionState.AWAITING_REPLIES && this.commands.length === 0 && !this.isSaved) this.kept = Math.max(this.kept, this.keptMax);
   }
 
   // ---- a session that another process can continue -----------------------------------------------------------
@@ -224,7 +224,7 @@ class Relay {
   }
 
   /** From here on, another process can continue, beginning with the first command without an answer. */
-  state() {
+  savedState() {
     if (!this.session) return "";
     // So that no answer to the next commands is forgotten before the next state is saved.
     if (2 * this.kept >= this.keptMax) this.kept = this.keptMax;
@@ -239,21 +239,21 @@ class Relay {
   connected(first = []) {
     for (const frame of first) this.toServer.push(frame);
     for (const { frame } of this.settings.values()) this.toServer.push(frame);
-    this.preparing = first.length + this.settings.size;
-    this.link = this.preparing > 0 ? Link.PREPARING : Link.TALKING;
+    this.setupRepliesMissing = first.length + this.settings.size;
+    this.state = this.setupRepliesMissing > 0 ? ConnectionState.AWAITING_SETUP : ConnectionState.AWAITING_REPLIES;
     this.send();
   }
 
   /** The connection has ended. `isAlive` says that the server is well: it has closed the connection for a reason. */
   lost(isAlive) {
-    if (isAlive && this.link === Link.TALKING && this.answered < this.sent) {
+    if (isAlive && this.state === ConnectionState.AWAITING_REPLIES && this.answered < this.sent) {
       const command = this.commands.at(this.answered);
       command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
     // The client may have missed messages, and subscribes again by itself.
     this.isOver ||= this.getsMessages;
-    if (this.link !== Link.CLOSED && this.caches) this.toClient.push(FORGET);
+    if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();
   }
 
@@ -262,7 +262,7 @@ class Relay {
    * on it can be the reason.
    */
   crashed(isSoon) {
-    const hasAsked = this.link === Link.TALKING || (this.link === Link.LISTENING && !this.listener.hasBegun);
+    const hasAsked = this.state === ConnectionState.AWAITING_REPLIES || (this.state === ConnectionState.AWAITING_MESSAGES && !this.listener.hasFirstReply);
     if (hasAsked) countCrash(this.commands.toArray().slice(this.answered, this.sent), isSoon);
     this.lost(false);
     if (stop(this)) this.send();
@@ -270,39 +270,39 @@ class Relay {
 
   close() {
     this.toServer = [];
-    this.link = Link.CLOSED;
+    this.state = ConnectionState.DISCONNECTED;
     this.sent = this.answered = 0;
-    this.isCounted = this.isCollecting = this.sendsTransaction = false;
+    this.isCounted = this.isQueueing = this.sendsTransaction = false;
     this.hasMoved = true;
   }
 
   send() {
-    while (this.link === Link.TALKING || this.link === Link.CLOSED) {
-      const next = this.next();
-      if (next === Next.ANSWER) this.answer();
-      else if (next === Next.WAIT || this.link === Link.CLOSED) return;
-      else if (next === Next.SEND) this.sendNext();
-      else if (next === Next.ASK_FOR_SESSION) this.askForSession();
-      else if (next === Next.REPLACE_SESSION) this.replaceSession();
-      else if (next === Next.LOOK) this.look();
-      else if (next === Next.SETTLE) ask(this);
-      else listen(this);
+    while (this.state === ConnectionState.AWAITING_REPLIES || this.state === ConnectionState.DISCONNECTED) {
+      const next = this.nextStep();
+      if (next === Step.ANSWER_LOCALLY) this.answerLocally();
+      else if (next === Step.WAIT || this.state === ConnectionState.DISCONNECTED) return;
+      else if (next === Step.SEND) this.sendNext();
+      else if (next === Step.ASK_FOR_SESSION) this.askForSession();
+      else if (next === Step.REPLACE_SESSION) this.replaceSession();
+      else if (next === Step.ASK_FOR_LAST_ENTRY) this.askForLastEntry();
+      else if (next === Step.ASK_FOR_OUTCOME) askForOutcome(this);
+      else sendSubscriptions(this);
     }
   }
 
-  next() {
+  nextStep() {
     const isQuiet = this.answered === this.sent;
-    const whenQuiet = (next) => (isQuiet ? next : Next.WAIT);
-    if (this.sent === this.commands.length) return this.isBeginning ? whenQuiet(Next.ASK_FOR_SESSION) : Next.WAIT;
+    const whenQuiet = (next) => (isQuiet ? next : Step.WAIT);
+    if (this.sent === this.commands.length) return this.isBeginning ? whenQuiet(Step.ASK_FOR_SESSION) : Step.WAIT;
     const command = this.commands.at(this.sent);
     // A session belongs to one user.
-    if (!isQuiet && this.isCounted && this.commands.at(this.sent - 1).role === Role.LOGIN) return Next.WAIT;
+    if (!isQuiet && this.isCounted && this.commands.at(this.sent - 1).role === Role.LOGIN) return Step.WAIT;
     const isFull = this.kept >= (isQuiet ? this.keptMax : this.togetherMax);
     const needsSession = !this.isCounted || (isFull && !this.sendsTransaction);
     switch (command.role) {
       case Role.ORDINARY:
         // A client that only reads has no session.
-        if (!this.session && !this.isSaved && this.sent + 1 === this.commands.length && isRead(command.frame)) return Next.SEND;
+        if (!this.session && !this.isSaved && this.sent + 1 === this.commands.length && isRead(command.frame)) return Step.SEND;
         break;
       case Role.RESET:
       case Role.QUIT:
@@ -310,24 +310,24 @@ class Relay {
       case Role.REPLY_OFF:
       case Role.REPLY_SKIP:
       case Role.ANSWER:
-        return whenQuiet(Next.ANSWER);
+        return whenQuiet(Step.ANSWER_LOCALLY);
       case Role.STOPPED:
       case Role.STOPPED_EXEC:
         if (command.number === 0) Object.assign(command, { role: Role.ANSWER, answer: STOPPED });
-        return whenQuiet(command.number === 0 ? Next.ANSWER : Next.SETTLE);
+        return whenQuiet(command.number === 0 ? Step.ANSWER_LOCALLY : Step.ASK_FOR_OUTCOME);
       case Role.LISTEN:
-        if (!this.sendsTransaction) return whenQuiet(Next.LISTEN);
+        if (!this.sendsTransaction) return whenQuiet(Step.SEND_SUBSCRIPTIONS);
         break;
       case Role.SETTING:
       case Role.LOGIN:
         // Before the session, because it may contain the login.
-        if (!this.isCounted && !this.isSaved) return Next.SEND;
+        if (!this.isCounted && !this.isSaved) return Step.SEND;
         break;
     }
-    if (this.mustReplaceSession(command)) return whenQuiet(Next.REPLACE_SESSION);
-    if (needsSession) return whenQuiet(Next.ASK_FOR_SESSION);
+    if (this.mustReplaceSession(command)) return whenQuiet(Step.REPLACE_SESSION);
+    if (needsSession) return whenQuiet(Step.ASK_FOR_SESSION);
     const mustLook = command.role === Role.READ_NEW && !this.sendsTransaction && unknownStart(command.frame);
-    return mustLook ? whenQuiet(Next.LOOK) : Next.SEND;
+    return mustLook ? whenQuiet(Step.ASK_FOR_LAST_ENTRY) : Step.SEND;
   }
 
   /**
@@ -346,7 +346,7 @@ class Relay {
     this.toServer.push(encode(["SESSION", "CLOSE", this.session]));
     this.forgetSession();
     this.askForSession();
-    this.link = Link.REPLACING;
+    this.state = ConnectionState.AWAITING_SESSION_CLOSE;
   }
 
   sendNext() {
@@ -367,22 +367,22 @@ class Relay {
   askForSession() {
     if (!this.session) {
       this.toServer.push(encode(["SESSION", "OPEN", "TTL", this.isSaved ? SAVED_TTL_MS : this.ttl]));
-      this.link = Link.OPENING;
+      this.state = ConnectionState.AWAITING_SESSION_OPEN;
       this.sessionSinceMs = this.nowMs;
       return;
     }
     const first = this.commands.at(this.sent)?.number || this.latest + 1;
     const watched = this.hasWatched && this.hasMoved ? ["WATCHED"] : [];
     this.toServer.push(encode(["SESSION", "USE", this.session, first, Math.max(this.latest, this.latestElsewhere), ...watched]));
-    this.link = Link.USING;
+    this.state = ConnectionState.AWAITING_SESSION_USE;
   }
 
-  look() {
+  askForLastEntry() {
     const { key } = unknownStart(this.commands.at(this.sent).frame);
     this.toServer.push(encode(["XREAD", "COUNT", 1, "STREAMS", key, "+"]));
     this.latest += 1;
     this.kept += 1;
-    this.link = Link.LOOKING;
+    this.state = ConnectionState.AWAITING_LAST_ENTRY;
   }
 
   forgetSession() {
@@ -396,8 +396,8 @@ class Relay {
 
   /** The server has sent this. Returns the reason if it cannot go on: then the caller closes the connection, and tries another server. */
   received(reply) {
-    if (reply.first === PUSH && this.link !== Link.LISTENING) {
-      if (this.link === Link.PREPARING) return undefined;
+    if (reply.first === PUSH && this.state !== ConnectionState.AWAITING_MESSAGES) {
+      if (this.state === ConnectionState.AWAITING_SETUP) return undefined;
       this.listener.note(reply);
       this.toClient.push(reply);
       return undefined;
@@ -414,11 +414,11 @@ class Relay {
   triesAgain(reply, error) {
     if (this.getsMessages) return false;
     if (!isNotSent(error)) return isTemporary(reply);
-    if (this.link !== Link.TALKING || this.answered === this.sent) return true;
+    if (this.state !== ConnectionState.AWAITING_REPLIES || this.answered === this.sent) return true;
     const command = this.commands.at(this.answered);
     // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
     // with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
-    const isTransaction = this.isCollecting || command.role === Role.MULTI;
+    const isTransaction = this.isQueueing || command.role === Role.MULTI;
     if (this.answered + 1 < this.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
     // This attempt has not reached a server.
     if (this.isCounted) command.sends -= 1;
@@ -426,71 +426,71 @@ class Relay {
   }
 
   handle(reply, error) {
-    switch (this.link) {
-      case Link.TALKING:
-        return this.talked(reply, error);
-      case Link.LISTENING:
-        return heard(this, reply, error);
-      case Link.ENDING:
-        return heardLast(this, reply, error);
-      case Link.PREPARING:
+    switch (this.state) {
+      case ConnectionState.AWAITING_REPLIES:
+        return this.onReply(reply, error);
+      case ConnectionState.AWAITING_MESSAGES:
+        return onMessage(this, reply, error);
+      case ConnectionState.AWAITING_PONG:
+        return onPongOrMessage(this, reply, error);
+      case ConnectionState.AWAITING_SETUP:
         // Its own login, or that of the client, which was accepted before.
         if (REFUSED_LOGIN.test(error)) return error;
-        this.preparing -= 1;
-        if (this.preparing === 0) this.link = Link.TALKING;
+        this.setupRepliesMissing -= 1;
+        if (this.setupRepliesMissing === 0) this.state = ConnectionState.AWAITING_REPLIES;
         return undefined;
-      case Link.REPLACING:
+      case ConnectionState.AWAITING_SESSION_CLOSE:
         // If the session could not be closed, it expires.
-        this.link = Link.OPENING;
+        this.state = ConnectionState.AWAITING_SESSION_OPEN;
         return undefined;
-      case Link.OPENING:
-        return this.opened(reply, error);
-      case Link.CLOSING:
+      case ConnectionState.AWAITING_SESSION_OPEN:
+        return this.onSessionOpen(reply, error);
+      case ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
         return NEEDS_ALL_GROUPS;
-      case Link.USING:
-        return this.used(reply, error);
-      case Link.SETTLING:
-        return settled(this, reply, error);
-      case Link.LOOKING:
-        this.link = Link.TALKING;
-        return this.looked(reply, error);
+      case ConnectionState.AWAITING_SESSION_USE:
+        return this.onSessionUse(reply, error);
+      case ConnectionState.AWAITING_OUTCOME:
+        return onOutcome(this, reply, error);
+      case ConnectionState.AWAITING_LAST_ENTRY:
+        this.state = ConnectionState.AWAITING_REPLIES;
+        return this.onLastEntry(reply, error);
       default: // Late, or not asked for.
         return undefined;
     }
   }
 
-  opened(reply, error) {
-    this.link = Link.TALKING;
+  onSessionOpen(reply, error) {
+    this.state = ConnectionState.AWAITING_REPLIES;
     if (error) {
       // Without a session, the command is not sent. It gets this error.
-      this.takeNext(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
+      this.answerNextWith(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
       return;
     }
     const session = texts(reply)[0].toString();
     if (this.isSaved && session.split(",").includes("")) {
       // The id has no part for a group that is down. A write for that group would need a second session, which is not in the saved state.
       this.toServer.push(encode(["SESSION", "CLOSE", session]));
-      this.link = Link.CLOSING;
+      this.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE;
       return;
     }
     this.session = session;
     this.latest = this.latestElsewhere = this.saved = 0;
   }
 
-  used(reply, error) {
-    this.link = Link.TALKING;
+  onSessionUse(reply, error) {
+    this.state = ConnectionState.AWAITING_REPLIES;
     if (!error) {
       this.isCounted = true;
       this.isBeginning = this.hasMoved = false;
       this.kept = 0;
     } else if (!error.startsWith("SESSIONEXPIRED") || this.latestElsewhere > 0 || this.hasPerhapsRun()) {
-      this.takeNext(reply);
+      this.answerNextWith(reply);
     } else {
       this.forgetSession();
     }
   }
 
-  looked(reply, error) {
+  onLastEntry(reply, error) {
     const command = this.commands.at(this.sent);
     // After an error, the command gets the same one.
     if (error) command.role = Role.ORDINARY;
@@ -508,7 +508,7 @@ class Relay {
   }
 
   /** The next command gets this answer instead of being sent. */
-  takeNext(reply) {
+  answerNextWith(reply) {
     if (this.sent === this.commands.length) {
       // The client has asked for a session that it can save.
       this.forgetSession();
@@ -524,12 +524,12 @@ class Relay {
   }
 
   /** An answer to a command. */
-  talked(reply, error) {
+  onReply(reply, error) {
     if (this.answered === this.sent) return undefined;
     const command = this.commands.at(this.answered);
     const { role } = command;
     if (error.startsWith("SESSIONEXPIRED") && command.number > this.latestElsewhere && !namesSession(command.frame)) {
-      if (command.sends === 1 || error.startsWith(NEVER_RUN) || (this.isCollecting && role !== Role.EXEC)) {
+      if (command.sends === 1 || error.startsWith(NEVER_RUN) || (this.isQueueing && role !== Role.EXEC)) {
         // The session had ended before this command was sent, or nothing of its transaction has run.
         this.forgetSession();
         return error;
@@ -541,13 +541,13 @@ class Relay {
       if (!command.isSilent) this.toClient.push(reply);
     }
     this.answered += 1;
-    if (role === Role.MULTI) this.isCollecting ||= !error;
+    if (role === Role.MULTI) this.isQueueing ||= !error;
     else if (role === Role.WATCH) this.hasWatched ||= !error;
-    else if (role === Role.UNWATCH) this.hasWatched &&= this.isCollecting;
+    else if (role === Role.UNWATCH) this.hasWatched &&= this.isQueueing;
     // Without `MULTI`, a server refuses both, and goes on watching its keys.
-    else if (this.isCollecting && (role === Role.EXEC || role === Role.DISCARD)) this.hasWatched = this.isCollecting = false;
-    if (this.isCollecting) return undefined;
-    this.finish(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
+    else if (this.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) this.hasWatched = this.isQueueing = false;
+    if (this.isQueueing) return undefined;
+    this.retireAnswered(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
     if (role === Role.MULTI && this.commands.toArray().every((other) => other.role !== Role.MULTI)) {
       // The server has refused it, so no transaction has begun.
       this.isInTransaction = this.sendsTransaction = false;
@@ -556,7 +556,7 @@ class Relay {
   }
 
   /** Forgets the commands that never have to be sent again, and remembers what they have set. */
-  finish(hasRun) {
+  retireAnswered(hasRun) {
     const isTransaction = this.answered > 1;
     for (; this.answered > 0; this.answered -= 1) {
       const command = this.commands.shift();
@@ -588,7 +588,7 @@ class Relay {
   }
 
   /** Answers the next command itself. */
-  answer() {
+  answerLocally() {
     const { role, isSilent, answer, number } = this.commands.remove(this.sent);
     this.missing -= 1;
     // The server would give the number of this command to the next one.
@@ -600,8 +600,8 @@ class Relay {
     this.settings.clear();
     for (; this.sent > 0; this.sent -= 1) this.commands.shift();
     this.answered = 0;
-    this.hasWatched = this.isCounted = this.isCollecting = this.sendsTransaction = false;
-    this.link = Link.CLOSED;
+    this.hasWatched = this.isCounted = this.isQueueing = this.sendsTransaction = false;
+    this.state = ConnectionState.DISCONNECTED;
   }
 }
 

@@ -10,29 +10,29 @@ const NOT_SENT = /^ERR the command was not sent/;
 const REFUSED_LOGIN = /^(WRONGPASS|NOAUTH|NOPERM)/;
 
 /** What the next answer on this connection belongs to. */
-const Link = {
+const ConnectionState = {
   /** There is no connection. */
-  CLOSED: "closed",
+  DISCONNECTED: "disconnected",
   /** Commands that describe the connection. */
-  PREPARING: "preparing",
+  AWAITING_SETUP: "awaiting setup",
   /** `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows. */
-  REPLACING: "replacing",
+  AWAITING_SESSION_CLOSE: "awaiting session close",
   /** `SESSION OPEN` */
-  OPENING: "opening",
+  AWAITING_SESSION_OPEN: "awaiting session open",
   /** `SESSION CLOSE`, for a session that cannot be saved. */
-  CLOSING: "closing",
+  AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
   /** `SESSION USE` */
-  USING: "using",
+  AWAITING_SESSION_USE: "awaiting session use",
   /** The question which entry of a stream is the last one. */
-  LOOKING: "looking",
+  AWAITING_LAST_ENTRY: "awaiting last entry",
   /** The question whether a command has run that must not be sent again. */
-  SETTLING: "settling",
+  AWAITING_OUTCOME: "awaiting outcome",
   /** The oldest command without an answer. */
-  TALKING: "talking",
+  AWAITING_REPLIES: "awaiting replies",
   /** None: the server sends messages, and commands pass as they are. */
-  LISTENING: "listening",
+  AWAITING_MESSAGES: "awaiting messages",
   /** The last subscription has ended. Messages can follow until the relay's own question is answered. */
-  ENDING: "ending",
+  AWAITING_PONG: "awaiting pong",
 };
 
 const line = (text) => new Slice(Buffer.from(`${text}\r\n`));
@@ -79,7 +79,7 @@ function subscriptionsIn(reply) {
 }
 
 module.exports = {
-  Link,
+  ConnectionState,
   OK,
   QUEUED,
   ABORTED,

@@ -25,7 +25,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
-use crashes::Question;
+use crashes::Probe;
 use listening::Listener;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
 use request::{Request, Role, words};
@@ -85,26 +85,26 @@ pub struct Leave(pub Bytes);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ConnectionState {
     /// There is no connection.
-    Closed,
+    Disconnected,
     /// Commands that describe the connection; their number.
-    Preparing(usize),
+    AwaitingSetup(usize),
     /// `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
-    Replacing,
+    AwaitingSessionClose,
     /// `SESSION OPEN`
-    Opening,
+    AwaitingSessionOpen,
     /// `SESSION USE`
-    Using,
+    AwaitingSessionUse,
     /// The question which entry of a stream is the last one.
-    Looking,
+    AwaitingLastEntry,
     /// The question whether a command has run that must not be sent again.
-    Settling(Question),
+    AwaitingOutcome(Probe),
     /// The oldest command without an answer.
-    Talking,
+    AwaitingReplies,
     /// None: the server sends messages, and commands pass as they are. Whether the first message has come,
     /// and whether the last command ends a subscription.
-    Listening { has_begun: bool, is_ending: bool },
+    AwaitingMessages { has_first_reply: bool, is_unsubscribing: bool },
     /// The last subscription has ended. Messages can follow until the relay's own question is answered.
-    Ending,
+    AwaitingPong,
 }
 
 /// A command of the client.
@@ -162,15 +162,15 @@ struct Setting {
 }
 
 /// What to do with the next command.
-enum Next {
+enum Step {
     Wait,
     Send,
     AskForSession,
     ReplaceSession,
-    Look,
-    Listen,
-    Settle,
-    Answer,
+    AskForLastEntry,
+    SendSubscriptions,
+    AskForOutcome,
+    AnswerLocally,
 }
 
 /// See the module.
@@ -199,7 +199,7 @@ pub struct Relay {
     /// The next command to send belongs to a transaction.
     sends_transaction: bool,
     /// `MULTI` was answered, and its transaction has not ended.
-    is_collecting: bool,
+    is_queueing: bool,
     settings: Vec<Setting>,
     has_watched: bool,
     /// The watched keys were watched on a connection that has ended.
@@ -227,7 +227,7 @@ impl Relay {
     #[must_use]
     pub fn new(kept_answers_max: u64) -> Self {
         Self {
-            state: ConnectionState::Closed,
+            state: ConnectionState::Disconnected,
             session: None,
             now_ms: 0,
             session_since_ms: 0,
@@ -239,7 +239,7 @@ impl Relay {
             sent: 0,
             answered: 0,
             sends_transaction: false,
-            is_collecting: false,
+            is_queueing: false,
             settings: Vec::new(),
             has_watched: false,
             has_moved: false,
@@ -282,16 +282,16 @@ impl Relay {
     #[must_use]
     pub fn has_sent_all(&self) -> bool {
         match self.state {
-            ConnectionState::Talking => self.sent == self.commands.len(),
-            ConnectionState::Listening { .. } => true,
-            ConnectionState::Closed
-            | ConnectionState::Preparing(_)
-            | ConnectionState::Replacing
-            | ConnectionState::Opening
-            | ConnectionState::Using
-            | ConnectionState::Looking
-            | ConnectionState::Settling(_)
-            | ConnectionState::Ending => false,
+            ConnectionState::AwaitingReplies => self.sent == self.commands.len(),
+            ConnectionState::AwaitingMessages { .. } => true,
+            ConnectionState::Disconnected
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_)
+            | ConnectionState::AwaitingPong => false,
         }
     }
 
@@ -305,7 +305,7 @@ impl Relay {
     /// The session, if another client can continue it: every command has its answer.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
         // A message for a subscriber would be taken for an answer.
-        let is_clean = self.state == ConnectionState::Talking
+        let is_clean = self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
             && !self.has_watched
             && !self.has_login();
@@ -321,7 +321,7 @@ impl Relay {
     /// Whether it needs a connection and has none.
     #[must_use]
     pub fn needs_connection(&self) -> bool {
-        self.state == ConnectionState::Closed && !self.is_over && (!self.is_idle() || self.caches())
+        self.state == ConnectionState::Disconnected && !self.is_over && (!self.is_idle() || self.caches())
     }
 
     /// Whether an answer to something that was sent is missing. The server may need time for it, but must not
@@ -329,23 +329,23 @@ impl Relay {
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         match self.state {
-            ConnectionState::Closed => false,
-            ConnectionState::Talking => self.answered < self.sent,
-            ConnectionState::Listening { .. }
-            | ConnectionState::Ending
-            | ConnectionState::Preparing(_)
-            | ConnectionState::Replacing
-            | ConnectionState::Opening
-            | ConnectionState::Using
-            | ConnectionState::Looking
-            | ConnectionState::Settling(_) => true,
+            ConnectionState::Disconnected => false,
+            ConnectionState::AwaitingReplies => self.answered < self.sent,
+            ConnectionState::AwaitingMessages { .. }
+            | ConnectionState::AwaitingPong
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_) => true,
         }
     }
 
     /// Whether it uses a connection. If not, the caller closes the one that it may have.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.state != ConnectionState::Closed
+        self.state != ConnectionState::Disconnected
     }
 
     /// Whether the client must be disconnected, after it has got its answers.
@@ -374,15 +374,18 @@ impl Relay {
         let is_write = |request: &Request| {
             !request.is_read() && !request.changes_settings() && request.role != Role::Multi
         };
-        self.state == ConnectionState::Talking
-            && !self.is_collecting
+        self.state == ConnectionState::AwaitingReplies
+            && !self.is_queueing
             && self.answered + 1 < self.sent
             && is_write(&self.commands[self.answered].request)
     }
 
     /// Whether the client gets messages.
     fn is_listening(&self) -> bool {
-        matches!(self.state, ConnectionState::Listening { has_begun: true, .. } | ConnectionState::Ending)
+        matches!(
+            self.state,
+            ConnectionState::AwaitingMessages { has_first_reply: true, .. } | ConnectionState::AwaitingPong
+        )
     }
 
     /// Whether the client caches keys, so that it must hear of every change.
@@ -406,13 +409,15 @@ impl Relay {
         }
         self.is_in_transaction = (self.is_in_transaction || request.role == Role::Multi) && !ends_transaction;
         self.is_aborted &= !ends_transaction;
-        if let ConnectionState::Listening { has_begun, .. } = self.state {
+        if let ConnectionState::AwaitingMessages { has_first_reply, .. } = self.state {
             let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
-            if has_begun || is_next {
-                self.state =
-                    ConnectionState::Listening { has_begun, is_ending: self.listener.pass(&request, out) };
+            if has_first_reply || is_next {
+                self.state = ConnectionState::AwaitingMessages {
+                    has_first_reply,
+                    is_unsubscribing: self.listener.pass(&request, out),
+                };
             }
-            if has_begun {
+            if has_first_reply {
                 return;
             }
         }
@@ -459,84 +464,85 @@ impl Relay {
         let settings = self.settings.iter().map(|setting| &setting.bytes);
         first.iter().chain(settings).for_each(|bytes| out.server.extend_from_slice(bytes));
         let count = first.len() + self.settings.len();
-        self.state = if count > 0 { ConnectionState::Preparing(count) } else { ConnectionState::Talking };
+        self.state =
+            if count > 0 { ConnectionState::AwaitingSetup(count) } else { ConnectionState::AwaitingReplies };
         self.send(out);
     }
 
     /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a
     /// reason.
     pub fn lost<R>(&mut self, is_alive: bool, out: &mut Output<R>) {
-        if is_alive && self.state == ConnectionState::Talking && self.answered < self.sent {
+        if is_alive && self.state == ConnectionState::AwaitingReplies && self.answered < self.sent {
             let command = &mut self.commands[self.answered];
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
         // The client may have missed messages, and subscribes again by itself.
         self.is_over |= self.is_listening();
-        if self.caches() && self.state != ConnectionState::Closed {
+        if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);
         }
-        (self.state, self.sent, self.answered) = (ConnectionState::Closed, 0, 0);
-        (self.is_counted, self.is_collecting, self.sends_transaction) = (false, false, false);
+        (self.state, self.sent, self.answered) = (ConnectionState::Disconnected, 0, 0);
+        (self.is_counted, self.is_queueing, self.sends_transaction) = (false, false, false);
         self.has_moved = true;
     }
 
     fn send<R: Reply>(&mut self, out: &mut Output<R>) {
-        while matches!(self.state, ConnectionState::Talking | ConnectionState::Closed) {
-            match self.next() {
-                Next::Answer => self.answer(out),
-                _ if self.state == ConnectionState::Closed => return,
-                Next::Wait => return,
-                Next::Send => self.send_next(out),
-                Next::AskForSession => self.ask_for_session(out),
-                Next::ReplaceSession => self.replace_session(out),
-                Next::Settle => self.settle(out),
-                Next::Look => {
+        while matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected) {
+            match self.next_step() {
+                Step::AnswerLocally => self.answer_locally(out),
+                _ if self.state == ConnectionState::Disconnected => return,
+                Step::Wait => return,
+                Step::Send => self.send_next(out),
+                Step::AskForSession => self.ask_for_session(out),
+                Step::ReplaceSession => self.replace_session(out),
+                Step::AskForOutcome => self.ask_for_outcome(out),
+                Step::AskForLastEntry => {
                     let command = &self.commands[self.sent];
                     let key = command.request.unknown_start().map_or(&b""[..], |(key, _)| key);
                     let words: [&[u8]; 6] = [b"XREAD", b"COUNT", b"1", b"STREAMS", key, b"+"];
                     encode_command(&mut out.server, &words);
                     (self.latest, self.kept, self.state) =
-                        (self.latest + 1, self.kept + 1, ConnectionState::Looking);
+                        (self.latest + 1, self.kept + 1, ConnectionState::AwaitingLastEntry);
                 }
-                Next::Listen => self.listen(out),
+                Step::SendSubscriptions => self.send_subscriptions(out),
             }
         }
     }
 
-    fn next(&self) -> Next {
-        let Some(command) = self.commands.get(self.sent) else { return Next::Wait };
+    fn next_step(&self) -> Step {
+        let Some(command) = self.commands.get(self.sent) else { return Step::Wait };
         let is_quiet = self.answered == self.sent;
-        let when_quiet = |next| if is_quiet { next } else { Next::Wait };
+        let when_quiet = |next| if is_quiet { next } else { Step::Wait };
         let follows_login =
             self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
         let has_room = self.kept < self.kept_max || self.sends_transaction;
         let request = &command.request;
         if follows_login && !is_quiet {
-            Next::Wait
+            Step::Wait
         } else if request.is_for_relay() {
-            when_quiet(Next::Answer)
+            when_quiet(Step::AnswerLocally)
         } else if matches!(request.role, Role::Stopped { .. }) {
-            when_quiet(if command.number > 0 { Next::Settle } else { Next::Answer })
+            when_quiet(if command.number > 0 { Step::AskForOutcome } else { Step::AnswerLocally })
         } else if request.role == Role::Listen && !self.sends_transaction {
-            when_quiet(Next::Listen)
+            when_quiet(Step::SendSubscriptions)
         } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
             // Before the session, because it may contain the login.
-            Next::Send
+            Step::Send
         } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
             // A client that only reads has no session.
-            Next::Send
+            Step::Send
         } else if self.must_replace_session() {
-            when_quiet(Next::ReplaceSession)
+            when_quiet(Step::ReplaceSession)
         } else if !self.is_counted || !has_room {
-            when_quiet(Next::AskForSession)
+            when_quiet(Step::AskForSession)
         } else if request.role == Role::ReadNew
             && !self.sends_transaction
             && request.unknown_start().is_some()
         {
-            when_quiet(Next::Look)
+            when_quiet(Step::AskForLastEntry)
         } else {
-            Next::Send
+            Step::Send
         }
     }
 
@@ -560,7 +566,7 @@ impl Relay {
     fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
         let Some(session) = &self.session else {
             encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
-            (self.state, self.session_since_ms) = (ConnectionState::Opening, self.now_ms);
+            (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
             return;
         };
         let numbered =
@@ -572,7 +578,7 @@ impl Relay {
             words.push(b"WATCHED");
         }
         encode_command(&mut out.server, &words);
-        self.state = ConnectionState::Using;
+        self.state = ConnectionState::AwaitingSessionUse;
     }
 
     fn forget_session(&mut self) {

@@ -98,7 +98,7 @@ class Relayed(Connection):
 
     def _connect(self) -> Any:
         if self._channel is not None:
-            self._state = self._channel.relay.state() or self._state
+            self._state = self._channel.relay.saved_state() or self._state
         self._channel = Channel(self._opener.open, self._servers, self._retry_for)
         return self._channel
 
@@ -116,7 +116,7 @@ class Relayed(Connection):
             self.read_response()
 
     def state(self) -> str:
-        return self._channel.relay.state() if self._channel is not None else ""
+        return self._channel.relay.saved_state() if self._channel is not None else ""
 
     def end_interrupted(self) -> None:
         """A signal can stop a command before its answer is read. The next command must not get that."""

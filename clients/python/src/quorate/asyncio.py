@@ -88,7 +88,7 @@ class Relayed(Connection):
 
     async def _connect(self) -> None:
         if self._channel is not None:
-            self._state = self._channel.relay.state() or self._state
+            self._state = self._channel.relay.saved_state() or self._state
         self._channel = Channel(self._opener.open, self._servers, self._retry_for)
         self._reader, self._writer = self._channel.reader, self._channel  # type: ignore[assignment]
 
@@ -106,7 +106,7 @@ class Relayed(Connection):
             await self.read_response()
 
     def state(self) -> str:
-        return self._channel.relay.state() if self._channel is not None else ""
+        return self._channel.relay.saved_state() if self._channel is not None else ""
 
 
 class Encrypted(Relayed, SSLConnection):

@@ -10,9 +10,9 @@ from collections import deque
 from copy import copy
 
 from .frames import encoded, texts
-from .order import FOR_RELAY, Command, Role
-from .reply import Link, length_of
-from .state import Question, State
+from .reply import ConnectionState, length_of
+from .request import FOR_RELAY, Command, Role
+from .state import Probe, RelayState
 
 # This many servers may crash during a command. One crash has another reason almost always.
 CRASHES_MAX = 2
@@ -47,7 +47,7 @@ def count_crash(commands: list[Command], is_soon: bool) -> None:
         command.crashes = command.crashes + 1 if counts else 1
 
 
-def stop(relay: State) -> bool:
+def stop(relay: RelayState) -> bool:
     """Stops the commands during which too many servers have crashed, and returns whether there are any.
 
     A transaction is sent as a whole, so it is stopped as a whole.
@@ -96,7 +96,7 @@ def _stop_write(command: Command, role: Role) -> None:
         command.role = role
 
 
-def _stop_transaction(relay: State, commands: list[Command]) -> None:
+def _stop_transaction(relay: RelayState, commands: list[Command]) -> None:
     end = commands[-1]
     if end.role is not Role.EXEC or not end.sends:
         for command in commands:
@@ -118,7 +118,7 @@ def _stop_transaction(relay: State, commands: list[Command]) -> None:
         end.transaction = transaction
 
 
-def _repeat_transaction(relay: State) -> None:
+def _repeat_transaction(relay: RelayState) -> None:
     """The next command is the `EXEC` of a transaction that has run.
 
     The cluster has stored only the replies to its commands on keys, and none for commands such as `SELECT` or `PING`. So the transaction
@@ -131,10 +131,10 @@ def _repeat_transaction(relay: State) -> None:
         relay.commands.insert(relay.sent, command)
     end.role, end.has_run, end.crashes, end.transaction = Role.EXEC, True, CRASHES_MAX - 1, ()
     relay.has_watched = relay.has_moved = True
-    relay.link = Link.TALKING
+    relay.state = ConnectionState.AWAITING_REPLIES
 
 
-def refuse_transaction(relay: State, error: bytes, has_begun: bool) -> None:
+def refuse_transaction(relay: RelayState, error: bytes, has_begun: bool) -> None:
     """`MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one."""
     end = relay.end_of_transaction(0)
     commands = list(relay.commands)[: None if end is None else end + 1]
@@ -155,35 +155,35 @@ def refuse(command: Command, answer: bytes) -> None:
     command.role, command.answer = Role.ANSWERED, answer * command.count
 
 
-def ask(relay: State, question: Question | None = None) -> None:
+def ask_for_outcome(relay: RelayState, probe: Probe | None = None) -> None:
     """Asks whether the next command has run."""
     command = relay.commands[relay.sent]
-    if question is None:
+    if probe is None:
         is_exec = command.role is Role.STOPPED_EXEC
-        question = Question.ANSWER_OF_EXEC if is_exec else Question.IS_FREE
+        probe = Probe.ANSWER_OF_EXEC if is_exec else Probe.IS_FREE
     words = [b"DISCARD"]
-    if question is Question.IS_FREE:
+    if probe is Probe.IS_FREE:
         # The client has a permission for its own key.
         words = [b"EXISTS", [*texts(command.data), b"quorate"][1]]
     session = relay.session or b""
     relay.to_server.append(encoded(b"ONCE", session, b"%d" % command.number, b"0", *words))
-    relay.question, relay.link = question, Link.SETTLING
+    relay.probe, relay.state = probe, ConnectionState.AWAITING_OUTCOME
     # If the server counts the commands on this connection, it counts the question, too.
     relay.is_counted = False
 
 
-def settled(relay: State, reply: bytes, error: bytes | None) -> bytes | None:
+def on_outcome(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | None:
     """The answer for the client, if this reply decides it."""
-    question = relay.question
-    if question is Question.IS_FREE:
+    probe = relay.probe
+    if probe is Probe.IS_FREE:
         if error is None:
             return STOPPED
         has_run = error.endswith(TAKEN)
-        ask(relay, Question.ANSWER_OF_RUN if has_run else Question.ANSWER)
+        ask_for_outcome(relay, Probe.ANSWER_OF_RUN if has_run else Probe.ANSWER)
         return None
-    if reply == b"+OK\r\n" and question is Question.ANSWER_OF_EXEC:
+    if reply == b"+OK\r\n" and probe is Probe.ANSWER_OF_EXEC:
         return STOPPED
-    if reply == b"+OK\r\n" and question is Question.ANSWER:
+    if reply == b"+OK\r\n" and probe is Probe.ANSWER:
         return IN_DOUBT
     length = length_of(reply)
     transaction = relay.commands[relay.sent].transaction

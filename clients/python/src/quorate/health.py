@@ -40,7 +40,7 @@ def is_blocked(relay: Relay) -> bool:
     if oldest is None:
         return True
     # It can consist of several commands of a pipeline, and the first ones can have their answers.
-    _, unanswered = split_commands(oldest.data, relay.heard)
+    _, unanswered = split_commands(oldest.data, relay.partial_replies)
     return waits(split_commands(unanswered, 1)[0])
 
 

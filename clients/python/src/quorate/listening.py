@@ -9,9 +9,9 @@ from __future__ import annotations
 from itertools import islice
 
 from .frames import encoded, texts
-from .order import Command, Role, ends_subscription
-from .reply import NOT_SENT, TEMPORARY, Link, subscriptions_in
-from .state import State
+from .reply import NOT_SENT, TEMPORARY, ConnectionState, subscriptions_in
+from .request import Command, Role, ends_subscription
+from .state import RelayState
 
 # The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
 MARK = b"no more messages"
@@ -21,20 +21,20 @@ UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
 BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.SILENCE)
 
 
-def subscriptions(relay: State) -> int:
+def subscriptions(relay: RelayState) -> int:
     """How many commands at the beginning of the queue are subscriptions."""
     others = (at for at, command in enumerate(relay.commands) if command.role is not Role.LISTEN)
     return next(others, len(relay.commands))
 
 
-def pass_on(relay: State, command: Command) -> None:
+def pass_on(relay: RelayState, command: Command) -> None:
     """Sends a command without a number."""
     relay.to_server.append(command.data)
-    relay.is_bound |= command.role in BINDING
-    relay.is_ending = ends_subscription(command)
+    relay.is_pinned |= command.role in BINDING
+    relay.is_unsubscribing = ends_subscription(command)
 
 
-def note(relay: State, reply: bytes) -> int | None:
+def note(relay: RelayState, reply: bytes) -> int | None:
     """If this reply confirms that a subscription begins or ends, returns how many of its kind the client has."""
     found = subscriptions_in(reply)
     if found is None:
@@ -47,48 +47,48 @@ def note(relay: State, reply: bytes) -> int | None:
     return count
 
 
-def listen(relay: State) -> None:
+def send_subscriptions(relay: RelayState) -> None:
     """Sends the subscriptions at the beginning of the queue. They stay there until the first reply, so that they can be sent again."""
-    relay.has_channels = relay.has_shards = relay.is_bound = False
+    relay.has_channels = relay.has_shards = relay.is_pinned = False
     for command in islice(relay.commands, subscriptions(relay)):
         pass_on(relay, command)
-    relay.link, relay.has_begun = Link.LISTENING, False
+    relay.state, relay.has_first_reply = ConnectionState.AWAITING_MESSAGES, False
 
 
-def _listen_on(relay: State) -> None:
+def _keep_listening(relay: RelayState) -> None:
     """Sends the commands that have waited, and goes on listening."""
     while relay.commands:
         pass_on(relay, relay.commands.popleft())
-    relay.link = Link.LISTENING
+    relay.state = ConnectionState.AWAITING_MESSAGES
 
 
-def _talk_again(relay: State) -> None:
-    relay.link = Link.TALKING
+def _stop_listening(relay: RelayState) -> None:
+    relay.state = ConnectionState.AWAITING_REPLIES
     relay.is_subscribing = any(command.role is Role.LISTEN for command in relay.commands)
 
 
-def heard(relay: State, reply: bytes, error: bytes | None) -> None:
+def on_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
     """A reply or a message for a client that listens."""
     left, is_refused = note(relay, reply), False
-    if not relay.has_begun:
+    if not relay.has_first_reply:
         count = subscriptions(relay)
         is_refused = count == 1 and error is not None
         for _ in range(count):
             relay.commands.popleft()
-        relay.has_begun, relay.is_counted = True, False
-    is_free = not (relay.has_channels or relay.has_shards or relay.is_bound)
+        relay.has_first_reply, relay.is_counted = True, False
+    is_free = not (relay.has_channels or relay.has_shards or relay.is_pinned)
     if is_refused:
-        _talk_again(relay)
-    elif relay.is_ending and is_free and left == 0:
+        _stop_listening(relay)
+    elif relay.is_unsubscribing and is_free and left == 0:
         # More than one command may have ended subscriptions, and each gets messages.
         relay.to_server.append(encoded(b"PING", MARK))
-        relay.link, relay.is_ending = Link.ENDING, False
+        relay.state, relay.is_unsubscribing = ConnectionState.AWAITING_PONG, False
     else:
-        _listen_on(relay)
+        _keep_listening(relay)
     relay.to_client.append(reply)
 
 
-def heard_last(relay: State, reply: bytes, error: bytes | None) -> None:
+def on_pong_or_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
     """A reply that comes while the relay waits for the answer to its `PING`."""
     if not _is_answer_to_mark(reply, error):
         note(relay, reply)
@@ -96,9 +96,9 @@ def heard_last(relay: State, reply: bytes, error: bytes | None) -> None:
         relay.to_client.append(reply)
     elif relay.has_channels or relay.has_shards:
         # A command that was already on its way has subscribed again.
-        _listen_on(relay)
+        _keep_listening(relay)
     else:
-        _talk_again(relay)
+        _stop_listening(relay)
 
 
 def _is_answer_to_mark(reply: bytes, error: bytes | None) -> bool:

@@ -14,12 +14,36 @@ from __future__ import annotations
 
 from collections import deque
 
-from .crashes import STOPPED, ask, count_crash, refuse, refuse_transaction, settled, stop
+from .crashes import (
+    STOPPED,
+    ask_for_outcome,
+    count_crash,
+    on_outcome,
+    refuse,
+    refuse_transaction,
+    stop,
+)
 from .frames import encoded, is_special, leading_reads, split_commands, split_replies, texts
-from .listening import heard, heard_last, listen, note, pass_on, subscriptions
-from .order import FOR_RELAY, REFUSALS, Command, Role, Settings, role_of
-from .reply import FORGET, NEVER_RUN, NOT_SENT, REFUSED_LOGIN, TEMPORARY, Link, NoReply, error_of
-from .state import State
+from .listening import (
+    note,
+    on_message,
+    on_pong_or_message,
+    pass_on,
+    send_subscriptions,
+    subscriptions,
+)
+from .reply import (
+    FORGET,
+    NEVER_RUN,
+    NOT_SENT,
+    REFUSED_LOGIN,
+    TEMPORARY,
+    ConnectionState,
+    NoReply,
+    error_of,
+)
+from .request import FOR_RELAY, REFUSALS, Command, Role, Settings, role_of
+from .state import RelayState
 
 # A session that another process may continue lives longer: a day.
 SAVED_TTL_MS = 86_400_000
@@ -30,7 +54,7 @@ CLOSED_MAX = 3
 NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
 
 
-class Relay(State):
+class Relay(RelayState):
     """See the module. What it wants to send is in `to_server` and `to_client`: the caller takes it out."""
 
     # ---- the client -----------------------------------------------------------------------------------------------
@@ -40,7 +64,7 @@ class Relay(State):
         if count == 1 and is_special(data):
             self._special(data)
             return
-        if self.is_aborted or self.skips_next or self.link is Link.LISTENING:
+        if self.is_aborted or self.skips_next or self.state is ConnectionState.AWAITING_MESSAGES:
             for _ in range(count):
                 first, data = split_commands(data, 1)
                 self._add(Command((first, 1), Role.ORDINARY, False))
@@ -80,7 +104,9 @@ class Relay(State):
 
     def _send_reads(self, data: bytes, count: int) -> tuple[bytes, int]:
         """A client that only reads has no session. Sends the reads at the beginning if nothing waits, and returns the rest."""
-        is_ready = self.link is Link.TALKING and self.sent == len(self.commands)
+        is_ready = self.state is ConnectionState.AWAITING_REPLIES and self.sent == len(
+            self.commands
+        )
         reads = leading_reads(data) if is_ready and not self.is_saved else 0
         if reads:
             first, data = split_commands(data, reads)
@@ -114,11 +140,11 @@ class Relay(State):
         elif role in (Role.EXEC, Role.DISCARD, Role.RESET):
             self.has_watched = self.has_watched and not self.is_aborted
             self.is_in_transaction = self.is_aborted = False
-        if self.link is Link.LISTENING:
+        if self.state is ConnectionState.AWAITING_MESSAGES:
             is_next = role is Role.LISTEN and subscriptions(self) == len(self.commands)
-            if self.has_begun or is_next:
+            if self.has_first_reply or is_next:
                 pass_on(self, command)
-            if self.has_begun:
+            if self.has_first_reply:
                 return
         command.is_silent = self.skips_next or self.is_silent
         self.skips_next = False
@@ -175,7 +201,7 @@ class Relay(State):
             self.latest_elsewhere = self.latest + SAVED_AHEAD_MAX
         self._send()
 
-    def state(self) -> str:
+    def saved_state(self) -> str:
         """From here on, another process can continue, beginning with the first command without an answer."""
         if self.session is None:
             return ""
@@ -187,7 +213,7 @@ class Relay(State):
     def _next_number(self) -> int:
         """The number of the first command without an answer, or of the next one."""
         first = self.commands[0].number if self.commands else 0
-        return first + self.heard if first else self.latest + 1
+        return first + self.partial_replies if first else self.latest + 1
 
     # ---- the connection -------------------------------------------------------------------------------------------
 
@@ -195,24 +221,30 @@ class Relay(State):
         """A new connection. It begins with these commands: each of them gets an answer."""
         commands = [*first, *(data for data, _ in self.settings.values())]
         self.to_server += commands
-        self.preparing = len(commands)
-        self.link = Link.PREPARING if commands else Link.TALKING
+        self.setup_replies_missing = len(commands)
+        self.state = (
+            ConnectionState.AWAITING_SETUP if commands else ConnectionState.AWAITING_REPLIES
+        )
         self._send()
 
     def lost(self, is_alive: bool = False) -> None:
         """The connection has ended. `is_alive` says that the server is well: it has closed the connection for a reason."""
         self._divide()
-        if is_alive and self.link is Link.TALKING and self.answered < self.sent:
+        if (
+            is_alive
+            and self.state is ConnectionState.AWAITING_REPLIES
+            and self.answered < self.sent
+        ):
             command = self.commands[self.answered]
             command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
         # The client may have missed messages, and subscribes again by itself.
         self.is_over |= self._gets_messages
-        if self.caches and self.link is not Link.CLOSED:
+        if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)
-        self.link = Link.CLOSED
+        self.state = ConnectionState.DISCONNECTED
         self.sent = self.answered = 0
-        self.is_counted = self.is_collecting = self.sends_transaction = False
+        self.is_counted = self.is_queueing = self.sends_transaction = False
         self.has_moved = True
 
     def crashed(self, is_soon: bool) -> None:
@@ -222,12 +254,12 @@ class Relay(State):
         """
         self._divide()
         commands, in_progress = list(self.commands), []
-        if self.link is Link.TALKING:
+        if self.state is ConnectionState.AWAITING_REPLIES:
             # Each of them has its own fate.
             sent = commands[self.answered : self.sent]
             in_progress = [one for command in sent for one in command.singles()]
             self.commands = deque(commands[: self.answered] + in_progress + commands[self.sent :])
-        elif self.link is Link.LISTENING and not self.has_begun:
+        elif self.state is ConnectionState.AWAITING_MESSAGES and not self.has_first_reply:
             in_progress = commands[: subscriptions(self)]
         count_crash(in_progress, is_soon)
         self.lost()
@@ -236,23 +268,30 @@ class Relay(State):
 
     def _divide(self) -> None:
         """If only some of several commands are answered, the others become a command of their own."""
-        if self.heard:
+        if self.partial_replies:
             command = self.commands[self.answered]
-            rest = command.split(self.heard)
+            rest = command.split(self.partial_replies)
             command.is_answered = True
             self.answered += 1
             self.commands.insert(self.answered, rest)
             self.sent += 1
-            self.heard = 0
-            if not self.is_collecting:
-                self._finish(True)
+            self.partial_replies = 0
+            if not self.is_queueing:
+                self._retire_answered(True)
 
     def _send(self) -> None:
         """Sends what can be sent."""
-        while self.link is Link.TALKING or self.link is Link.CLOSED:
+        while (
+            self.state is ConnectionState.AWAITING_REPLIES
+            or self.state is ConnectionState.DISCONNECTED
+        ):
             is_quiet = self.answered == self.sent
             if self.sent == len(self.commands):
-                if self.is_beginning and self.link is Link.TALKING and is_quiet:
+                if (
+                    self.is_beginning
+                    and self.state is ConnectionState.AWAITING_REPLIES
+                    and is_quiet
+                ):
                     self._ask_for_session()
                 return
             command = self.commands[self.sent]
@@ -267,20 +306,20 @@ class Relay(State):
             if role in FOR_RELAY:
                 if not is_quiet:
                     return
-                self._answer()
+                self._answer_locally()
                 continue
             if role in (Role.STOPPED, Role.STOPPED_EXEC) and not command.number:
                 refuse(command, STOPPED)
                 continue
-            if self.link is Link.CLOSED:
+            if self.state is ConnectionState.DISCONNECTED:
                 return
             if role in (Role.STOPPED, Role.STOPPED_EXEC):
                 if is_quiet:
-                    ask(self)
+                    ask_for_outcome(self)
                 return
             if role is Role.LISTEN and not self.sends_transaction:
                 if is_quiet:
-                    listen(self)
+                    send_subscriptions(self)
                 return
             if self.has_old_session and self._may_replace_session(command):
                 if command.count > 1 and leading_reads(command.data):
@@ -304,7 +343,7 @@ class Relay(State):
                         )
                         self.latest += 1
                         self.kept += 1
-                        self.link = Link.LOOKING
+                        self.state = ConnectionState.AWAITING_LAST_ENTRY
                     return
             self._send_next(command)
 
@@ -318,7 +357,13 @@ class Relay(State):
     def _may_replace_session(self, command: Command) -> bool:
         """A retry must stay in its session, and a transaction in the session in which its keys were watched."""
         is_setup = command.role in (Role.SETTING, Role.LOGIN) and not self.is_counted
-        if is_setup or self.sends_transaction or self.has_watched or command.number or command.only_reads:
+        if (
+            is_setup
+            or self.sends_transaction
+            or self.has_watched
+            or command.number
+            or command.only_reads
+        ):
             return False
         return self.answered < self.sent or not any(other.number for other in self.commands)
 
@@ -327,7 +372,7 @@ class Relay(State):
         self.to_server.append(encoded(b"SESSION", b"CLOSE", self.session or b""))
         self._forget_session()
         self._ask_for_session()
-        self.link = Link.REPLACING
+        self.state = ConnectionState.AWAITING_SESSION_CLOSE
 
     def _send_next(self, command: Command) -> None:
         room = self.kept_max - self.kept
@@ -351,7 +396,7 @@ class Relay(State):
         if self.session is None:
             ttl = SAVED_TTL_MS if self.is_saved else self.ttl_ms
             self.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
-            self.link, self.session_since_ms = Link.OPENING, self.now_ms
+            self.state, self.session_since_ms = (ConnectionState.AWAITING_SESSION_OPEN, self.now_ms)
             return
         number = self.commands[self.sent].number if self.sent < len(self.commands) else 0
         first = number or self.latest + 1
@@ -360,7 +405,7 @@ class Relay(State):
         self.to_server.append(
             encoded(b"SESSION", b"USE", self.session, b"%d" % first, b"%d" % latest, *watched)
         )
-        self.link = Link.USING
+        self.state = ConnectionState.AWAITING_SESSION_USE
 
     def _forget_session(self) -> None:
         self.session, self.is_counted = None, False
@@ -377,48 +422,52 @@ class Relay(State):
         another server.
         """
         kind = reply[0]
-        if kind == ord(">") and self.link is not Link.LISTENING:
-            if self.link is not Link.PREPARING:
+        if kind == ord(">") and self.state is not ConnectionState.AWAITING_MESSAGES:
+            if self.state is not ConnectionState.AWAITING_SETUP:
                 note(self, reply)
                 self.to_client.append(reply)
             return None
         error = error_of(reply) if kind in b"-!" else None
         if error is not None and self._tries_again(error):
             return error
-        while count > 1 and self.link is not Link.TALKING:
+        while count > 1 and self.state is not ConnectionState.AWAITING_REPLIES:
             first, reply = split_replies(reply, 1)
             count -= 1
             self.received(first)
         reason = None
-        if self.link is Link.TALKING:
-            reason = self._talked(reply, count, error)
-        elif self.link is Link.PREPARING:
+        if self.state is ConnectionState.AWAITING_REPLIES:
+            reason = self._on_reply(reply, count, error)
+        elif self.state is ConnectionState.AWAITING_SETUP:
             # Its own login, or that of the client, which was accepted before.
             if error is not None and error.startswith(REFUSED_LOGIN):
                 return error
-            self.preparing -= 1
-            self.link = Link.PREPARING if self.preparing else Link.TALKING
-        elif self.link is Link.REPLACING:
+            self.setup_replies_missing -= 1
+            self.state = (
+                ConnectionState.AWAITING_SETUP
+                if self.setup_replies_missing
+                else ConnectionState.AWAITING_REPLIES
+            )
+        elif self.state is ConnectionState.AWAITING_SESSION_CLOSE:
             # If the session could not be closed, it expires.
-            self.link = Link.OPENING
-        elif self.link is Link.OPENING:
-            self._opened(reply, error)
-        elif self.link is Link.CLOSING:
+            self.state = ConnectionState.AWAITING_SESSION_OPEN
+        elif self.state is ConnectionState.AWAITING_SESSION_OPEN:
+            self._on_session_open(reply, error)
+        elif self.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
             return NEEDS_ALL_GROUPS
-        elif self.link is Link.USING:
-            self._used(reply, error)
-        elif self.link is Link.LOOKING:
+        elif self.state is ConnectionState.AWAITING_SESSION_USE:
+            self._on_session_use(reply, error)
+        elif self.state is ConnectionState.AWAITING_LAST_ENTRY:
             self.commands[self.sent].start_after(reply)
-            self.link = Link.TALKING
-        elif self.link is Link.SETTLING:
-            answer = settled(self, reply, error)
+            self.state = ConnectionState.AWAITING_REPLIES
+        elif self.state is ConnectionState.AWAITING_OUTCOME:
+            answer = on_outcome(self, reply, error)
             if answer is not None:
-                self.link = Link.TALKING
-                self._take_next(answer)
-        elif self.link is Link.LISTENING:
-            heard(self, reply, error)
-        elif self.link is Link.ENDING:
-            heard_last(self, reply, error)
+                self.state = ConnectionState.AWAITING_REPLIES
+                self._answer_next_with(answer)
+        elif self.state is ConnectionState.AWAITING_MESSAGES:
+            on_message(self, reply, error)
+        elif self.state is ConnectionState.AWAITING_PONG:
+            on_pong_or_message(self, reply, error)
         if reason is None:
             self._send()
         return reason
@@ -427,12 +476,16 @@ class Relay(State):
         """Whether the command that gets this error is sent again."""
         if self._gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
             return False
-        if error.startswith(NOT_SENT) and self.link is Link.TALKING and self.answered < self.sent:
+        if (
+            error.startswith(NOT_SENT)
+            and self.state is ConnectionState.AWAITING_REPLIES
+            and self.answered < self.sent
+        ):
             command = self._next_to_answer()
             if self.answered + 1 < self.sent:
                 # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
                 # proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
-                is_transaction = self.is_collecting or command.role is Role.MULTI
+                is_transaction = self.is_queueing or command.role is Role.MULTI
                 return is_transaction or command.only_reads or command.changes_settings
             if self.is_counted:
                 # This attempt has not reached a server.
@@ -448,28 +501,28 @@ class Relay(State):
             self.sent += 1
         return command
 
-    def _opened(self, reply: bytes, error: bytes | None) -> None:
-        self.link = Link.TALKING
+    def _on_session_open(self, reply: bytes, error: bytes | None) -> None:
+        self.state = ConnectionState.AWAITING_REPLIES
         if error is not None:
             # Without a session, the command is not sent. It gets this error.
-            self._take_next(reply)
+            self._answer_next_with(reply)
             return
         session = next(texts(reply))
         if self.is_saved and b"" in session.split(b","):
             # The id has no part for a group that is down. A write for that group would need a second session, which is not in the state
             # that the program has saved.
             self.to_server.append(encoded(b"SESSION", b"CLOSE", session))
-            self.link = Link.CLOSING
+            self.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE
         else:
             self.session, self.latest = session, 0
 
-    def _used(self, reply: bytes, error: bytes | None) -> None:
-        self.link = Link.TALKING
+    def _on_session_use(self, reply: bytes, error: bytes | None) -> None:
+        self.state = ConnectionState.AWAITING_REPLIES
         if error is None:
             self.is_counted, self.has_moved, self.kept = True, False, 0
             self.is_beginning = False
         elif not error.startswith(b"SESSIONEXPIRED") or self._has_perhaps_run(self.sent):
-            self._take_next(reply)
+            self._answer_next_with(reply)
         else:
             self._forget_session()
 
@@ -486,7 +539,7 @@ class Relay(State):
             return any(self._may_have_run(end) for end in ends[:1])
         return self._may_have_run(command)
 
-    def _take_next(self, reply: bytes) -> None:
+    def _answer_next_with(self, reply: bytes) -> None:
         """The next command gets this answer instead of being sent."""
         if self.sent == len(self.commands):
             # The client has asked for a session that it can save.
@@ -503,7 +556,7 @@ class Relay(State):
         if not command.is_answered and not command.is_silent:
             self.to_client.append(reply)
 
-    def _talked(self, reply: bytes, count: int, error: bytes | None) -> bytes | None:
+    def _on_reply(self, reply: bytes, count: int, error: bytes | None) -> bytes | None:
         """Answers to commands."""
         while count and self.answered < self.sent:
             command = self.commands[self.answered]
@@ -511,20 +564,20 @@ class Relay(State):
                 command = self._next_to_answer()
                 is_first = command.sends == 1 or error.startswith(NEVER_RUN)
                 is_first &= command.number > self.latest_elsewhere
-                has_not_run = is_first or self.is_collecting and command.role is not Role.EXEC
+                has_not_run = is_first or self.is_queueing and command.role is not Role.EXEC
                 if has_not_run and not command.names_session:
                     # The session had ended before this command was sent, or nothing of its transaction has run.
                     self._forget_session()
                     return error
-            taken, others = min(count, command.count - self.heard), b""
+            taken, others = min(count, command.count - self.partial_replies), b""
             if taken < count:
                 reply, others = split_replies(reply, taken)
             if not command.is_answered and not command.is_silent:
                 self.to_client.append(reply)
-            self.heard += taken
+            self.partial_replies += taken
             count -= taken
-            if self.heard == command.count:
-                self.heard = 0
+            if self.partial_replies == command.count:
+                self.partial_replies = 0
                 command.is_answered = True
                 self.answered += 1
                 self._conclude(
@@ -537,21 +590,21 @@ class Relay(State):
         """A command is answered."""
         if role is not Role.ORDINARY:
             if role is Role.MULTI:
-                self.is_collecting |= not is_failed
+                self.is_queueing |= not is_failed
             elif role is Role.WATCH:
                 self.has_watched |= not is_failed
-            elif role is Role.UNWATCH and not self.is_collecting:
+            elif role is Role.UNWATCH and not self.is_queueing:
                 self.has_watched = False
-            elif role in (Role.EXEC, Role.DISCARD) and self.is_collecting:
+            elif role in (Role.EXEC, Role.DISCARD) and self.is_queueing:
                 # Without `MULTI`, a server refuses both, and goes on watching its keys.
-                self.has_watched = self.is_collecting = False
-        if not self.is_collecting:
-            self._finish(not is_failed and not is_nil and role is not Role.DISCARD)
+                self.has_watched = self.is_queueing = False
+        if not self.is_queueing:
+            self._retire_answered(not is_failed and not is_nil and role is not Role.DISCARD)
             if role is Role.MULTI and all(other.role is not Role.MULTI for other in self.commands):
                 # The server has refused it, so no transaction has begun.
                 self.is_in_transaction = self.sends_transaction = False
 
-    def _finish(self, has_run: bool) -> None:
+    def _retire_answered(self, has_run: bool) -> None:
         """Forgets the commands that never have to be sent again, and remembers what they have set."""
         self.sent -= self.answered
         is_transaction = self.answered > 1
@@ -561,7 +614,7 @@ class Relay(State):
             if has_run and command.role is not Role.ORDINARY:
                 self.remember(command, is_transaction)
 
-    def _answer(self) -> None:
+    def _answer_locally(self) -> None:
         """Answers the next command itself."""
         command = self.commands[self.sent]
         del self.commands[self.sent]
@@ -577,8 +630,8 @@ class Relay(State):
             self.settings = Settings()
             self.commands = deque(list(self.commands)[self.sent :])
             self.sent = self.answered = 0
-            self.has_watched = self.is_collecting = self.is_counted = self.sends_transaction = False
-            self.link = Link.CLOSED
+            self.has_watched = self.is_queueing = self.is_counted = self.sends_transaction = False
+            self.state = ConnectionState.DISCONNECTED
             answer = b"+RESET\r\n"
         if not command.is_silent:
             self.to_client.append(answer)

@@ -33,30 +33,30 @@ class NoReply(Enum):
 Answer = Union[bytes, NoReply]
 
 
-class Link(Enum):
+class ConnectionState(Enum):
     """What the next answer on this connection belongs to."""
 
-    CLOSED = auto()
+    DISCONNECTED = auto()
     # Commands that describe the connection.
-    PREPARING = auto()
+    AWAITING_SETUP = auto()
     # `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
-    REPLACING = auto()
+    AWAITING_SESSION_CLOSE = auto()
     # `SESSION OPEN`
-    OPENING = auto()
+    AWAITING_SESSION_OPEN = auto()
     # `SESSION CLOSE`, for a session that cannot be saved.
-    CLOSING = auto()
+    AWAITING_PARTIAL_SESSION_CLOSE = auto()
     # `SESSION USE`
-    USING = auto()
+    AWAITING_SESSION_USE = auto()
     # The question which entry of a stream is the last one.
-    LOOKING = auto()
+    AWAITING_LAST_ENTRY = auto()
     # The question whether a command has run that must not be sent again.
-    SETTLING = auto()
+    AWAITING_OUTCOME = auto()
     # The oldest command without an answer.
-    TALKING = auto()
+    AWAITING_REPLIES = auto()
     # None: the server sends messages, and commands pass as they are.
-    LISTENING = auto()
+    AWAITING_MESSAGES = auto()
     # The last subscription has ended. Messages can follow until the relay's own question is answered.
-    ENDING = auto()
+    AWAITING_PONG = auto()
 
 
 def error_of(reply: bytes) -> bytes:

@@ -6,8 +6,8 @@ from collections import deque
 from enum import Enum, auto
 from itertools import islice
 
-from .order import Command, Role, Settings
-from .reply import Answer, Link
+from .reply import Answer, ConnectionState
+from .request import Command, Role, Settings
 
 # An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost.
 SESSION_TTL_MS = 600_000
@@ -15,7 +15,7 @@ SESSION_TTL_MS = 600_000
 KEPT_ANSWERS_MAX = 1_000
 
 
-class Question(Enum):
+class Probe(Enum):
     """A question about a stopped command. Each takes its number, so that it never runs if it has not run yet."""
 
     # `EXISTS` gets its usual answer only if the number was free.
@@ -28,27 +28,27 @@ class Question(Enum):
     ANSWER = auto()
 
 
-class State:
+class RelayState:
     """See the module."""
 
     def __init__(self, kept_answers_max: int = KEPT_ANSWERS_MAX) -> None:
         self.to_server: list[bytes] = []
         self.to_client: list[Answer] = []
         self.ttl_ms = SESSION_TTL_MS
-        self.link = Link.CLOSED
+        self.state = ConnectionState.DISCONNECTED
         # Commands that describe the connection and have no answer yet.
-        self.preparing = 0
+        self.setup_replies_missing = 0
         # What it has asked about a command that must not be sent again.
-        self.question: Question | None = None
+        self.probe: Probe | None = None
         # A command that asks for messages has no answer yet.
         self.is_subscribing = False
         # Of a client that listens: whether the first message has come, and whether the last command ends a subscription.
-        self.has_begun = self.is_ending = False
+        self.has_first_reply = self.is_unsubscribing = False
         # Whether it has channels or patterns, and whether it has sharded channels, which a server counts separately.
         self.has_channels = self.has_shards = False
         # It has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so it
         # cannot continue on another connection, even after the last subscription.
-        self.is_bound = False
+        self.is_pinned = False
         self.session: bytes | None = None
         # The caller's monotonic clock when the client sent its latest command, and when the session was requested.
         self.now_ms = self.session_since_ms = 0.0
@@ -70,11 +70,11 @@ class State:
         # How many of them were sent on this connection, …
         self.sent = 0
         # … how many answered, and how many answers the next one has, if it consists of several.
-        self.answered = self.heard = 0
+        self.answered = self.partial_replies = 0
         # What is sent next belongs to a transaction.
         self.sends_transaction = False
         # `MULTI` was answered, and its transaction has not ended.
-        self.is_collecting = False
+        self.is_queueing = False
         self.settings = Settings()
         self.has_watched = False
         # The watched keys were watched on a connection that has ended.
@@ -105,7 +105,10 @@ class State:
     @property
     def is_listening(self) -> bool:
         """Whether the client waits for messages."""
-        return self.is_subscribing or self.link in (Link.LISTENING, Link.ENDING)
+        return self.is_subscribing or self.state in (
+            ConnectionState.AWAITING_MESSAGES,
+            ConnectionState.AWAITING_PONG,
+        )
 
     def was_idle(self) -> None:
         """The connection was idle for a while, so it may have ended unnoticed, and the session may have expired.
@@ -113,7 +116,11 @@ class State:
         The next command is sent only after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
         """
         # A saved session lives for a day, and the server must keep its answers until the next state is saved.
-        if self.link is Link.TALKING and not self.commands and not self.is_saved:
+        if (
+            self.state is ConnectionState.AWAITING_REPLIES
+            and not self.commands
+            and not self.is_saved
+        ):
             self.kept = max(self.kept, self.kept_max)
 
     @property
@@ -127,21 +134,25 @@ class State:
 
     @property
     def _gets_messages(self) -> bool:
-        return self.link is Link.ENDING or self.link is Link.LISTENING and self.has_begun
+        return (
+            self.state is ConnectionState.AWAITING_PONG
+            or self.state is ConnectionState.AWAITING_MESSAGES
+            and self.has_first_reply
+        )
 
     @property
     def needs_connection(self) -> bool:
         """Whether it needs a connection and has none."""
-        if self.link is not Link.CLOSED or self.is_over:
+        if self.state is not ConnectionState.DISCONNECTED or self.is_over:
             return False
         return not self.is_idle or self.caches or self.is_beginning
 
     @property
     def is_waiting(self) -> bool:
         """Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent."""
-        if self.link is Link.TALKING:
+        if self.state is ConnectionState.AWAITING_REPLIES:
             return self.answered < self.sent
-        return self.link is not Link.CLOSED
+        return self.state is not ConnectionState.DISCONNECTED
 
     def end_of_transaction(self, place: int) -> int | None:
         """The place of the first command from this place on that ends a transaction."""

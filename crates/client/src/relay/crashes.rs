@@ -21,16 +21,16 @@ const TAKEN: &[u8] = b"used for another command";
 
 /// A question about a stopped command. Both take its number, so that it never runs if it has not run yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum Probe {
     /// `EXISTS` gets its usual answer only if the number was free.
     IsFree,
     /// `DISCARD` gets the answer of what has run, and else `OK`.
-    Answer(Okay),
+    Answer(MeaningOfOk),
 }
 
 /// What `OK` says about a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Okay {
+pub(super) enum MeaningOfOk {
     /// It has run, and this is its answer.
     HasRun,
     /// It has not run: a transaction has another answer.
@@ -44,17 +44,17 @@ impl Relay {
     /// that the commands that were repeated on it can be the reason.
     pub fn crashed<R: Reply>(&mut self, is_soon: bool, out: &mut Output<R>) {
         let in_progress = match self.state {
-            ConnectionState::Talking => self.answered..self.sent,
-            ConnectionState::Listening { has_begun: false, .. } => 0..self.subscriptions(),
-            ConnectionState::Listening { .. }
-            | ConnectionState::Closed
-            | ConnectionState::Preparing(_)
-            | ConnectionState::Replacing
-            | ConnectionState::Opening
-            | ConnectionState::Using
-            | ConnectionState::Looking
-            | ConnectionState::Settling(_)
-            | ConnectionState::Ending => 0..0,
+            ConnectionState::AwaitingReplies => self.answered..self.sent,
+            ConnectionState::AwaitingMessages { has_first_reply: false, .. } => 0..self.subscriptions(),
+            ConnectionState::AwaitingMessages { .. }
+            | ConnectionState::Disconnected
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_)
+            | ConnectionState::AwaitingPong => 0..0,
         };
         for command in self.commands.range_mut(in_progress).filter(|command| !command.is_setting()) {
             let counts = is_soon || !command.request.waits();
@@ -128,46 +128,49 @@ impl Relay {
     }
 
     /// Asks whether the next command has run.
-    pub(super) fn settle<R>(&mut self, out: &mut Output<R>) {
+    pub(super) fn ask_for_outcome<R>(&mut self, out: &mut Output<R>) {
         let is_transaction = self.commands[self.sent].request.role == Role::Stopped { is_transaction: true };
-        self.ask(if is_transaction { Question::Answer(Okay::HasNotRun) } else { Question::IsFree }, out);
+        self.send_probe(
+            if is_transaction { Probe::Answer(MeaningOfOk::HasNotRun) } else { Probe::IsFree },
+            out,
+        );
     }
 
-    fn ask<R>(&mut self, question: Question, out: &mut Output<R>) {
+    fn send_probe<R>(&mut self, probe: Probe, out: &mut Output<R>) {
         let command = &self.commands[self.sent];
         let number = command.number.to_string();
         let session = self.session.as_deref().unwrap_or_default();
         let mut text = vec![b"ONCE", session, number.as_bytes(), b"0"];
-        match question {
+        match probe {
             // The client has a permission for its own key.
-            Question::IsFree => {
+            Probe::IsFree => {
                 text.extend([&b"EXISTS"[..], words(&command.request.bytes).nth(1).unwrap_or(b"quorate")]);
             }
-            Question::Answer(_) => text.push(b"DISCARD"),
+            Probe::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
         // If the server counts the commands on this connection, it counts the question, too.
-        (self.state, self.is_counted) = (ConnectionState::Settling(question), false);
+        (self.state, self.is_counted) = (ConnectionState::AwaitingOutcome(probe), false);
     }
 
-    pub(super) fn settled<R: Reply>(&mut self, reply: R, question: Question, out: &mut Output<R>) {
-        self.state = ConnectionState::Talking;
+    pub(super) fn on_outcome<R: Reply>(&mut self, reply: R, probe: Probe, out: &mut Output<R>) {
+        self.state = ConnectionState::AwaitingReplies;
         let is_ok = reply.text().is_some_and(|text| text == "OK");
         let error = reply.error().unwrap_or_default();
         let transaction = &self.commands[self.sent].transaction;
         let lacks_replies = reply.length().is_some_and(|length| length + 1 < transaction.len());
-        let refusal = match question {
-            Question::IsFree if error.is_empty() => STOPPED,
-            Question::IsFree => {
-                let okay = if error.ends_with(TAKEN) { Okay::HasRun } else { Okay::Either };
-                return self.ask(Question::Answer(okay), out);
+        let refusal = match probe {
+            Probe::IsFree if error.is_empty() => STOPPED,
+            Probe::IsFree => {
+                let meaning = if error.ends_with(TAKEN) { MeaningOfOk::HasRun } else { MeaningOfOk::Either };
+                return self.send_probe(Probe::Answer(meaning), out);
             }
-            Question::Answer(Okay::HasNotRun) if is_ok => STOPPED,
-            Question::Answer(Okay::Either) if is_ok => IN_DOUBT,
+            Probe::Answer(MeaningOfOk::HasNotRun) if is_ok => STOPPED,
+            Probe::Answer(MeaningOfOk::Either) if is_ok => IN_DOUBT,
             // There was no memory to note that it never runs.
-            Question::Answer(_) if error.starts_with(b"OOM") => IN_DOUBT,
-            Question::Answer(_) if lacks_replies => return self.repeat_transaction(),
-            Question::Answer(_) => return self.take_next(reply, out),
+            Probe::Answer(_) if error.starts_with(b"OOM") => IN_DOUBT,
+            Probe::Answer(_) if lacks_replies => return self.repeat_transaction(),
+            Probe::Answer(_) => return self.answer_next_with(reply, out),
         };
         self.commands[self.sent].request.role = Role::Refused(refusal);
     }

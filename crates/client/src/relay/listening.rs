@@ -23,14 +23,14 @@ pub(super) struct Listener {
     /// The client has changed the connection, for example with `SELECT`. The relay does not know whether the
     /// server has accepted that, so it cannot continue on another connection, even after the last
     /// subscription.
-    is_bound: bool,
+    is_pinned: bool,
 }
 
 impl Listener {
     /// Sends a command without a number. Returns whether it ends a subscription.
     pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
         out.server.extend_from_slice(&request.bytes);
-        self.is_bound |= request.changes_settings()
+        self.is_pinned |= request.changes_settings()
             || matches!(request.role, Role::Multi | Role::Watch | Role::Silence { .. });
         request.ends_subscription()
     }
@@ -58,54 +58,54 @@ impl Relay {
 
     /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent
     /// again.
-    pub(super) fn listen<R>(&mut self, out: &mut Output<R>) {
+    pub(super) fn send_subscriptions<R>(&mut self, out: &mut Output<R>) {
         self.listener = Listener::default();
-        let mut is_ending = false;
+        let mut is_unsubscribing = false;
         for command in self.commands.range(..self.subscriptions()) {
-            is_ending = self.listener.pass(&command.request, out);
+            is_unsubscribing = self.listener.pass(&command.request, out);
         }
-        self.state = ConnectionState::Listening { has_begun: false, is_ending };
+        self.state = ConnectionState::AwaitingMessages { has_first_reply: false, is_unsubscribing };
     }
 
     /// Sends the commands that have waited, and goes on listening.
-    fn listen_on<R>(&mut self, mut is_ending: bool, out: &mut Output<R>) {
+    fn keep_listening<R>(&mut self, mut is_unsubscribing: bool, out: &mut Output<R>) {
         for command in self.commands.drain(..) {
-            is_ending = self.listener.pass(&command.request, out);
+            is_unsubscribing = self.listener.pass(&command.request, out);
         }
-        self.state = ConnectionState::Listening { has_begun: true, is_ending };
+        self.state = ConnectionState::AwaitingMessages { has_first_reply: true, is_unsubscribing };
     }
 
     /// A reply or a message for a client that listens.
-    pub(super) fn heard<R: Reply>(
+    pub(super) fn on_message<R: Reply>(
         &mut self,
         reply: R,
-        has_begun: bool,
-        is_ending: bool,
+        has_first_reply: bool,
+        is_unsubscribing: bool,
         out: &mut Output<R>,
     ) {
         self.listener.note(&reply);
         let mut is_refused = false;
-        if !has_begun {
+        if !has_first_reply {
             let count = self.subscriptions();
             is_refused = count == 1 && reply.error().is_some();
             self.commands.drain(..count);
             self.is_counted = false;
         }
-        let is_free = !self.listener.is_subscribed() && !self.listener.is_bound;
+        let is_free = !self.listener.is_subscribed() && !self.listener.is_pinned;
         if is_refused {
-            self.state = ConnectionState::Talking;
-        } else if is_ending && is_free && reply.ends_listening() {
+            self.state = ConnectionState::AwaitingReplies;
+        } else if is_unsubscribing && is_free && reply.ends_listening() {
             // More than one command may have ended subscriptions, and each gets messages.
             encode_command(&mut out.server, &[b"PING", MARK]);
-            self.state = ConnectionState::Ending;
+            self.state = ConnectionState::AwaitingPong;
         } else {
-            self.listen_on(is_ending, out);
+            self.keep_listening(is_unsubscribing, out);
         }
         out.client.push(Answer::Reply(reply));
     }
 
     /// A reply that comes while the relay waits for the answer to its `PING`.
-    pub(super) fn heard_last<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+    pub(super) fn on_pong_or_message<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         if !is_answer_to_mark(&reply) {
             self.listener.note(&reply);
             // These errors can answer the `PING` or a command of the client, so later replies could go to the
@@ -119,9 +119,9 @@ impl Relay {
             out.client.push(Answer::Reply(reply));
         } else if self.listener.is_subscribed() {
             // A command that was already on its way has subscribed again.
-            self.listen_on(false, out);
+            self.keep_listening(false, out);
         } else {
-            self.state = ConnectionState::Talking;
+            self.state = ConnectionState::AwaitingReplies;
         }
     }
 }

@@ -16,16 +16,16 @@ impl Relay {
     /// # Errors
     /// If it cannot go on.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        if reply.is_push() && !matches!(self.state, ConnectionState::Listening { .. }) {
+        if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
             // Before the connection is prepared, it is for the client that has used it before.
-            if !matches!(self.state, ConnectionState::Preparing(_)) {
+            if !matches!(self.state, ConnectionState::AwaitingSetup(_)) {
                 self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
             }
             return Ok(());
         }
         if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
-            let is_last = self.state == ConnectionState::Talking && self.answered + 1 == self.sent;
+            let is_last = self.state == ConnectionState::AwaitingReplies && self.answered + 1 == self.sent;
             if is_last && self.is_counted && error.starts_with(UNSENT.as_bytes()) {
                 // This attempt has not reached a server.
                 self.commands[self.answered].sends -= 1;
@@ -34,52 +34,55 @@ impl Relay {
         }
         match self.state {
             // Late, or not asked for.
-            ConnectionState::Closed => {}
-            ConnectionState::Preparing(count) => {
+            ConnectionState::Disconnected => {}
+            ConnectionState::AwaitingSetup(count) => {
                 // Its own login, or that of the client, which was accepted before.
                 if let Some(error) = reply.error().filter(|error| is_refused_login(error)) {
                     return Err(Leave(Bytes::copy_from_slice(error)));
                 }
-                self.state =
-                    if count > 1 { ConnectionState::Preparing(count - 1) } else { ConnectionState::Talking };
+                self.state = if count > 1 {
+                    ConnectionState::AwaitingSetup(count - 1)
+                } else {
+                    ConnectionState::AwaitingReplies
+                };
             }
             // If the session could not be closed, it expires.
-            ConnectionState::Replacing => self.state = ConnectionState::Opening,
-            ConnectionState::Opening => self.opened(reply, out),
-            ConnectionState::Using => self.used(reply, out)?,
-            ConnectionState::Looking => {
+            ConnectionState::AwaitingSessionClose => self.state = ConnectionState::AwaitingSessionOpen,
+            ConnectionState::AwaitingSessionOpen => self.on_session_open(reply, out),
+            ConnectionState::AwaitingSessionUse => self.on_session_use(reply, out)?,
+            ConnectionState::AwaitingLastEntry => {
                 self.commands[self.sent].request.start_after(&reply);
-                self.state = ConnectionState::Talking;
+                self.state = ConnectionState::AwaitingReplies;
             }
-            ConnectionState::Settling(question) => self.settled(reply, question, out),
-            ConnectionState::Talking => self.talked(reply, out)?,
-            ConnectionState::Listening { has_begun, is_ending } => {
-                self.heard(reply, has_begun, is_ending, out)
+            ConnectionState::AwaitingOutcome(probe) => self.on_outcome(reply, probe, out),
+            ConnectionState::AwaitingReplies => self.on_reply(reply, out)?,
+            ConnectionState::AwaitingMessages { has_first_reply, is_unsubscribing } => {
+                self.on_message(reply, has_first_reply, is_unsubscribing, out)
             }
-            ConnectionState::Ending => self.heard_last(reply, out),
+            ConnectionState::AwaitingPong => self.on_pong_or_message(reply, out),
         }
         self.send(out);
         Ok(())
     }
 
-    fn opened<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
-        self.state = ConnectionState::Talking;
+    fn on_session_open<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+        self.state = ConnectionState::AwaitingReplies;
         if let Some(session) = reply.text() {
             // A copy: a slice would keep the whole input in memory.
             self.session = Some(Bytes::copy_from_slice(&session));
             self.latest = 0;
         } else {
             // Without a session, the command is not sent. It gets this error.
-            self.take_next(reply, out);
+            self.answer_next_with(reply, out);
         }
     }
 
-    fn used<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        self.state = ConnectionState::Talking;
+    fn on_session_use<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
+        self.state = ConnectionState::AwaitingReplies;
         match reply.error() {
             None => (self.is_counted, self.has_moved, self.kept) = (true, false, 0),
-            Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.take_next(reply, out),
-            Some(_) if self.has_perhaps_run(self.sent) => self.take_next(reply, out),
+            Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.answer_next_with(reply, out),
+            Some(_) if self.has_perhaps_run(self.sent) => self.answer_next_with(reply, out),
             Some(_) => self.forget_session(),
         }
         Ok(())
@@ -100,7 +103,7 @@ impl Relay {
     }
 
     /// The next command gets this answer instead of being sent.
-    pub(super) fn take_next<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+    pub(super) fn answer_next_with<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         if let Some(error) = reply.error().filter(|_| command.request.role == Role::Multi) {
             self.refuse_transaction(&Bytes::copy_from_slice(error), command.is_answered);
@@ -135,7 +138,7 @@ impl Relay {
     }
 
     /// An answer to a command.
-    fn talked<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
+    fn on_reply<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         if self.answered == self.sent {
             return Ok(());
         }
@@ -144,7 +147,7 @@ impl Relay {
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
             && !command.request.names_session()
             && (command.sends == 1
-                || self.is_collecting && command.request.role != Role::Exec
+                || self.is_queueing && command.request.role != Role::Exec
                 || error.starts_with(NEVER_RUN))
         {
             // The session had ended before this command was sent, or nothing of its transaction has run.
@@ -160,15 +163,15 @@ impl Relay {
         command.is_answered = true;
         let role = command.request.role;
         // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
-        let has_ended = command.request.ends_transaction() && self.is_collecting;
+        let has_ended = command.request.ends_transaction() && self.is_queueing;
         self.answered += 1;
         self.has_watched |= role == Role::Watch && !is_failed;
-        self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_collecting);
-        self.is_collecting |= role == Role::Multi && !is_failed;
-        self.is_collecting &= !has_ended;
-        if !self.is_collecting {
+        self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_queueing);
+        self.is_queueing |= role == Role::Multi && !is_failed;
+        self.is_queueing &= !has_ended;
+        if !self.is_queueing {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
-            self.finish(has_run);
+            self.retire_answered(has_run);
             if role == Role::Multi && self.commands.iter().all(|other| other.request.role != Role::Multi) {
                 // The server has refused it, so no transaction has begun.
                 (self.is_in_transaction, self.sends_transaction) = (false, false);
@@ -178,7 +181,7 @@ impl Relay {
     }
 
     /// Forgets the commands that never have to be sent again, and remembers what they have set.
-    fn finish(&mut self, has_run: bool) {
+    fn retire_answered(&mut self, has_run: bool) {
         self.sent -= self.answered;
         let is_transaction = self.answered > 1;
         for _ in 0..std::mem::take(&mut self.answered) {
@@ -218,7 +221,7 @@ impl Relay {
     }
 
     /// Answers the next command itself.
-    pub(super) fn answer<R>(&mut self, out: &mut Output<R>) {
+    pub(super) fn answer_locally<R>(&mut self, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         let mut answer = Answer::Status("OK");
         // The server would give the number of this command to the next one.
@@ -238,7 +241,7 @@ impl Relay {
             self.settings.clear();
             self.commands.drain(..self.sent);
             (self.sent, self.answered, self.has_watched) = (0, 0, false);
-            (self.state, self.is_collecting, self.is_counted) = (ConnectionState::Closed, false, false);
+            (self.state, self.is_queueing, self.is_counted) = (ConnectionState::Disconnected, false, false);
             self.sends_transaction = false;
             answer = Answer::Status("RESET");
         }

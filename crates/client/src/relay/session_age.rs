@@ -55,6 +55,6 @@ impl Relay {
         encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);
         self.forget_session();
         self.ask_for_session(out);
-        self.state = ConnectionState::Replacing;
+        self.state = ConnectionState::AwaitingSessionClose;
     }
 }

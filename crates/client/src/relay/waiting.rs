@@ -16,7 +16,7 @@ impl Relay {
     /// show that the command has not run.
     pub fn was_idle(&mut self) {
         sabotage!(was_idle());
-        if self.state == ConnectionState::Talking && self.commands.is_empty() {
+        if self.state == ConnectionState::AwaitingReplies && self.commands.is_empty() {
             self.kept = self.kept.max(self.kept_max);
         }
     }

@@ -38,7 +38,7 @@ def execute(relay: Any, event: str, argument: str) -> None:
 
 def result(relay: Any) -> list[str]:
     """The bytes for the server, the bytes for the client, and the state."""
-    is_connected = relay.link is not replies.Link.CLOSED
+    is_connected = relay.state is not replies.ConnectionState.DISCONNECTED
     sent = b"".join(relay.to_server) if is_connected else b""
     answers = b"".join(NO_REPLY.get(answer, answer) for answer in relay.to_client)
     relay.to_server.clear()

@@ -67,7 +67,7 @@ class Run {
     const [, subject, what] = /^(\w+): ?(.*)$/.exec(line);
     if (subject === "window") this.relay = new Relay(Number(what), Number(what));
     else if (subject === "continue") this.relay.continueSession(what === "a new session" ? "" : what);
-    else if (subject === "state") lines.push(`→ ${this.relay.state() || "none"}`);
+    else if (subject === "state") lines.push(`→ ${this.relay.savedState() || "none"}`);
     else if (subject === "login") this.login = [command(what)];
     else if (subject === "client") this.relay.command(command(what));
     else if (subject === "time" && what === "idle") this.relay.wasIdle();

@@ -84,7 +84,7 @@ class Run:
         elif subject == "continue":
             self.relay.continue_session("" if what == "a new session" else what)
         elif subject == "state":
-            return [f"→ {self.relay.state() or 'none'}"]
+            return [f"→ {self.relay.saved_state() or 'none'}"]
         elif subject == "client":
             for data, count in Commands().feed(command(what)):
                 self.relay.command(data, count)
