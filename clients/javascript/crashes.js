@@ -3,7 +3,8 @@
 const { encode, texts } = require("./frames.js");
 const { Role, isForRelay, isOnce, isRead } = require("./request.js");
 const { Queue } = require("./queue.js");
-const { ConnectionState, OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
+const { OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
+const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 
 // A command that ends a server would end all of them if it was sent to one after the other. So a command during which two servers have
 // crashed is not sent to a third. Its number shows whether it has run: if so, the client gets its answer. If not, it never will.
@@ -98,8 +99,8 @@ function stop(relay) {
     const command = commands[place];
     if (command.role === Role.MULTI) {
       const end = endOfTransaction(commands, place);
-      if (end < 0) relay.isAborted = true;
-      else relay.hasWatched = false;
+      if (end < 0) relay.clientTransaction = ClientTransaction.ABORTED;
+      else relay.watch = Watch.NONE;
       const next = end < 0 ? commands.length : end + 1;
       stopTransaction(relay, commands.slice(place, next));
       place = next - 1;
@@ -119,9 +120,9 @@ function refuseTransaction(relay, error, hasBegun) {
   const end = endOfTransaction(commands, 0);
   for (const command of end < 0 ? commands : commands.slice(0, end + 1)) if (!isForRelay(command)) refuse(command, error);
   relay.commands = new Queue(commands.filter(({ isAnswered }) => !isAnswered));
-  if (end >= 0) relay.hasWatched = false;
-  else if (hasBegun || commands.length > 0) relay.isAborted = true;
-  else relay.isInTransaction = false;
+  if (end >= 0) relay.watch = Watch.NONE;
+  else if (hasBegun || commands.length > 0) relay.clientTransaction = ClientTransaction.ABORTED;
+  else relay.clientTransaction = ClientTransaction.NONE;
 }
 
 /**
@@ -134,7 +135,7 @@ function repeatTransaction(relay) {
   const transaction = end.transaction.map((command) => ({ ...command, isAnswered: true, crashes: CRASHES_MAX - 1 }));
   Object.assign(end, { role: Role.EXEC, hasRun: true, crashes: CRASHES_MAX - 1, transaction: undefined });
   relay.commands = new Queue([...transaction, ...relay.commands.toArray()]);
-  relay.hasWatched = relay.hasMoved = true;
+  relay.watch = Watch.LOST;
 }
 
 /** Asks whether the next command has run. Without a question, it asks the first one. */

@@ -2,7 +2,8 @@
 
 const { encode, texts } = require("./frames.js");
 const { Role, changesSettings, endsSubscription } = require("./request.js");
-const { ConnectionState, isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
+const { isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
+const { ConnectionState } = require("./state.js");
 
 // While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at which
 // the last subscription has ended, because it numbers the commands again from then on.

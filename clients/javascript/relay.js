@@ -6,10 +6,11 @@ const { Listener, onMessage, onPongOrMessage, sendSubscriptions, pass } = requir
 const request = require("./request.js");
 const { Queue } = require("./queue.js");
 const replies = require("./reply.js");
+const { ClientTransaction, ConnectionState, ReplyMode, Watch } = require("./state.js");
 
 const { Role, REFUSALS, changesSettings, isRead, namesSession, roleOf, selectsNoDatabase, settingName, startAfter, unknownStart } = request;
 const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, REFUSED_LOGIN } = replies;
-const { ConnectionState, errorOf, isNil, isNotSent, isTemporary, line } = replies;
+const { errorOf, isNil, isNotSent, isTemporary, line } = replies;
 
 /** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
 const SESSION_TTL_MS = 600_000;
@@ -77,15 +78,9 @@ class Relay {
     this.isQueueing = false;
     /** The commands that each connection begins with, by name. */
     this.settings = new Map();
-    this.hasWatched = false;
-    /** The watched keys were watched on a connection that has ended. */
-    this.hasMoved = false;
-    /** What the client sends belongs to a transaction, … */
-    this.isInTransaction = false;
-    /** … that was given up. */
-    this.isAborted = false;
-    /** `CLIENT REPLY`: whether the client wants no answers, and not the next one. */
-    this.isSilent = this.isSilentOnce = false;
+    this.watch = Watch.NONE;
+    this.clientTransaction = ClientTransaction.NONE;
+    this.replyMode = ReplyMode.ON;
     /** The client must be disconnected, after it has got its answers. */
     this.isOver = false;
   }
@@ -140,14 +135,14 @@ class Relay {
   command(frame) {
     const role = roleOf(frame);
     const command = { frame, role, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
-    if (role !== Role.ORDINARY || this.isAborted) this.examine(command);
+    if (role !== Role.ORDINARY || this.clientTransaction === ClientTransaction.ABORTED) this.examine(command);
     if (this.state === ConnectionState.AWAITING_MESSAGES && this.listener.hasFirstReply) {
       pass(this, command);
       return;
     }
-    if (this.isSilent || this.isSilentOnce) {
-      command.isSilent = command.role !== Role.REPLY_ON;
-      this.isSilentOnce &&= command.role === Role.REPLY_SKIP;
+    if (this.replyMode !== ReplyMode.ON) {
+      command.isSilent = true;
+      if (this.replyMode === ReplyMode.SKIP && role !== Role.REPLY_SKIP) this.replyMode = ReplyMode.ON;
     }
     this.commands.push(command);
     this.missing += 1;
@@ -159,19 +154,21 @@ class Relay {
   examine(command) {
     const { role } = command;
     const isEnd = role === Role.EXEC || role === Role.DISCARD;
-    if (this.isAborted && ![Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP].includes(role)) {
+    const isAborted = this.clientTransaction === ClientTransaction.ABORTED;
+    if (isAborted && ![Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP].includes(role)) {
       command.role = Role.ANSWER;
       command.answer = { [Role.EXEC]: ABORTED, [Role.DISCARD]: OK }[role] ?? QUEUED;
     } else if (role === Role.NOTIFICATIONS || role === Role.NUMBER || (role === Role.WATCH && this.isSaved)) {
       command.role = Role.ANSWER;
       command.answer = line(REFUSALS[role]);
     }
-    if (role === Role.MULTI) this.isInTransaction = true;
-    if (isEnd && this.isAborted) this.hasWatched = false;
-    if (isEnd || role === Role.RESET) this.isInTransaction = this.isAborted = false;
-    if (role === Role.REPLY_ON) this.isSilent = false;
-    if (role === Role.REPLY_OFF) this.isSilent = true;
-    if (role === Role.REPLY_SKIP) this.isSilentOnce = true;
+    if (role === Role.MULTI && !isAborted) this.clientTransaction = ClientTransaction.OPEN;
+    if (isEnd && isAborted) this.watch = Watch.NONE;
+    if (isEnd || role === Role.RESET) this.clientTransaction = ClientTransaction.NONE;
+    if (role === Role.REPLY_ON) this.replyMode = ReplyMode.ON;
+    if (role === Role.REPLY_OFF) this.replyMode = ReplyMode.OFF;
+    // As in Redis, `SKIP` does not end `OFF`.
+    if (role === Role.REPLY_SKIP && this.replyMode === ReplyMode.ON) this.replyMode = ReplyMode.SKIP;
   }
 
   /** Gives up all commands without an answer, and the connection if there is one. */
@@ -181,7 +178,7 @@ class Relay {
     this.isOver ||= this.commands.toArray().some(changesSettings);
     for (const { role, isAnswered, isSilent, sends } of this.commands.toArray()) {
       // For the program, nothing is watched after these, whatever has become of them.
-      if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.hasWatched = false;
+      if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.watch = Watch.NONE;
       if (!isAnswered && !isSilent) this.toClient.push(sends > 0 ? UNKNOWN : UNSENT);
     }
     if (!this.isSaved) {
@@ -195,7 +192,7 @@ class Relay {
     this.commands = new Queue();
     this.missing = 0;
     // The rest of a transaction must not run without its beginning.
-    this.isAborted = this.isInTransaction;
+    if (this.clientTransaction === ClientTransaction.OPEN) this.clientTransaction = ClientTransaction.ABORTED;
   }
 
   /**
@@ -273,7 +270,7 @@ class Relay {
     this.state = ConnectionState.DISCONNECTED;
     this.sent = this.answered = 0;
     this.isCounted = this.isQueueing = this.sendsTransaction = false;
-    this.hasMoved = true;
+    if (this.watch === Watch.ACTIVE) this.watch = Watch.LOST;
   }
 
   send() {
@@ -336,7 +333,7 @@ class Relay {
    */
   mustReplaceSession(command) {
     if (this.nowMs - this.sessionSinceMs <= this.ttl / 2 || !this.session || this.isSaved) return false;
-    if (this.sendsTransaction || this.hasWatched || command.number > 0) return false;
+    if (this.sendsTransaction || this.watch !== Watch.NONE || command.number > 0) return false;
     if (command.role === Role.ORDINARY && isRead(command.frame)) return false;
     return this.answered < this.sent || this.commands.toArray().every(({ number }) => number === 0);
   }
@@ -372,7 +369,7 @@ class Relay {
       return;
     }
     const first = this.commands.at(this.sent)?.number || this.latest + 1;
-    const watched = this.hasWatched && this.hasMoved ? ["WATCHED"] : [];
+    const watched = this.watch === Watch.LOST ? ["WATCHED"] : [];
     this.toServer.push(encode(["SESSION", "USE", this.session, first, Math.max(this.latest, this.latestElsewhere), ...watched]));
     this.state = ConnectionState.AWAITING_SESSION_USE;
   }
@@ -481,7 +478,8 @@ class Relay {
     this.state = ConnectionState.AWAITING_REPLIES;
     if (!error) {
       this.isCounted = true;
-      this.isBeginning = this.hasMoved = false;
+      this.isBeginning = false;
+      if (this.watch === Watch.LOST) this.watch = Watch.ACTIVE;
       this.kept = 0;
     } else if (!error.startsWith("SESSIONEXPIRED") || this.latestElsewhere > 0 || this.hasPerhapsRun()) {
       this.answerNextWith(reply);
@@ -542,15 +540,19 @@ class Relay {
     }
     this.answered += 1;
     if (role === Role.MULTI) this.isQueueing ||= !error;
-    else if (role === Role.WATCH) this.hasWatched ||= !error;
-    else if (role === Role.UNWATCH) this.hasWatched &&= this.isQueueing;
+    else if (role === Role.WATCH && !error) this.watch = Watch.ACTIVE;
+    else if (role === Role.UNWATCH && !this.isQueueing) this.watch = Watch.NONE;
     // Without `MULTI`, a server refuses both, and goes on watching its keys.
-    else if (this.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) this.hasWatched = this.isQueueing = false;
+    else if (this.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) {
+      this.watch = Watch.NONE;
+      this.isQueueing = false;
+    }
     if (this.isQueueing) return undefined;
     this.retireAnswered(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
     if (role === Role.MULTI && this.commands.toArray().every((other) => other.role !== Role.MULTI)) {
       // The server has refused it, so no transaction has begun.
-      this.isInTransaction = this.sendsTransaction = false;
+      this.clientTransaction = ClientTransaction.NONE;
+      this.sendsTransaction = false;
     }
     return undefined;
   }
@@ -600,7 +602,8 @@ class Relay {
     this.settings.clear();
     for (; this.sent > 0; this.sent -= 1) this.commands.shift();
     this.answered = 0;
-    this.hasWatched = this.isCounted = this.isQueueing = this.sendsTransaction = false;
+    this.watch = Watch.NONE;
+    this.isCounted = this.isQueueing = this.sendsTransaction = false;
     this.state = ConnectionState.DISCONNECTED;
   }
 }

@@ -9,32 +9,6 @@ const NOT_SENT = /^ERR the command was not sent/;
 /** These answer a login that failed, or is missing. */
 const REFUSED_LOGIN = /^(WRONGPASS|NOAUTH|NOPERM)/;
 
-/** What the next answer on this connection belongs to. */
-const ConnectionState = {
-  /** There is no connection. */
-  DISCONNECTED: "disconnected",
-  /** Commands that describe the connection. */
-  AWAITING_SETUP: "awaiting setup",
-  /** `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows. */
-  AWAITING_SESSION_CLOSE: "awaiting session close",
-  /** `SESSION OPEN` */
-  AWAITING_SESSION_OPEN: "awaiting session open",
-  /** `SESSION CLOSE`, for a session that cannot be saved. */
-  AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
-  /** `SESSION USE` */
-  AWAITING_SESSION_USE: "awaiting session use",
-  /** The question which entry of a stream is the last one. */
-  AWAITING_LAST_ENTRY: "awaiting last entry",
-  /** The question whether a command has run that must not be sent again. */
-  AWAITING_OUTCOME: "awaiting outcome",
-  /** The oldest command without an answer. */
-  AWAITING_REPLIES: "awaiting replies",
-  /** None: the server sends messages, and commands pass as they are. */
-  AWAITING_MESSAGES: "awaiting messages",
-  /** The last subscription has ended. Messages can follow until the relay's own question is answered. */
-  AWAITING_PONG: "awaiting pong",
-};
-
 const line = (text) => new Slice(Buffer.from(`${text}\r\n`));
 const [OK, QUEUED] = [line("+OK"), line("+QUEUED")];
 const ABORTED = line("-EXECABORT Transaction discarded because of previous errors.");
@@ -79,7 +53,6 @@ function subscriptionsIn(reply) {
 }
 
 module.exports = {
-  ConnectionState,
   OK,
   QUEUED,
   ABORTED,

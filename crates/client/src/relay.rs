@@ -18,6 +18,7 @@ mod received;
 mod reply;
 mod request;
 mod session_age;
+mod state;
 mod waiting;
 
 use std::collections::VecDeque;
@@ -25,10 +26,10 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
-use crashes::Probe;
 use listening::Listener;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
 use request::{Request, Role, words};
+use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 
 /// An idle session ends after this time. The next command then opens another one, and nothing is lost.
 pub const SESSION_TTL_MS: u64 = 600_000;
@@ -80,32 +81,6 @@ impl<R> Default for Output<R> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Leave(pub Bytes);
-
-/// What the next answer on this connection belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConnectionState {
-    /// There is no connection.
-    Disconnected,
-    /// Commands that describe the connection; their number.
-    AwaitingSetup(usize),
-    /// `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
-    AwaitingSessionClose,
-    /// `SESSION OPEN`
-    AwaitingSessionOpen,
-    /// `SESSION USE`
-    AwaitingSessionUse,
-    /// The question which entry of a stream is the last one.
-    AwaitingLastEntry,
-    /// The question whether a command has run that must not be sent again.
-    AwaitingOutcome(Probe),
-    /// The oldest command without an answer.
-    AwaitingReplies,
-    /// None: the server sends messages, and commands pass as they are. Whether the first message has come,
-    /// and whether the last command ends a subscription.
-    AwaitingMessages { has_first_reply: bool, is_unsubscribing: bool },
-    /// The last subscription has ended. Messages can follow until the relay's own question is answered.
-    AwaitingPong,
-}
 
 /// A command of the client.
 #[derive(Debug, Clone)]
@@ -201,15 +176,11 @@ pub struct Relay {
     /// `MULTI` was answered, and its transaction has not ended.
     is_queueing: bool,
     settings: Vec<Setting>,
-    has_watched: bool,
-    /// The watched keys were watched on a connection that has ended.
-    has_moved: bool,
-    /// What the client sends belongs to a transaction, …
-    is_in_transaction: bool,
-    /// … that was given up.
-    is_aborted: bool,
-    /// `CLIENT REPLY`: whether the client wants no answers, and not the next one.
-    silence: (bool, bool),
+    watch: Watch,
+    /// A connection has ended since the last successful `SESSION USE`.
+    has_lost_connection: bool,
+    client_transaction: ClientTransaction,
+    reply_mode: ReplyMode,
     listener: Listener,
     /// See [`Self::behind_router`].
     is_behind_router: bool,
@@ -241,11 +212,10 @@ impl Relay {
             sends_transaction: false,
             is_queueing: false,
             settings: Vec::new(),
-            has_watched: false,
-            has_moved: false,
-            is_in_transaction: false,
-            is_aborted: false,
-            silence: (false, false),
+            watch: Watch::None,
+            has_lost_connection: false,
+            client_transaction: ClientTransaction::None,
+            reply_mode: ReplyMode::On,
             listener: Listener::default(),
             is_behind_router: false,
             is_over: false,
@@ -269,7 +239,7 @@ impl Relay {
     /// Whether it has never had a session.
     #[must_use]
     pub fn is_new(&self) -> bool {
-        self.session.is_none() && !self.has_moved
+        self.session.is_none() && !self.has_lost_connection
     }
 
     /// Whether the client has logged in itself.
@@ -307,7 +277,7 @@ impl Relay {
         // A message for a subscriber would be taken for an answer.
         let is_clean = self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
-            && !self.has_watched
+            && self.watch == Watch::None
             && !self.has_login();
         self.session.take().filter(|_| is_clean).map(|session| (session, self.latest))
     }
@@ -403,12 +373,17 @@ impl Relay {
 
     fn add<R: Reply>(&mut self, mut request: Request, refusal: Option<Bytes>, out: &mut Output<R>) {
         let ends_transaction = request.ends_transaction() || request.role == Role::Reset;
-        if self.is_aborted {
-            self.has_watched &= !ends_transaction;
+        if self.client_transaction == ClientTransaction::Aborted {
             request.abort();
+            if ends_transaction {
+                self.watch = Watch::None;
+            }
         }
-        self.is_in_transaction = (self.is_in_transaction || request.role == Role::Multi) && !ends_transaction;
-        self.is_aborted &= !ends_transaction;
+        if ends_transaction {
+            self.client_transaction = ClientTransaction::None;
+        } else if request.role == Role::Multi {
+            self.client_transaction = ClientTransaction::Open;
+        }
         if let ConnectionState::AwaitingMessages { has_first_reply, .. } = self.state {
             let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
             if has_first_reply || is_next {
@@ -421,11 +396,8 @@ impl Relay {
                 return;
             }
         }
-        let mut is_silent = std::mem::take(&mut self.silence.1) || self.silence.0;
-        if let Role::Silence { is_on, lasts } = request.role {
-            is_silent = is_on;
-            self.silence = if lasts { (is_on, false) } else { (self.silence.0, is_on) };
-        }
+        let requested = if let Role::ClientReply(mode) = request.role { Some(mode) } else { None };
+        let is_silent = self.reply_mode.advance(requested);
         self.commands.push_back(Command { is_silent, refusal, ..Command::new(request) });
         self.send(out);
     }
@@ -446,14 +418,18 @@ impl Relay {
         // For the client, nothing is watched after these, whatever has become of them.
         let is_end =
             |command: &Command| command.request.ends_transaction() || command.request.role == Role::Unwatch;
-        self.has_watched &= !self.commands.iter().any(is_end);
+        if self.commands.iter().any(is_end) {
+            self.watch = Watch::None;
+        }
         for command in self.commands.drain(..).filter(|command| !command.is_answered && !command.is_silent) {
             out.client.push(if command.sends > 0 { Answer::Unknown } else { Answer::Unsent });
         }
         // Their numbers must not be used again.
         self.forget_session();
         // The rest of a transaction must not run without its beginning.
-        self.is_aborted = self.is_in_transaction;
+        if self.client_transaction == ClientTransaction::Open {
+            self.client_transaction = ClientTransaction::Aborted;
+        }
     }
 
     // ---- the
@@ -484,7 +460,10 @@ impl Relay {
         }
         (self.state, self.sent, self.answered) = (ConnectionState::Disconnected, 0, 0);
         (self.is_counted, self.is_queueing, self.sends_transaction) = (false, false, false);
-        self.has_moved = true;
+        self.has_lost_connection = true;
+        if self.watch == Watch::Active {
+            self.watch = Watch::Lost;
+        }
     }
 
     fn send<R: Reply>(&mut self, out: &mut Output<R>) {
@@ -574,7 +553,7 @@ impl Relay {
         let first = numbered.unwrap_or(self.latest + 1).to_string();
         let latest = self.latest.to_string();
         let mut words = vec![&b"SESSION"[..], b"USE", session, first.as_bytes(), latest.as_bytes()];
-        if self.has_watched && self.has_moved {
+        if self.watch == Watch::Lost {
             words.push(b"WATCHED");
         }
         encode_command(&mut out.server, &words);

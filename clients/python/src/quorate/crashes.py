@@ -10,9 +10,9 @@ from collections import deque
 from copy import copy
 
 from .frames import encoded, texts
-from .reply import ConnectionState, length_of
+from .reply import length_of
 from .request import FOR_RELAY, Command, Role
-from .state import Probe, RelayState
+from .state import ClientTransaction, ConnectionState, Probe, RelayState, Watch
 
 # This many servers may crash during a command. One crash has another reason almost always.
 CRASHES_MAX = 2
@@ -70,10 +70,10 @@ def stop(relay: RelayState) -> bool:
             continue
         last = relay.end_of_transaction(place)
         if last is None:
-            relay.is_aborted = True
+            relay.client_transaction = ClientTransaction.ABORTED
             last = len(commands) - 1
         else:
-            relay.has_watched = False
+            relay.watch = Watch.NONE
         _stop_transaction(relay, commands[place : last + 1])
         place = last + 1
     relay.commands = deque(command for command in commands if not command.is_answered)
@@ -130,7 +130,7 @@ def _repeat_transaction(relay: RelayState) -> None:
         command.is_answered, command.crashes = True, CRASHES_MAX - 1
         relay.commands.insert(relay.sent, command)
     end.role, end.has_run, end.crashes, end.transaction = Role.EXEC, True, CRASHES_MAX - 1, ()
-    relay.has_watched = relay.has_moved = True
+    relay.watch = Watch.LOST
     relay.state = ConnectionState.AWAITING_REPLIES
 
 
@@ -143,11 +143,11 @@ def refuse_transaction(relay: RelayState, error: bytes, has_begun: bool) -> None
             refuse(command, error)
     relay.commands = deque(command for command in relay.commands if not command.is_answered)
     if end is not None:
-        relay.has_watched = False
+        relay.watch = Watch.NONE
     elif has_begun or commands:
-        relay.is_aborted = True
+        relay.client_transaction = ClientTransaction.ABORTED
     else:
-        relay.is_in_transaction = False
+        relay.client_transaction = ClientTransaction.NONE
 
 
 def refuse(command: Command, answer: bytes) -> None:

@@ -9,16 +9,16 @@ from __future__ import annotations
 from itertools import islice
 
 from .frames import encoded, texts
-from .reply import NOT_SENT, TEMPORARY, ConnectionState, subscriptions_in
+from .reply import NOT_SENT, TEMPORARY, subscriptions_in
 from .request import Command, Role, ends_subscription
-from .state import RelayState
+from .state import ConnectionState, RelayState
 
 # The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
 MARK = b"no more messages"
 # These errors can answer that `PING` or a command of the client, so later replies could go to the wrong commands.
 UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
 # These commands change the connection.
-BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.SILENCE)
+BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.CLIENT_REPLY)
 
 
 def subscriptions(relay: RelayState) -> int:

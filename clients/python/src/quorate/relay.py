@@ -38,12 +38,11 @@ from .reply import (
     NOT_SENT,
     REFUSED_LOGIN,
     TEMPORARY,
-    ConnectionState,
     NoReply,
     error_of,
 )
 from .request import FOR_RELAY, REFUSALS, Command, Role, Settings, role_of
-from .state import RelayState
+from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Watch
 
 # A session that another process may continue lives longer: a day.
 SAVED_TTL_MS = 86_400_000
@@ -64,7 +63,11 @@ class Relay(RelayState):
         if count == 1 and is_special(data):
             self._special(data)
             return
-        if self.is_aborted or self.skips_next or self.state is ConnectionState.AWAITING_MESSAGES:
+        if (
+            self.client_transaction is ClientTransaction.ABORTED
+            or self.reply_mode is ReplyMode.SKIP
+            or self.state is ConnectionState.AWAITING_MESSAGES
+        ):
             for _ in range(count):
                 first, data = split_commands(data, 1)
                 self._add(Command((first, 1), Role.ORDINARY, False))
@@ -78,7 +81,7 @@ class Relay(RelayState):
             last is None
             or last.role is not Role.ORDINARY
             or last.is_answered
-            or last.is_silent != self.is_silent
+            or last.is_silent != (self.reply_mode is ReplyMode.OFF)
         ):
             self._add(Command((data, count), Role.ORDINARY, False))
         elif self.sent < len(self.commands) and last.number == last.crashes == 0:
@@ -104,13 +107,13 @@ class Relay(RelayState):
 
     def _send_reads(self, data: bytes, count: int) -> tuple[bytes, int]:
         """A client that only reads has no session. Sends the reads at the beginning if nothing waits, and returns the rest."""
-        is_ready = self.state is ConnectionState.AWAITING_REPLIES and self.sent == len(
-            self.commands
-        )
+        has_sent_all = self.sent == len(self.commands)
+        is_ready = self.state is ConnectionState.AWAITING_REPLIES and has_sent_all
         reads = leading_reads(data) if is_ready and not self.is_saved else 0
         if reads:
             first, data = split_commands(data, reads)
-            self.commands.append(Command((first, reads), Role.ORDINARY, self.is_silent))
+            is_silent = self.reply_mode is ReplyMode.OFF
+            self.commands.append(Command((first, reads), Role.ORDINARY, is_silent))
             self._send_next(self.commands[-1])
         return data, count - reads
 
@@ -125,7 +128,7 @@ class Relay(RelayState):
             )
         elif command.role is Role.ANSWERED:
             command.answer = REFUSALS[words[0], words[1]]
-        elif command.role is Role.SILENCE:
+        elif command.role is Role.CLIENT_REPLY:
             command.answer = words[2]
         elif command.role is Role.LISTEN:
             self.is_subscribing = True
@@ -133,27 +136,28 @@ class Relay(RelayState):
 
     def _add(self, command: Command) -> None:
         role = command.role
-        if self.is_aborted:
+        is_aborted = self.client_transaction is ClientTransaction.ABORTED
+        if is_aborted:
             command.abort()
-        if role is Role.MULTI:
-            self.is_in_transaction = True
+        if role is Role.MULTI and not is_aborted:
+            self.client_transaction = ClientTransaction.OPEN
         elif role in (Role.EXEC, Role.DISCARD, Role.RESET):
-            self.has_watched = self.has_watched and not self.is_aborted
-            self.is_in_transaction = self.is_aborted = False
+            self.client_transaction = ClientTransaction.NONE
+            if is_aborted:
+                self.watch = Watch.NONE
         if self.state is ConnectionState.AWAITING_MESSAGES:
             is_next = role is Role.LISTEN and subscriptions(self) == len(self.commands)
             if self.has_first_reply or is_next:
                 pass_on(self, command)
             if self.has_first_reply:
                 return
-        command.is_silent = self.skips_next or self.is_silent
-        self.skips_next = False
-        if command.role is Role.SILENCE:
-            command.is_silent = command.answer != b"on"
-            if command.answer == b"skip":
-                self.skips_next = True
-            else:
-                self.is_silent = command.is_silent
+        mode = ReplyMode(command.answer) if role is Role.CLIENT_REPLY else self.reply_mode
+        command.is_silent = mode is not ReplyMode.ON
+        if mode is not ReplyMode.SKIP:
+            self.reply_mode = mode
+        elif self.reply_mode is not ReplyMode.OFF:
+            # `SKIP` ends with the command after it. As in Redis, `SKIP` does not end `OFF`.
+            self.reply_mode = ReplyMode.SKIP if role is Role.CLIENT_REPLY else ReplyMode.ON
         self.commands.append(command)
         self._send()
 
@@ -166,7 +170,7 @@ class Relay(RelayState):
             self.is_over |= command.changes_settings
             if command.role in (Role.EXEC, Role.DISCARD, Role.UNWATCH):
                 # For the program, nothing is watched after these, whatever has become of them.
-                self.has_watched = False
+                self.watch = Watch.NONE
             if not command.is_answered and not command.is_silent:
                 answer = NoReply.UNKNOWN if self._may_have_run(command) else NoReply.UNSENT
                 self.to_client += [answer] * command.count
@@ -183,7 +187,8 @@ class Relay(RelayState):
         self.commands.clear()
         self.is_subscribing = False
         # The rest of a transaction must not run without its beginning.
-        self.is_aborted = self.is_in_transaction
+        if self.client_transaction is ClientTransaction.OPEN:
+            self.client_transaction = ClientTransaction.ABORTED
 
     def continue_session(self, state: str) -> None:
         """Continues the session from this state, or begins one that can be saved.
@@ -245,7 +250,8 @@ class Relay(RelayState):
         self.state = ConnectionState.DISCONNECTED
         self.sent = self.answered = 0
         self.is_counted = self.is_queueing = self.sends_transaction = False
-        self.has_moved = True
+        if self.watch is Watch.ACTIVE:
+            self.watch = Watch.LOST
 
     def crashed(self, is_soon: bool) -> None:
         """The connection has ended because its server has crashed.
@@ -360,7 +366,7 @@ class Relay(RelayState):
         if (
             is_setup
             or self.sends_transaction
-            or self.has_watched
+            or self.watch is not Watch.NONE
             or command.number
             or command.only_reads
         ):
@@ -396,12 +402,12 @@ class Relay(RelayState):
         if self.session is None:
             ttl = SAVED_TTL_MS if self.is_saved else self.ttl_ms
             self.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
-            self.state, self.session_since_ms = (ConnectionState.AWAITING_SESSION_OPEN, self.now_ms)
+            self.state, self.session_since_ms = ConnectionState.AWAITING_SESSION_OPEN, self.now_ms
             return
         number = self.commands[self.sent].number if self.sent < len(self.commands) else 0
         first = number or self.latest + 1
         latest = max(self.latest, self.latest_elsewhere)
-        watched = [b"WATCHED"] if self.has_watched and self.has_moved else []
+        watched = [b"WATCHED"] if self.watch is Watch.LOST else []
         self.to_server.append(
             encoded(b"SESSION", b"USE", self.session, b"%d" % first, b"%d" % latest, *watched)
         )
@@ -442,11 +448,8 @@ class Relay(RelayState):
             if error is not None and error.startswith(REFUSED_LOGIN):
                 return error
             self.setup_replies_missing -= 1
-            self.state = (
-                ConnectionState.AWAITING_SETUP
-                if self.setup_replies_missing
-                else ConnectionState.AWAITING_REPLIES
-            )
+            if not self.setup_replies_missing:
+                self.state = ConnectionState.AWAITING_REPLIES
         elif self.state is ConnectionState.AWAITING_SESSION_CLOSE:
             # If the session could not be closed, it expires.
             self.state = ConnectionState.AWAITING_SESSION_OPEN
@@ -519,7 +522,9 @@ class Relay(RelayState):
     def _on_session_use(self, reply: bytes, error: bytes | None) -> None:
         self.state = ConnectionState.AWAITING_REPLIES
         if error is None:
-            self.is_counted, self.has_moved, self.kept = True, False, 0
+            self.is_counted, self.kept = True, 0
+            if self.watch is Watch.LOST:
+                self.watch = Watch.ACTIVE
             self.is_beginning = False
         elif not error.startswith(b"SESSIONEXPIRED") or self._has_perhaps_run(self.sent):
             self._answer_next_with(reply)
@@ -591,18 +596,18 @@ class Relay(RelayState):
         if role is not Role.ORDINARY:
             if role is Role.MULTI:
                 self.is_queueing |= not is_failed
-            elif role is Role.WATCH:
-                self.has_watched |= not is_failed
+            elif role is Role.WATCH and not is_failed:
+                self.watch = Watch.ACTIVE
             elif role is Role.UNWATCH and not self.is_queueing:
-                self.has_watched = False
+                self.watch = Watch.NONE
             elif role in (Role.EXEC, Role.DISCARD) and self.is_queueing:
                 # Without `MULTI`, a server refuses both, and goes on watching its keys.
-                self.has_watched = self.is_queueing = False
+                self.watch, self.is_queueing = Watch.NONE, False
         if not self.is_queueing:
             self._retire_answered(not is_failed and not is_nil and role is not Role.DISCARD)
             if role is Role.MULTI and all(other.role is not Role.MULTI for other in self.commands):
                 # The server has refused it, so no transaction has begun.
-                self.is_in_transaction = self.sends_transaction = False
+                self.client_transaction, self.sends_transaction = ClientTransaction.NONE, False
 
     def _retire_answered(self, has_run: bool) -> None:
         """Forgets the commands that never have to be sent again, and remembers what they have set."""
@@ -630,7 +635,8 @@ class Relay(RelayState):
             self.settings = Settings()
             self.commands = deque(list(self.commands)[self.sent :])
             self.sent = self.answered = 0
-            self.has_watched = self.is_queueing = self.is_counted = self.sends_transaction = False
+            self.watch = Watch.NONE
+            self.is_queueing = self.is_counted = self.sends_transaction = False
             self.state = ConnectionState.DISCONNECTED
             answer = b"+RESET\r\n"
         if not command.is_silent:

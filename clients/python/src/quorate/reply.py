@@ -33,32 +33,6 @@ class NoReply(Enum):
 Answer = Union[bytes, NoReply]
 
 
-class ConnectionState(Enum):
-    """What the next answer on this connection belongs to."""
-
-    DISCONNECTED = auto()
-    # Commands that describe the connection.
-    AWAITING_SETUP = auto()
-    # `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
-    AWAITING_SESSION_CLOSE = auto()
-    # `SESSION OPEN`
-    AWAITING_SESSION_OPEN = auto()
-    # `SESSION CLOSE`, for a session that cannot be saved.
-    AWAITING_PARTIAL_SESSION_CLOSE = auto()
-    # `SESSION USE`
-    AWAITING_SESSION_USE = auto()
-    # The question which entry of a stream is the last one.
-    AWAITING_LAST_ENTRY = auto()
-    # The question whether a command has run that must not be sent again.
-    AWAITING_OUTCOME = auto()
-    # The oldest command without an answer.
-    AWAITING_REPLIES = auto()
-    # None: the server sends messages, and commands pass as they are.
-    AWAITING_MESSAGES = auto()
-    # The last subscription has ended. Messages can follow until the relay's own question is answered.
-    AWAITING_PONG = auto()
-
-
 def error_of(reply: bytes) -> bytes:
     """The text of an error."""
     return reply[1:-2] if reply[:1] == b"-" else next(texts(reply))

@@ -26,7 +26,7 @@ class Role(Enum):
     # It waits for entries that are newer than now.
     READ_NEW = auto()
     # `CLIENT REPLY`
-    SILENCE = auto()
+    CLIENT_REPLY = auto()
     RESET = auto()
     QUIT = auto()
     # Servers have crashed during it, so it is not sent again. It may have run.
@@ -59,7 +59,7 @@ NO_NOTIFICATIONS = (
 OWN_NUMBERS = b"-ERR SESSION AT must follow SESSION USE\r\n"
 REFUSALS = {(b"client", b"maint_notifications"): NO_NOTIFICATIONS, (b"session", b"at"): OWN_NUMBERS}
 # The relay answers these commands itself.
-FOR_RELAY = (Role.RESET, Role.QUIT, Role.SILENCE, Role.ANSWERED)
+FOR_RELAY = (Role.RESET, Role.QUIT, Role.CLIENT_REPLY, Role.ANSWERED)
 # The databases of a server.
 DATABASES = [b"%d" % number for number in range(16)]
 # The changes of keys are a stream. Its positions are not those of entries.
@@ -83,7 +83,7 @@ def role_of(words: list[bytes]) -> Role:
     if name == b"once" and words[4:5] == [b"exec"]:
         return Role.EXEC
     if name == b"client" and first == b"reply" and words[2:3] in ([b"on"], [b"off"], [b"skip"]):
-        return Role.SILENCE
+        return Role.CLIENT_REPLY
     if name == b"xread" and b"block" in words:
         return Role.READ_NEW
     return ROLES.get(name, Role.ORDINARY)
@@ -219,7 +219,7 @@ class Command:
             self.answer = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
         elif self.role is Role.DISCARD:
             self.answer = b"+OK\r\n"
-        elif self.role in (Role.RESET, Role.QUIT, Role.SILENCE):
+        elif self.role in (Role.RESET, Role.QUIT, Role.CLIENT_REPLY):
             return
         else:
             self.answer = b"+QUEUED\r\n"

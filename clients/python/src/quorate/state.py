@@ -6,13 +6,69 @@ from collections import deque
 from enum import Enum, auto
 from itertools import islice
 
-from .reply import Answer, ConnectionState
+from .reply import Answer
 from .request import Command, Role, Settings
 
 # An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost.
 SESSION_TTL_MS = 600_000
 # After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB.
 KEPT_ANSWERS_MAX = 1_000
+
+
+class ConnectionState(Enum):
+    """The reply that the relay expects next from the server."""
+
+    # There is no connection.
+    DISCONNECTED = auto()
+    # The replies to the setup of the connection: the caller's commands and the client's settings.
+    AWAITING_SETUP = auto()
+    # The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already sent.
+    AWAITING_SESSION_CLOSE = auto()
+    # The reply to `SESSION OPEN`.
+    AWAITING_SESSION_OPEN = auto()
+    # The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The relay then leaves the server.
+    AWAITING_PARTIAL_SESSION_CLOSE = auto()
+    # The reply to `SESSION USE`.
+    AWAITING_SESSION_USE = auto()
+    # The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.
+    AWAITING_LAST_ENTRY = auto()
+    # The reply to a probe, which shows whether a command has run that was stopped after crashes.
+    AWAITING_OUTCOME = auto()
+    # The replies to the client's commands, if any are in flight. This is the normal state.
+    AWAITING_REPLIES = auto()
+    # Messages for a subscriber. Commands and replies pass unchanged, without sequence numbers.
+    AWAITING_MESSAGES = auto()
+    # The reply to the relay's own `PING` after the last subscription has ended. Messages can precede it.
+    AWAITING_PONG = auto()
+
+
+class ClientTransaction(Enum):
+    """Whether the next command that the client sends belongs to a transaction."""
+
+    NONE = auto()
+    # The client has sent `MULTI`, and no `EXEC`, `DISCARD` or `RESET` since.
+    OPEN = auto()
+    # The relay has given up the beginning of the open transaction, so the rest must not run. The relay answers the rest itself.
+    ABORTED = auto()
+
+
+class Watch(Enum):
+    """Whether the client watches keys."""
+
+    NONE = auto()
+    # The server of this connection knows about the `WATCH`.
+    ACTIVE = auto()
+    # The keys were watched on a connection that has ended, so they may have changed unnoticed. The next `SESSION USE` reports this with `WATCHED`.
+    LOST = auto()
+
+
+class ReplyMode(Enum):
+    """The modes of `CLIENT REPLY`. The relay implements this command itself, because it needs every reply."""
+
+    ON = b"on"
+    OFF = b"off"
+    # The client wants no reply to its next command only.
+    SKIP = b"skip"
 
 
 class Probe(Enum):
@@ -76,15 +132,9 @@ class RelayState:
         # `MULTI` was answered, and its transaction has not ended.
         self.is_queueing = False
         self.settings = Settings()
-        self.has_watched = False
-        # The watched keys were watched on a connection that has ended.
-        self.has_moved = False
-        # What the client sends belongs to a transaction, …
-        self.is_in_transaction = False
-        # … that was given up.
-        self.is_aborted = False
-        # `CLIENT REPLY`: whether the client wants no answers, and not the next one.
-        self.is_silent = self.skips_next = False
+        self.watch = Watch.NONE
+        self.client_transaction = ClientTransaction.NONE
+        self.reply_mode = ReplyMode.ON
         self.is_over = False
 
     @property

@@ -6,7 +6,8 @@ use quorate_resp::encode_command;
 
 use super::reply::Reply;
 use super::request::{Role, words};
-use super::{Command, ConnectionState, Output, Relay};
+use super::state::{ClientTransaction, ConnectionState, Watch};
+use super::{Command, Output, Relay};
 
 /// So many servers may crash during a command. One crash has another reason almost always.
 const CRASHES_MAX: u32 = 2;
@@ -92,9 +93,9 @@ impl Relay {
                 self.keep_transaction(end, transaction);
             }
             if end.is_some() {
-                self.has_watched = false;
+                self.watch = Watch::None;
             } else {
-                self.is_aborted = true;
+                self.client_transaction = ClientTransaction::Aborted;
             }
             place = next;
         }
@@ -124,7 +125,7 @@ impl Relay {
             let command = Command { is_answered: true, crashes: CRASHES_MAX - 1, ..command };
             self.commands.insert(self.sent, command);
         }
-        (self.has_watched, self.has_moved) = (true, true);
+        (self.watch, self.has_lost_connection) = (Watch::Lost, true);
     }
 
     /// Asks whether the next command has run.

@@ -7,7 +7,8 @@ use quorate_resp::encode_command;
 
 use super::reply::Reply;
 use super::request::{Request, Role};
-use super::{Answer, ConnectionState, Output, Relay, UNSENT};
+use super::state::ConnectionState;
+use super::{Answer, Output, Relay, UNSENT};
 
 /// The relay sends this text with `PING` after the last subscription has ended. No message can follow the
 /// answer.
@@ -31,7 +32,7 @@ impl Listener {
     pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
         out.server.extend_from_slice(&request.bytes);
         self.is_pinned |= request.changes_settings()
-            || matches!(request.role, Role::Multi | Role::Watch | Role::Silence { .. });
+            || matches!(request.role, Role::Multi | Role::Watch | Role::ClientReply(_));
         request.ends_subscription()
     }
 

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use super::crashes::STOPPED;
 use super::reply::Reply;
 use super::request::{Request, Role, words};
-use super::{Answer, ConnectionState, Leave, Output, Relay, Setting, UNSENT};
+use super::state::{ClientTransaction, ConnectionState, Watch};
+use super::{Answer, Leave, Output, Relay, Setting, UNSENT};
 
 /// A proxy knows that no attempt has run, because the session has no part in the group of the command.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
@@ -80,7 +81,12 @@ impl Relay {
     fn on_session_use<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         self.state = ConnectionState::AwaitingReplies;
         match reply.error() {
-            None => (self.is_counted, self.has_moved, self.kept) = (true, false, 0),
+            None => {
+                (self.is_counted, self.has_lost_connection, self.kept) = (true, false, 0);
+                if self.watch == Watch::Lost {
+                    self.watch = Watch::Active;
+                }
+            }
             Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.answer_next_with(reply, out),
             Some(_) if self.has_perhaps_run(self.sent) => self.answer_next_with(reply, out),
             Some(_) => self.forget_session(),
@@ -123,11 +129,11 @@ impl Relay {
         }
         self.commands.retain(|command| !command.is_answered);
         if end.is_some() {
-            self.has_watched = false;
+            self.watch = Watch::None;
         } else if has_begun || count > 0 {
-            self.is_aborted = true;
+            self.client_transaction = ClientTransaction::Aborted;
         } else {
-            self.is_in_transaction = false;
+            self.client_transaction = ClientTransaction::None;
         }
     }
 
@@ -165,8 +171,11 @@ impl Relay {
         // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
         let has_ended = command.request.ends_transaction() && self.is_queueing;
         self.answered += 1;
-        self.has_watched |= role == Role::Watch && !is_failed;
-        self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_queueing);
+        if role == Role::Watch && !is_failed {
+            self.watch = Watch::Active;
+        } else if has_ended || role == Role::Unwatch && !self.is_queueing {
+            self.watch = Watch::None;
+        }
         self.is_queueing |= role == Role::Multi && !is_failed;
         self.is_queueing &= !has_ended;
         if !self.is_queueing {
@@ -174,7 +183,7 @@ impl Relay {
             self.retire_answered(has_run);
             if role == Role::Multi && self.commands.iter().all(|other| other.request.role != Role::Multi) {
                 // The server has refused it, so no transaction has begun.
-                (self.is_in_transaction, self.sends_transaction) = (false, false);
+                (self.client_transaction, self.sends_transaction) = (ClientTransaction::None, false);
             }
         }
         Ok(())
@@ -240,7 +249,7 @@ impl Relay {
             // The next connection begins without any settings.
             self.settings.clear();
             self.commands.drain(..self.sent);
-            (self.sent, self.answered, self.has_watched) = (0, 0, false);
+            (self.sent, self.answered, self.watch) = (0, 0, Watch::None);
             (self.state, self.is_queueing, self.is_counted) = (ConnectionState::Disconnected, false, false);
             self.sends_transaction = false;
             answer = Answer::Status("RESET");

@@ -4,10 +4,11 @@ use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
 
 use super::reply::Reply;
+use super::state::ReplyMode;
 
 /// What a command means for the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(super) enum Role {
     /// Nothing.
     Ordinary,
     Multi,
@@ -24,10 +25,7 @@ pub(crate) enum Role {
     /// It waits for entries that are newer than now.
     ReadNew,
     /// `CLIENT REPLY`: whether the client wants no answers, or only not the next one.
-    Silence {
-        is_on: bool,
-        lasts: bool,
-    },
+    ClientReply(ReplyMode),
     Reset,
     Quit,
     /// Servers have crashed during it, so it is not sent again. It may have run.
@@ -58,13 +56,13 @@ const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mg
 
 /// A command as a client sends it, and what it means.
 #[derive(Debug, Clone)]
-pub(crate) struct Request {
-    pub(crate) bytes: Bytes,
-    pub(crate) role: Role,
+pub(super) struct Request {
+    pub(super) bytes: Bytes,
+    pub(super) role: Role,
 }
 
 impl Request {
-    pub(crate) fn new(bytes: Bytes) -> Self {
+    pub(super) fn new(bytes: Bytes) -> Self {
         let mut request = Self { role: Role::Ordinary, bytes };
         let mut words = words(&request.bytes).take(3).map(<[u8]>::to_ascii_lowercase);
         let name = words.next().unwrap_or_default();
@@ -82,9 +80,9 @@ impl Request {
             b"hello" => Role::Setting { is_login: request.has_word(b"auth") },
             b"select" => Role::Setting { is_login: false },
             b"client" if first == b"reply" => match &*second {
-                b"on" => Role::Silence { is_on: false, lasts: true },
-                b"off" => Role::Silence { is_on: true, lasts: true },
-                b"skip" => Role::Silence { is_on: true, lasts: false },
+                b"on" => Role::ClientReply(ReplyMode::On),
+                b"off" => Role::ClientReply(ReplyMode::Off),
+                b"skip" => Role::ClientReply(ReplyMode::Skip),
                 _ => Role::Ordinary,
             },
             b"client" if first == b"maint_notifications" => Role::Refused(NO_NOTIFICATIONS),
@@ -102,7 +100,7 @@ impl Request {
     }
 
     /// Whether it certainly changes nothing.
-    pub(crate) fn is_read(&self) -> bool {
+    pub(super) fn is_read(&self) -> bool {
         let is_read = |name: &[u8]| READS.split(' ').any(|read| name.eq_ignore_ascii_case(read.as_bytes()));
         self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
     }
@@ -112,13 +110,13 @@ impl Request {
     }
 
     /// Whether it runs in a session that the client has opened, and not in that of the relay.
-    pub(crate) fn is_once(&self) -> bool {
+    pub(super) fn is_once(&self) -> bool {
         self.is_named(b"once")
     }
 
     /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the
     /// relay.
-    pub(crate) fn names_session(&self) -> bool {
+    pub(super) fn names_session(&self) -> bool {
         sabotage!(names_session());
         self.is_once() || self.is_named(b"session")
     }
@@ -131,48 +129,48 @@ impl Request {
 
     /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other
     /// commands run.
-    pub(crate) fn selects_no_database(&self) -> bool {
+    pub(super) fn selects_no_database(&self) -> bool {
         let is_database = |word: &[u8]| (0..DATABASES).any(|number| word == number.to_string().as_bytes());
         self.is_named(b"select") && !words(&self.bytes).nth(1).is_some_and(is_database)
     }
 
     /// Whether it changes how the commands after it run.
-    pub(crate) fn changes_settings(&self) -> bool {
+    pub(super) fn changes_settings(&self) -> bool {
         matches!(self.role, Role::Setting { .. } | Role::Reset)
     }
 
     /// Whether it can wait for hours, so that servers crash meanwhile for other reasons.
-    pub(crate) fn waits(&self) -> bool {
+    pub(super) fn waits(&self) -> bool {
         let name = words(&self.bytes).next().unwrap_or_default().to_ascii_lowercase();
         let has = |part: &[u8]| name.windows(part.len()).any(|some| some == part);
         name.starts_with(b"b") && (has(b"pop") || has(b"move")) || has(b"wait") || self.has_word(b"block")
     }
 
     /// The transaction of this command was given up.
-    pub(crate) fn abort(&mut self) {
+    pub(super) fn abort(&mut self) {
         if self.role == Role::Exec {
             self.role = Role::Refused("EXECABORT Transaction discarded because of previous errors.");
         } else if self.role == Role::Discard {
             self.role = Role::Status("OK");
-        } else if !matches!(self.role, Role::Reset | Role::Quit | Role::Silence { .. }) {
+        } else if !matches!(self.role, Role::Reset | Role::Quit | Role::ClientReply(_)) {
             self.role = Role::Status("QUEUED");
         }
     }
 
     /// Whether the relay answers it itself.
-    pub(crate) fn is_for_relay(&self) -> bool {
+    pub(super) fn is_for_relay(&self) -> bool {
         matches!(
             self.role,
-            Role::Reset | Role::Quit | Role::Silence { .. } | Role::Status(_) | Role::Refused(_)
+            Role::Reset | Role::Quit | Role::ClientReply(_) | Role::Status(_) | Role::Refused(_)
         )
     }
 
     /// Whether a transaction ends with it.
-    pub(crate) fn ends_transaction(&self) -> bool {
+    pub(super) fn ends_transaction(&self) -> bool {
         matches!(self.role, Role::Exec | Role::Discard)
     }
 
-    pub(crate) fn is_login(&self) -> bool {
+    pub(super) fn is_login(&self) -> bool {
         self.role == Role::Setting { is_login: true }
     }
 
@@ -181,7 +179,7 @@ impl Request {
     }
 
     /// The name under which the setting is kept.
-    pub(crate) fn setting(&self) -> Vec<u8> {
+    pub(super) fn setting(&self) -> Vec<u8> {
         let words: Vec<Vec<u8>> = words(&self.bytes).map(<[u8]>::to_ascii_lowercase).collect();
         let length = match words.get(1).map(|word| &**word) {
             Some(b"setinfo") if words[0] == b"client" => 3,
@@ -195,14 +193,14 @@ impl Request {
         words[..length.min(words.len())].join(&b' ')
     }
 
-    pub(crate) fn ends_subscription(&self) -> bool {
+    pub(super) fn ends_subscription(&self) -> bool {
         let ends = [&b"unsubscribe"[..], b"punsubscribe", b"sunsubscribe"];
         words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
     }
 
     /// A stream that is read from `$` on, and the place of that word. A repeated command would miss what has
     /// come meanwhile.
-    pub(crate) fn unknown_start(&self) -> Option<(&[u8], usize)> {
+    pub(super) fn unknown_start(&self) -> Option<(&[u8], usize)> {
         let words: Vec<&[u8]> = words(&self.bytes).collect();
         let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;
         let ids = keys + (words.len() - keys) / 2;
@@ -212,7 +210,7 @@ impl Request {
     }
 
     /// Replaces that word by the id of the last entry, which is in this answer to `XREAD … +`.
-    pub(crate) fn start_after(&mut self, last: &impl Reply) {
+    pub(super) fn start_after(&mut self, last: &impl Reply) {
         let Some((_, place)) = self.unknown_start().filter(|_| last.error().is_none()) else {
             // The command gets the same error.
             self.role = Role::Ordinary;
@@ -228,7 +226,7 @@ impl Request {
 }
 
 /// The words of an encoded command.
-pub(crate) fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn words(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     let count = take_number(&mut rest, b'*').unwrap_or(0);
     (0..count).map_while(move |_| {

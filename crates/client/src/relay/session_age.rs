@@ -9,7 +9,8 @@
 use bytes::Bytes;
 use quorate_resp::encode_command;
 
-use super::{ConnectionState, Output, Relay, SESSION_TTL_MS};
+use super::state::{ConnectionState, Watch};
+use super::{Output, Relay, SESSION_TTL_MS};
 
 /// No write begins in a session that is older than this. The rest of the TTL is left for retries.
 const SESSION_AGE_MS_MAX: u64 = SESSION_TTL_MS / 2;
@@ -42,7 +43,7 @@ impl Relay {
         self.session.is_some()
             && self.now_ms.saturating_sub(self.session_since_ms) > SESSION_AGE_MS_MAX
             && !self.sends_transaction
-            && !self.has_watched
+            && self.watch == Watch::None
             && !self.commands[self.sent].request.is_read()
             && self.commands[self.sent].number == 0
             // The search waits until nothing is in flight, so a long pipeline is searched only once.

@@ -1,6 +1,7 @@
 //! What the caller of a relay needs for its timers.
 
-use super::{ConnectionState, Relay};
+use super::Relay;
+use super::state::ConnectionState;
 
 impl Relay {
     /// Whether the client is waiting for an element or a message, so that a long silence says nothing about

@@ -9,7 +9,9 @@ from typing import Any
 package = types.ModuleType("quorate")
 package.__path__ = [sys.argv[1]]
 sys.modules["quorate"] = package
-frames, relays, replies = (importlib.import_module(f"quorate.{name}") for name in ("frames", "relay", "reply"))
+frames, relays, replies, states = (
+    importlib.import_module(f"quorate.{name}") for name in ("frames", "relay", "reply", "state")
+)
 
 NO_REPLY = {replies.NoReply.UNKNOWN: b"?unknown\r\n", replies.NoReply.UNSENT: b"?unsent\r\n"}
 
@@ -38,7 +40,7 @@ def execute(relay: Any, event: str, argument: str) -> None:
 
 def result(relay: Any) -> list[str]:
     """The bytes for the server, the bytes for the client, and the state."""
-    is_connected = relay.state is not replies.ConnectionState.DISCONNECTED
+    is_connected = relay.state is not states.ConnectionState.DISCONNECTED
     sent = b"".join(relay.to_server) if is_connected else b""
     answers = b"".join(NO_REPLY.get(answer, answer) for answer in relay.to_client)
     relay.to_server.clear()
