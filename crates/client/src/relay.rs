@@ -17,18 +17,20 @@ mod listening;
 mod received;
 mod reply;
 mod request;
+mod sending;
 mod session_age;
+mod settings;
 mod state;
 mod waiting;
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use quorate_resp::encode_command;
 
 use listening::Listener;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
-use request::{Request, Role, words};
+use request::{Request, Role};
+use settings::Setting;
 use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 
 /// An idle session ends after this time. The next command then opens another one, and nothing is lost.
@@ -128,26 +130,6 @@ impl Command {
     }
 }
 
-/// A command that each connection begins with.
-#[derive(Debug)]
-struct Setting {
-    name: Vec<u8>,
-    bytes: Bytes,
-    is_login: bool,
-}
-
-/// What to do with the next command.
-enum Step {
-    Wait,
-    Send,
-    AskForSession,
-    ReplaceSession,
-    AskForLastEntry,
-    SendSubscriptions,
-    AskForOutcome,
-    AnswerLocally,
-}
-
 /// See the module.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -242,12 +224,6 @@ impl Relay {
         self.session.is_none() && !self.has_lost_connection
     }
 
-    /// Whether the client has logged in itself.
-    #[must_use]
-    pub fn has_login(&self) -> bool {
-        self.settings.iter().any(|setting| setting.is_login)
-    }
-
     /// Whether everything was sent that the client wants.
     #[must_use]
     pub fn has_sent_all(&self) -> bool {
@@ -263,13 +239,6 @@ impl Relay {
             | ConnectionState::AwaitingOutcome(_)
             | ConnectionState::AwaitingPong => false,
         }
-    }
-
-    /// Whether the client can read messages that answer no command.
-    #[must_use]
-    pub fn knows_messages(&self) -> bool {
-        let hello = self.settings.iter().rfind(|setting| setting.name.starts_with(b"hello"));
-        hello.is_some_and(|setting| words(&setting.bytes).nth(1) == Some(b"3"))
     }
 
     /// The session, if another client can continue it: every command has its answer.
@@ -330,26 +299,6 @@ impl Relay {
         TEMPORARY.iter().any(|word| error.starts_with(word))
     }
 
-    /// Whether the command that gets this error is sent again.
-    fn tries_again(&self, error: &[u8]) -> bool {
-        let is_unsent = error.starts_with(UNSENT.as_bytes());
-        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
-    }
-
-    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs
-    /// those after it has answered with [`UNSENT`], so sending the write again would change the order. Later
-    /// proxies answer with `CLUSTERDOWN`, and run nothing more.
-    fn may_be_overtaken(&self) -> bool {
-        // A transaction is always sent again, because its other commands must not run without this one.
-        let is_write = |request: &Request| {
-            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
-        };
-        self.state == ConnectionState::AwaitingReplies
-            && !self.is_queueing
-            && self.answered + 1 < self.sent
-            && is_write(&self.commands[self.answered].request)
-    }
-
     /// Whether the client gets messages.
     fn is_listening(&self) -> bool {
         matches!(
@@ -358,13 +307,7 @@ impl Relay {
         )
     }
 
-    /// Whether the client caches keys, so that it must hear of every change.
-    fn caches(&self) -> bool {
-        self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
-    }
-
-    // ---- the
-    // client -------------------------------------------------------------------------------------------
+    // ---- the client ---------------------------------------------------------------------------------------
 
     /// The client has sent a command, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
@@ -432,8 +375,7 @@ impl Relay {
         }
     }
 
-    // ---- the
-    // connection ---------------------------------------------------------------------------------------
+    // ---- the connection -----------------------------------------------------------------------------------
 
     /// A new connection. It begins with these commands: each of them gets an answer.
     pub fn connected<R: Reply>(&mut self, first: &[Bytes], out: &mut Output<R>) {
@@ -463,107 +405,6 @@ impl Relay {
         self.has_lost_connection = true;
         if self.watch == Watch::Active {
             self.watch = Watch::Lost;
-        }
-    }
-
-    fn send<R: Reply>(&mut self, out: &mut Output<R>) {
-        while matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected) {
-            match self.next_step() {
-                Step::AnswerLocally => self.answer_locally(out),
-                _ if self.state == ConnectionState::Disconnected => return,
-                Step::Wait => return,
-                Step::Send => self.send_next(out),
-                Step::AskForSession => self.ask_for_session(out),
-                Step::ReplaceSession => self.replace_session(out),
-                Step::AskForOutcome => self.ask_for_outcome(out),
-                Step::AskForLastEntry => {
-                    let command = &self.commands[self.sent];
-                    let key = command.request.unknown_start().map_or(&b""[..], |(key, _)| key);
-                    let words: [&[u8]; 6] = [b"XREAD", b"COUNT", b"1", b"STREAMS", key, b"+"];
-                    encode_command(&mut out.server, &words);
-                    (self.latest, self.kept, self.state) =
-                        (self.latest + 1, self.kept + 1, ConnectionState::AwaitingLastEntry);
-                }
-                Step::SendSubscriptions => self.send_subscriptions(out),
-            }
-        }
-    }
-
-    fn next_step(&self) -> Step {
-        let Some(command) = self.commands.get(self.sent) else { return Step::Wait };
-        let is_quiet = self.answered == self.sent;
-        let when_quiet = |next| if is_quiet { next } else { Step::Wait };
-        let follows_login =
-            self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
-        let has_room = self.kept < self.kept_max || self.sends_transaction;
-        let request = &command.request;
-        if follows_login && !is_quiet {
-            Step::Wait
-        } else if request.is_for_relay() {
-            when_quiet(Step::AnswerLocally)
-        } else if matches!(request.role, Role::Stopped { .. }) {
-            when_quiet(if command.number > 0 { Step::AskForOutcome } else { Step::AnswerLocally })
-        } else if request.role == Role::Listen && !self.sends_transaction {
-            when_quiet(Step::SendSubscriptions)
-        } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
-            // Before the session, because it may contain the login.
-            Step::Send
-        } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
-            // A client that only reads has no session.
-            Step::Send
-        } else if self.must_replace_session() {
-            when_quiet(Step::ReplaceSession)
-        } else if !self.is_counted || !has_room {
-            when_quiet(Step::AskForSession)
-        } else if request.role == Role::ReadNew
-            && !self.sends_transaction
-            && request.unknown_start().is_some()
-        {
-            when_quiet(Step::AskForLastEntry)
-        } else {
-            Step::Send
-        }
-    }
-
-    fn send_next<R>(&mut self, out: &mut Output<R>) {
-        let command = &mut self.commands[self.sent];
-        out.server.extend_from_slice(&command.request.bytes);
-        self.sent += 1;
-        if !self.is_counted {
-            return;
-        }
-        if command.number == 0 {
-            self.latest += 1;
-            command.number = self.latest;
-        }
-        command.sends += 1;
-        self.kept += 1;
-        self.sends_transaction |= command.request.role == Role::Multi;
-        self.sends_transaction &= !command.request.ends_transaction();
-    }
-
-    fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
-        let Some(session) = &self.session else {
-            encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
-            (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
-            return;
-        };
-        let numbered =
-            self.commands.get(self.sent).map(|command| command.number).filter(|number| *number > 0);
-        let first = numbered.unwrap_or(self.latest + 1).to_string();
-        let latest = self.latest.to_string();
-        let mut words = vec![&b"SESSION"[..], b"USE", session, first.as_bytes(), latest.as_bytes()];
-        if self.watch == Watch::Lost {
-            words.push(b"WATCHED");
-        }
-        encode_command(&mut out.server, &words);
-        self.state = ConnectionState::AwaitingSessionUse;
-    }
-
-    fn forget_session(&mut self) {
-        (self.session, self.latest, self.is_counted) = (None, 0, false);
-        for command in &mut self.commands {
-            (command.number, command.sends) = (0, 0);
         }
     }
 }

@@ -183,7 +183,7 @@ class RelayState:
         return is_old and self.session is not None and not self.is_saved
 
     @property
-    def _gets_messages(self) -> bool:
+    def gets_messages(self) -> bool:
         return (
             self.state is ConnectionState.AWAITING_PONG
             or self.state is ConnectionState.AWAITING_MESSAGES

@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::crashes::STOPPED;
 use super::reply::Reply;
-use super::request::{Request, Role, words};
+use super::request::{Request, Role};
 use super::state::{ClientTransaction, ConnectionState, Watch};
-use super::{Answer, Leave, Output, Relay, Setting, UNSENT};
+use super::{Answer, Leave, Output, Relay, UNSENT};
 
 /// A proxy knows that no attempt has run, because the session has no part in the group of the command.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
@@ -64,6 +64,26 @@ impl Relay {
         }
         self.send(out);
         Ok(())
+    }
+
+    /// Whether the command that gets this error is sent again.
+    fn tries_again(&self, error: &[u8]) -> bool {
+        let is_unsent = error.starts_with(UNSENT.as_bytes());
+        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
+    }
+
+    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs
+    /// those after it has answered with [`UNSENT`], so sending the write again would change the order. Later
+    /// proxies answer with `CLUSTERDOWN`, and run nothing more.
+    fn may_be_overtaken(&self) -> bool {
+        // A transaction is always sent again, because its other commands must not run without this one.
+        let is_write = |request: &Request| {
+            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
+        };
+        self.state == ConnectionState::AwaitingReplies
+            && !self.is_queueing
+            && self.answered + 1 < self.sent
+            && is_write(&self.commands[self.answered].request)
     }
 
     fn on_session_open<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
@@ -197,65 +217,6 @@ impl Relay {
             if let Some(command) = self.commands.pop_front().filter(|_| has_run) {
                 self.remember(&command.request, is_transaction);
             }
-        }
-    }
-
-    /// This command has run. If it is a setting, each connection begins with it from now on.
-    pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
-        let Role::Setting { is_login } = request.role else { return };
-        // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
-        if words(&request.bytes).nth(1).is_none() {
-            return;
-        }
-        if is_in_transaction && request.selects_no_database() {
-            return;
-        }
-        let setting = Setting { name: request.setting(), bytes: request.bytes.clone(), is_login };
-        if setting.name == b"client tracking off" {
-            self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
-            return;
-        }
-        if setting.name == b"hello auth" {
-            // It replaces both.
-            self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
-        }
-        match self.settings.iter_mut().find(|other| other.name == setting.name) {
-            Some(other) => *other = setting,
-            None => self.settings.push(setting),
-        }
-        if is_login {
-            // A session belongs to one user.
-            (self.session, self.latest, self.is_counted) = (None, 0, false);
-        }
-    }
-
-    /// Answers the next command itself.
-    pub(super) fn answer_locally<R>(&mut self, out: &mut Output<R>) {
-        let Some(command) = self.commands.remove(self.sent) else { return };
-        let mut answer = Answer::Status("OK");
-        // The server would give the number of this command to the next one.
-        self.is_counted &= command.number == 0;
-        if let Some(refusal) = command.refusal {
-            answer = Answer::Refused(refusal);
-        } else if let Role::Refused(error) = command.request.role {
-            answer = Answer::Refused(Bytes::from_static(error.as_bytes()));
-        } else if matches!(command.request.role, Role::Stopped { .. }) {
-            answer = Answer::Refused(Bytes::from_static(STOPPED.as_bytes()));
-        } else if let Role::Status(text) = command.request.role {
-            answer = Answer::Status(text);
-        } else if command.request.role == Role::Quit {
-            self.is_over = true;
-        } else if command.request.role == Role::Reset {
-            // The next connection begins without any settings.
-            self.settings.clear();
-            self.commands.drain(..self.sent);
-            (self.sent, self.answered, self.watch) = (0, 0, Watch::None);
-            (self.state, self.is_queueing, self.is_counted) = (ConnectionState::Disconnected, false, false);
-            self.sends_transaction = false;
-            answer = Answer::Status("RESET");
-        }
-        if !command.is_silent {
-            out.client.push(answer);
         }
     }
 }

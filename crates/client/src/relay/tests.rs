@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use quorate_resp::{CommandDecoder, CommandLimits, Encoder, Frame, Incoming, Protocol};
+use quorate_resp::{CommandDecoder, CommandLimits, Encoder, Frame, Incoming, Protocol, encode_command};
 
 use super::*;
 

@@ -1,0 +1,3 @@
+// This module is internal. Applications use `index.d.ts`.
+
+export function receive(relay: object, reply: object): string | undefined;

@@ -1,0 +1,177 @@
+"use strict";
+
+const { onOutcome } = require("./crashes.js");
+const { encode, texts } = require("./frames.js");
+const { onMessage, onPongOrMessage } = require("./listening.js");
+const { NO_SESSIONS, PUSH, REFUSED_LOGIN, errorOf, isNil, isNotSent, isTemporary } = require("./reply.js");
+const { Role, changesSettings, isRead, namesSession, startAfter } = require("./request.js");
+const { send } = require("./sending.js");
+const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
+
+// Handles what a server sends to a relay. Each connection state has its own handler.
+
+/** A proxy knows that no attempt has run, because the session has no part in the group of the command. */
+const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
+const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
+
+/** Handles a reply, and returns the reason if the relay must leave this server. */
+function receive(relay, reply) {
+  if (reply.first === PUSH && relay.state !== ConnectionState.AWAITING_MESSAGES) {
+    if (relay.state === ConnectionState.AWAITING_SETUP) return undefined;
+    relay.listener.note(reply);
+    relay.toClient.push(reply);
+    return undefined;
+  }
+  const error = errorOf(reply);
+  if (error && triesAgain(relay, reply, error)) return error;
+  const reason = handle(relay, reply, error);
+  if (reason) return reason;
+  if (relay.sent < relay.commands.length || relay.isBeginning) send(relay);
+  return undefined;
+}
+
+/** Whether the command that gets this error is sent again. */
+function triesAgain(relay, reply, error) {
+  if (relay.getsMessages) return false;
+  if (!isNotSent(error)) return isTemporary(reply);
+  if (relay.state !== ConnectionState.AWAITING_REPLIES || relay.answered === relay.sent) return true;
+  const command = relay.commands.at(relay.answered);
+  // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
+  // with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+  const isTransaction = relay.isQueueing || command.role === Role.MULTI;
+  if (relay.answered + 1 < relay.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
+  // This attempt has not reached a server.
+  if (relay.isCounted) command.sends -= 1;
+  return true;
+}
+
+function handle(relay, reply, error) {
+  switch (relay.state) {
+    case ConnectionState.AWAITING_REPLIES:
+      return onReply(relay, reply, error);
+    case ConnectionState.AWAITING_MESSAGES:
+      return onMessage(relay, reply, error);
+    case ConnectionState.AWAITING_PONG:
+      return onPongOrMessage(relay, reply, error);
+    case ConnectionState.AWAITING_SETUP:
+      // Its own login, or that of the client, which was accepted before.
+      if (REFUSED_LOGIN.test(error)) return error;
+      relay.setupRepliesMissing -= 1;
+      if (relay.setupRepliesMissing === 0) relay.state = ConnectionState.AWAITING_REPLIES;
+      return undefined;
+    case ConnectionState.AWAITING_SESSION_CLOSE:
+      // If the session could not be closed, it expires.
+      relay.state = ConnectionState.AWAITING_SESSION_OPEN;
+      return undefined;
+    case ConnectionState.AWAITING_SESSION_OPEN:
+      return onSessionOpen(relay, reply, error);
+    case ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
+      return NEEDS_ALL_GROUPS;
+    case ConnectionState.AWAITING_SESSION_USE:
+      return onSessionUse(relay, reply, error);
+    case ConnectionState.AWAITING_OUTCOME:
+      return onOutcome(relay, reply, error);
+    case ConnectionState.AWAITING_LAST_ENTRY:
+      relay.state = ConnectionState.AWAITING_REPLIES;
+      return onLastEntry(relay, reply, error);
+    default: // Late, or not asked for.
+      return undefined;
+  }
+}
+
+function onSessionOpen(relay, reply, error) {
+  relay.state = ConnectionState.AWAITING_REPLIES;
+  if (error) {
+    // Without a session, the command is not sent. It gets this error.
+    relay.answerNextWith(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
+    return;
+  }
+  const session = texts(reply)[0].toString();
+  if (relay.isSaved && session.split(",").includes("")) {
+    // The id has no part for a group that is down. A write for that group would need a second session, which is not in the saved state.
+    relay.toServer.push(encode(["SESSION", "CLOSE", session]));
+    relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE;
+    return;
+  }
+  relay.session = session;
+  relay.latest = relay.latestElsewhere = relay.saved = 0;
+}
+
+function onSessionUse(relay, reply, error) {
+  relay.state = ConnectionState.AWAITING_REPLIES;
+  if (!error) {
+    relay.isCounted = true;
+    relay.isBeginning = false;
+    if (relay.watch === Watch.LOST) relay.watch = Watch.ACTIVE;
+    relay.kept = 0;
+  } else if (!error.startsWith("SESSIONEXPIRED") || relay.latestElsewhere > 0 || hasPerhapsRun(relay)) {
+    relay.answerNextWith(reply);
+  } else {
+    relay.forgetSession();
+  }
+}
+
+function onLastEntry(relay, reply, error) {
+  const command = relay.commands.at(relay.sent);
+  // After an error, the command gets the same one.
+  if (error) command.role = Role.ORDINARY;
+  else command.frame = startAfter(command.frame, reply);
+}
+
+/** Whether the next command was sent before, so that it can have run. Those of a transaction run with its end. */
+function hasPerhapsRun(relay) {
+  let place = relay.sent;
+  const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
+  if (relay.commands.at(place)?.role === Role.MULTI) {
+    while (place < relay.commands.length && !isEnd(relay.commands.at(place))) place += 1;
+  }
+  return place < relay.commands.length && relay.commands.at(place).sends > 0;
+}
+
+/** An answer to a command. */
+function onReply(relay, reply, error) {
+  if (relay.answered === relay.sent) return undefined;
+  const command = relay.commands.at(relay.answered);
+  const { role } = command;
+  if (error.startsWith("SESSIONEXPIRED") && command.number > relay.latestElsewhere && !namesSession(command.frame)) {
+    if (command.sends === 1 || error.startsWith(NEVER_RUN) || (relay.isQueueing && role !== Role.EXEC)) {
+      // The session had ended before this command was sent, or nothing of its transaction has run.
+      relay.forgetSession();
+      return error;
+    }
+  }
+  if (!command.isAnswered) {
+    command.isAnswered = true;
+    relay.missing -= 1;
+    if (!command.isSilent) relay.toClient.push(reply);
+  }
+  relay.answered += 1;
+  if (role === Role.MULTI) relay.isQueueing ||= !error;
+  else if (role === Role.WATCH && !error) relay.watch = Watch.ACTIVE;
+  else if (role === Role.UNWATCH && !relay.isQueueing) relay.watch = Watch.NONE;
+  // Without `MULTI`, a server refuses both, and goes on watching its keys.
+  else if (relay.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) {
+    relay.watch = Watch.NONE;
+    relay.isQueueing = false;
+  }
+  if (relay.isQueueing) return undefined;
+  retireAnswered(relay, !error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
+  if (role === Role.MULTI && relay.commands.toArray().every((other) => other.role !== Role.MULTI)) {
+    // The server has refused it, so no transaction has begun.
+    relay.clientTransaction = ClientTransaction.NONE;
+    relay.sendsTransaction = false;
+  }
+  return undefined;
+}
+
+/** Forgets the commands that never have to be sent again, and remembers what they have set. */
+function retireAnswered(relay, hasRun) {
+  const isTransaction = relay.answered > 1;
+  for (; relay.answered > 0; relay.answered -= 1) {
+    const command = relay.commands.shift();
+    relay.sent -= 1;
+    if (hasRun) relay.remember(command, isTransaction);
+  }
+}
+
+module.exports = { receive };

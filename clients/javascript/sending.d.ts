@@ -1,0 +1,3 @@
+// This module is internal. Applications use `index.d.ts`.
+
+export function send(relay: object): void;

@@ -1,0 +1,154 @@
+"use strict";
+
+const { STOPPED, askForOutcome } = require("./crashes.js");
+const { encode } = require("./frames.js");
+const { sendSubscriptions } = require("./listening.js");
+const { line } = require("./reply.js");
+const { Role, isRead, unknownStart } = require("./request.js");
+const { ConnectionState, Watch } = require("./state.js");
+
+// Decides what happens to the next command in the queue of a relay, and sends it.
+
+/** A session that another process may continue lives longer: a day. */
+const SAVED_TTL_MS = 86_400_000;
+
+/** What to do with the next command. */
+const Step = {
+  WAIT: 0,
+  SEND: 1,
+  ASK_FOR_SESSION: 2,
+  ASK_FOR_LAST_ENTRY: 3,
+  SEND_SUBSCRIPTIONS: 4,
+  ANSWER_LOCALLY: 5,
+  ASK_FOR_OUTCOME: 6,
+  REPLACE_SESSION: 7,
+};
+
+function send(relay) {
+  while (relay.state === ConnectionState.AWAITING_REPLIES || relay.state === ConnectionState.DISCONNECTED) {
+    const next = nextStep(relay);
+    if (next === Step.ANSWER_LOCALLY) answerLocally(relay);
+    else if (next === Step.WAIT || relay.state === ConnectionState.DISCONNECTED) return;
+    else if (next === Step.SEND) sendNext(relay);
+    else if (next === Step.ASK_FOR_SESSION) askForSession(relay);
+    else if (next === Step.REPLACE_SESSION) replaceSession(relay);
+    else if (next === Step.ASK_FOR_LAST_ENTRY) askForLastEntry(relay);
+    else if (next === Step.ASK_FOR_OUTCOME) askForOutcome(relay);
+    else sendSubscriptions(relay);
+  }
+}
+
+function nextStep(relay) {
+  const isQuiet = relay.answered === relay.sent;
+  const whenQuiet = (next) => (isQuiet ? next : Step.WAIT);
+  if (relay.sent === relay.commands.length) return relay.isBeginning ? whenQuiet(Step.ASK_FOR_SESSION) : Step.WAIT;
+  const command = relay.commands.at(relay.sent);
+  // A session belongs to one user.
+  if (!isQuiet && relay.isCounted && relay.commands.at(relay.sent - 1).role === Role.LOGIN) return Step.WAIT;
+  const isFull = relay.kept >= (isQuiet ? relay.keptMax : relay.togetherMax);
+  const needsSession = !relay.isCounted || (isFull && !relay.sendsTransaction);
+  switch (command.role) {
+    case Role.ORDINARY:
+      // A client that only reads has no session.
+      if (!relay.session && !relay.isSaved && relay.sent + 1 === relay.commands.length && isRead(command.frame)) return Step.SEND;
+      break;
+    case Role.RESET:
+    case Role.QUIT:
+    case Role.REPLY_ON:
+    case Role.REPLY_OFF:
+    case Role.REPLY_SKIP:
+    case Role.ANSWER:
+      return whenQuiet(Step.ANSWER_LOCALLY);
+    case Role.STOPPED:
+    case Role.STOPPED_EXEC:
+      if (command.number === 0) Object.assign(command, { role: Role.ANSWER, answer: STOPPED });
+      return whenQuiet(command.number === 0 ? Step.ANSWER_LOCALLY : Step.ASK_FOR_OUTCOME);
+    case Role.LISTEN:
+      if (!relay.sendsTransaction) return whenQuiet(Step.SEND_SUBSCRIPTIONS);
+      break;
+    case Role.SETTING:
+    case Role.LOGIN:
+      // Before the session, because it may contain the login.
+      if (!relay.isCounted && !relay.isSaved) return Step.SEND;
+      break;
+  }
+  if (mustReplaceSession(relay, command)) return whenQuiet(Step.REPLACE_SESSION);
+  if (needsSession) return whenQuiet(Step.ASK_FOR_SESSION);
+  const mustLook = command.role === Role.READ_NEW && !relay.sendsTransaction && unknownStart(command.frame);
+  return mustLook ? whenQuiet(Step.ASK_FOR_LAST_ENTRY) : Step.SEND;
+}
+
+/**
+ * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would show whether the first attempt
+ * has run. But a retry must stay in its session, and a transaction in the session in which its keys were watched.
+ */
+function mustReplaceSession(relay, command) {
+  if (relay.nowMs - relay.sessionSinceMs <= relay.ttl / 2 || !relay.session || relay.isSaved) return false;
+  if (relay.sendsTransaction || relay.watch !== Watch.NONE || command.number > 0) return false;
+  if (command.role === Role.ORDINARY && isRead(command.frame)) return false;
+  return relay.answered < relay.sent || relay.commands.toArray().every(({ number }) => number === 0);
+}
+
+/** Closes the session, all of whose commands are answered, and asks for another one. */
+function replaceSession(relay) {
+  relay.toServer.push(encode(["SESSION", "CLOSE", relay.session]));
+  relay.forgetSession();
+  askForSession(relay);
+  relay.state = ConnectionState.AWAITING_SESSION_CLOSE;
+}
+
+function sendNext(relay) {
+  const command = relay.commands.at(relay.sent);
+  relay.toServer.push(command.frame);
+  relay.sent += 1;
+  if (!relay.isCounted) return;
+  if (command.number === 0) {
+    relay.latest += 1;
+    command.number = relay.latest;
+  }
+  command.sends += 1;
+  relay.kept += 1;
+  if (command.role === Role.MULTI) relay.sendsTransaction = true;
+  else if (command.role === Role.EXEC || command.role === Role.DISCARD) relay.sendsTransaction = false;
+}
+
+function askForSession(relay) {
+  if (!relay.session) {
+    relay.toServer.push(encode(["SESSION", "OPEN", "TTL", relay.isSaved ? SAVED_TTL_MS : relay.ttl]));
+    relay.state = ConnectionState.AWAITING_SESSION_OPEN;
+    relay.sessionSinceMs = relay.nowMs;
+    return;
+  }
+  const first = relay.commands.at(relay.sent)?.number || relay.latest + 1;
+  const watched = relay.watch === Watch.LOST ? ["WATCHED"] : [];
+  relay.toServer.push(encode(["SESSION", "USE", relay.session, first, Math.max(relay.latest, relay.latestElsewhere), ...watched]));
+  relay.state = ConnectionState.AWAITING_SESSION_USE;
+}
+
+function askForLastEntry(relay) {
+  const { key } = unknownStart(relay.commands.at(relay.sent).frame);
+  relay.toServer.push(encode(["XREAD", "COUNT", 1, "STREAMS", key, "+"]));
+  relay.latest += 1;
+  relay.kept += 1;
+  relay.state = ConnectionState.AWAITING_LAST_ENTRY;
+}
+
+/** Answers the next command itself. */
+function answerLocally(relay) {
+  const { role, isSilent, answer, number } = relay.commands.remove(relay.sent);
+  relay.missing -= 1;
+  // The server would give the number of this command to the next one.
+  if (number > 0) relay.isCounted = false;
+  if (!isSilent) relay.toClient.push(role === Role.RESET ? line("+RESET") : answer);
+  if (role === Role.QUIT) relay.isOver = true;
+  if (role !== Role.RESET) return;
+  // The next connection begins without any settings.
+  relay.settings.clear();
+  for (; relay.sent > 0; relay.sent -= 1) relay.commands.shift();
+  relay.answered = 0;
+  relay.watch = Watch.NONE;
+  relay.isCounted = relay.isQueueing = relay.sendsTransaction = false;
+  relay.state = ConnectionState.DISCONNECTED;
+}
+
+module.exports = { send };

@@ -1,0 +1,232 @@
+"""Handles what a server sends to a relay. Each connection state has its own handler."""
+
+from __future__ import annotations
+
+from .crashes import on_outcome, refuse_transaction
+from .frames import encoded, split_replies, texts
+from .listening import note, on_message, on_pong_or_message
+from .reply import NEVER_RUN, NOT_SENT, REFUSED_LOGIN, TEMPORARY, error_of
+from .request import Command, Role
+from .sending import forget_session, send
+from .state import ClientTransaction, ConnectionState, RelayState, Watch
+
+NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
+
+
+def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
+    """Handles replies, and returns the reason if the relay must leave this server."""
+    kind = reply[0]
+    if kind == ord(">") and relay.state is not ConnectionState.AWAITING_MESSAGES:
+        if relay.state is not ConnectionState.AWAITING_SETUP:
+            note(relay, reply)
+            relay.to_client.append(reply)
+        return None
+    error = error_of(reply) if kind in b"-!" else None
+    if error is not None and _tries_again(relay, error):
+        return error
+    while count > 1 and relay.state is not ConnectionState.AWAITING_REPLIES:
+        first, reply = split_replies(reply, 1)
+        count -= 1
+        receive(relay, first)
+    reason = None
+    if relay.state is ConnectionState.AWAITING_REPLIES:
+        reason = _on_reply(relay, reply, count, error)
+    elif relay.state is ConnectionState.AWAITING_SETUP:
+        # Its own login, or that of the client, which was accepted before.
+        if error is not None and error.startswith(REFUSED_LOGIN):
+            return error
+        relay.setup_replies_missing -= 1
+        if not relay.setup_replies_missing:
+            relay.state = ConnectionState.AWAITING_REPLIES
+    elif relay.state is ConnectionState.AWAITING_SESSION_CLOSE:
+        # If the session could not be closed, it expires.
+        relay.state = ConnectionState.AWAITING_SESSION_OPEN
+    elif relay.state is ConnectionState.AWAITING_SESSION_OPEN:
+        _on_session_open(relay, reply, error)
+    elif relay.state is ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE:
+        return NEEDS_ALL_GROUPS
+    elif relay.state is ConnectionState.AWAITING_SESSION_USE:
+        _on_session_use(relay, reply, error)
+    elif relay.state is ConnectionState.AWAITING_LAST_ENTRY:
+        relay.commands[relay.sent].start_after(reply)
+        relay.state = ConnectionState.AWAITING_REPLIES
+    elif relay.state is ConnectionState.AWAITING_OUTCOME:
+        answer = on_outcome(relay, reply, error)
+        if answer is not None:
+            relay.state = ConnectionState.AWAITING_REPLIES
+            _answer_next_with(relay, answer)
+    elif relay.state is ConnectionState.AWAITING_MESSAGES:
+        on_message(relay, reply, error)
+    elif relay.state is ConnectionState.AWAITING_PONG:
+        on_pong_or_message(relay, reply, error)
+    if reason is None:
+        send(relay)
+    return reason
+
+
+def _tries_again(relay: RelayState, error: bytes) -> bool:
+    """Whether the command that gets this error is sent again."""
+    if relay.gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
+        return False
+    if (
+        error.startswith(NOT_SENT)
+        and relay.state is ConnectionState.AWAITING_REPLIES
+        and relay.answered < relay.sent
+    ):
+        command = _next_to_answer(relay)
+        if relay.answered + 1 < relay.sent:
+            # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
+            # proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+            is_transaction = relay.is_queueing or command.role is Role.MULTI
+            return is_transaction or command.only_reads or command.changes_settings
+        if relay.is_counted:
+            # This attempt has not reached a server.
+            command.sends -= 1
+    return True
+
+
+def _next_to_answer(relay: RelayState) -> Command:
+    """The command that gets the next answer, as a command of its own."""
+    divide(relay)
+    command = relay.commands[relay.answered]
+    if command.count > 1:
+        relay.commands.insert(relay.answered + 1, command.split(1))
+        relay.sent += 1
+    return command
+
+
+def _on_session_open(relay: RelayState, reply: bytes, error: bytes | None) -> None:
+    relay.state = ConnectionState.AWAITING_REPLIES
+    if error is not None:
+        # Without a session, the command is not sent. It gets this error.
+        _answer_next_with(relay, reply)
+        return
+    session = next(texts(reply))
+    if relay.is_saved and b"" in session.split(b","):
+        # The id has no part for a group that is down. A write for that group would need a second session, which is not in the state
+        # that the program has saved.
+        relay.to_server.append(encoded(b"SESSION", b"CLOSE", session))
+        relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE
+    else:
+        relay.session, relay.latest = session, 0
+
+
+def _on_session_use(relay: RelayState, reply: bytes, error: bytes | None) -> None:
+    relay.state = ConnectionState.AWAITING_REPLIES
+    if error is None:
+        relay.is_counted, relay.kept = True, 0
+        if relay.watch is Watch.LOST:
+            relay.watch = Watch.ACTIVE
+        relay.is_beginning = False
+    elif not error.startswith(b"SESSIONEXPIRED") or _has_perhaps_run(relay, relay.sent):
+        _answer_next_with(relay, reply)
+    else:
+        forget_session(relay)
+
+
+def may_have_run(relay: RelayState, command: Command) -> bool:
+    return command.sends > 0 or (command.number or relay.latest + 1) <= relay.latest_elsewhere
+
+
+def _has_perhaps_run(relay: RelayState, place: int) -> bool:
+    """Whether the command at this place was sent before. Those of a transaction run with its end."""
+    if place == len(relay.commands):
+        return relay.latest_elsewhere > 0
+    command = relay.commands[place]
+    if command.role is Role.MULTI:
+        ends = [one for one in relay.commands if one.role in (Role.EXEC, Role.DISCARD)]
+        return any(may_have_run(relay, end) for end in ends[:1])
+    return may_have_run(relay, command)
+
+
+def _answer_next_with(relay: RelayState, reply: bytes) -> None:
+    """The next command gets this answer instead of being sent."""
+    if relay.sent == len(relay.commands):
+        # The client has asked for a session that it can save.
+        forget_session(relay)
+        relay.is_saved = relay.is_beginning = False
+        relay.to_client.append(reply)
+        return
+    command = relay.commands[relay.sent]
+    if command.count > 1:
+        relay.commands.insert(relay.sent + 1, command.split(1))
+    del relay.commands[relay.sent]
+    if command.role is Role.MULTI:
+        refuse_transaction(relay, reply, command.is_answered)
+    if not command.is_answered and not command.is_silent:
+        relay.to_client.append(reply)
+
+
+def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) -> bytes | None:
+    """Answers to commands."""
+    while count and relay.answered < relay.sent:
+        command = relay.commands[relay.answered]
+        if error is not None and error.startswith(b"SESSIONEXPIRED"):
+            command = _next_to_answer(relay)
+            is_first = command.sends == 1 or error.startswith(NEVER_RUN)
+            is_first &= command.number > relay.latest_elsewhere
+            has_not_run = is_first or relay.is_queueing and command.role is not Role.EXEC
+            if has_not_run and not command.names_session:
+                # The session had ended before this command was sent, or nothing of its transaction has run.
+                forget_session(relay)
+                return error
+        taken, others = min(count, command.count - relay.partial_replies), b""
+        if taken < count:
+            reply, others = split_replies(reply, taken)
+        if not command.is_answered and not command.is_silent:
+            relay.to_client.append(reply)
+        relay.partial_replies += taken
+        count -= taken
+        if relay.partial_replies == command.count:
+            relay.partial_replies = 0
+            command.is_answered = True
+            relay.answered += 1
+            _conclude(
+                relay, command.role, error is not None, reply in (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+            )
+        reply = others
+    return None
+
+
+def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> None:
+    """A command is answered."""
+    if role is not Role.ORDINARY:
+        if role is Role.MULTI:
+            relay.is_queueing |= not is_failed
+        elif role is Role.WATCH and not is_failed:
+            relay.watch = Watch.ACTIVE
+        elif role is Role.UNWATCH and not relay.is_queueing:
+            relay.watch = Watch.NONE
+        elif role in (Role.EXEC, Role.DISCARD) and relay.is_queueing:
+            # Without `MULTI`, a server refuses both, and goes on watching its keys.
+            relay.watch, relay.is_queueing = Watch.NONE, False
+    if not relay.is_queueing:
+        _retire_answered(relay, not is_failed and not is_nil and role is not Role.DISCARD)
+        if role is Role.MULTI and all(other.role is not Role.MULTI for other in relay.commands):
+            # The server has refused it, so no transaction has begun.
+            relay.client_transaction, relay.sends_transaction = ClientTransaction.NONE, False
+
+
+def _retire_answered(relay: RelayState, has_run: bool) -> None:
+    """Forgets the commands that never have to be sent again, and remembers what they have set."""
+    relay.sent -= relay.answered
+    is_transaction = relay.answered > 1
+    while relay.answered:
+        relay.answered -= 1
+        command = relay.commands.popleft()
+        if has_run and command.role is not Role.ORDINARY:
+            relay.remember(command, is_transaction)
+
+
+def divide(relay: RelayState) -> None:
+    """If only some of several commands are answered, the others become a command of their own."""
+    if relay.partial_replies:
+        command = relay.commands[relay.answered]
+        rest = command.split(relay.partial_replies)
+        command.is_answered = True
+        relay.answered += 1
+        relay.commands.insert(relay.answered, rest)
+        relay.sent += 1
+        relay.partial_replies = 0
+        if not relay.is_queueing:
+            _retire_answered(relay, True)

@@ -1,0 +1,175 @@
+"""Decides what happens to the next command in the queue of a relay, and sends it."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from .crashes import STOPPED, ask_for_outcome, refuse
+from .frames import encoded, leading_reads
+from .listening import send_subscriptions
+from .request import FOR_RELAY, Command, Role, Settings
+from .state import ConnectionState, RelayState, Watch
+
+# A session that another process may continue lives longer: a day.
+SAVED_TTL_MS = 86_400_000
+
+
+def send(relay: RelayState) -> None:
+    """Sends what can be sent."""
+    while (
+        relay.state is ConnectionState.AWAITING_REPLIES
+        or relay.state is ConnectionState.DISCONNECTED
+    ):
+        is_quiet = relay.answered == relay.sent
+        if relay.sent == len(relay.commands):
+            if relay.is_beginning and relay.state is ConnectionState.AWAITING_REPLIES and is_quiet:
+                _ask_for_session(relay)
+            return
+        command = relay.commands[relay.sent]
+        role = command.role
+        if (
+            relay.is_counted
+            and relay.sent
+            and relay.commands[relay.sent - 1].role is Role.LOGIN
+            and not is_quiet
+        ):
+            return
+        if role in FOR_RELAY:
+            if not is_quiet:
+                return
+            _answer_locally(relay)
+            continue
+        if role in (Role.STOPPED, Role.STOPPED_EXEC) and not command.number:
+            refuse(command, STOPPED)
+            continue
+        if relay.state is ConnectionState.DISCONNECTED:
+            return
+        if role in (Role.STOPPED, Role.STOPPED_EXEC):
+            if is_quiet:
+                ask_for_outcome(relay)
+            return
+        if role is Role.LISTEN and not relay.sends_transaction:
+            if is_quiet:
+                send_subscriptions(relay)
+            return
+        if relay.has_old_session and _may_replace_session(relay, command):
+            if command.count > 1 and leading_reads(command.data):
+                # The reads at the beginning need no younger session.
+                relay.commands.insert(relay.sent + 1, command.split(leading_reads(command.data)))
+                continue
+            if is_quiet:
+                _replace_session(relay)
+            return
+        has_room = relay.kept < relay.kept_max or relay.sends_transaction
+        if not has_room if relay.is_counted else _needs_session(relay, command):
+            if is_quiet:
+                _ask_for_session(relay)
+            return
+        if role is Role.READ_NEW and not relay.sends_transaction:
+            start = command.unknown_start()
+            if start is not None:
+                if is_quiet:
+                    relay.to_server.append(
+                        encoded(b"XREAD", b"COUNT", b"1", b"STREAMS", start[0], b"+")
+                    )
+                    relay.latest += 1
+                    relay.kept += 1
+                    relay.state = ConnectionState.AWAITING_LAST_ENTRY
+                return
+        send_next(relay, command)
+
+
+def _needs_session(relay: RelayState, command: Command) -> bool:
+    """Settings come before it, because it may need the login. A client that only reads has none."""
+    if command.role in (Role.SETTING, Role.LOGIN):
+        return relay.is_saved
+    is_alone = relay.session is None and relay.sent + 1 == len(relay.commands)
+    return relay.is_saved or not is_alone or command.count > 1 or not command.only_reads
+
+
+def _may_replace_session(relay: RelayState, command: Command) -> bool:
+    """A retry must stay in its session, and a transaction in the session in which its keys were watched."""
+    is_setup = command.role in (Role.SETTING, Role.LOGIN) and not relay.is_counted
+    if (
+        is_setup
+        or relay.sends_transaction
+        or relay.watch is not Watch.NONE
+        or command.number
+        or command.only_reads
+    ):
+        return False
+    return relay.answered < relay.sent or not any(other.number for other in relay.commands)
+
+
+def _replace_session(relay: RelayState) -> None:
+    """Closes the session, all of whose commands are answered, and asks for another one."""
+    relay.to_server.append(encoded(b"SESSION", b"CLOSE", relay.session or b""))
+    forget_session(relay)
+    _ask_for_session(relay)
+    relay.state = ConnectionState.AWAITING_SESSION_CLOSE
+
+
+def send_next(relay: RelayState, command: Command) -> None:
+    room = relay.kept_max - relay.kept
+    if relay.is_counted and not relay.sends_transaction and command.count > room:
+        relay.commands.insert(relay.sent + 1, command.split(room))
+    relay.to_server += [data for data, _ in command.parts]
+    relay.sent += 1
+    if not relay.is_counted:
+        return
+    if command.number == 0:
+        command.number = relay.latest + 1
+        relay.latest += command.count
+    command.sends += 1
+    relay.kept += command.count
+    if command.role is Role.MULTI:
+        relay.sends_transaction = True
+    elif command.role in (Role.EXEC, Role.DISCARD):
+        relay.sends_transaction = False
+
+
+def _ask_for_session(relay: RelayState) -> None:
+    if relay.session is None:
+        ttl = SAVED_TTL_MS if relay.is_saved else relay.ttl_ms
+        relay.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
+        relay.state, relay.session_since_ms = ConnectionState.AWAITING_SESSION_OPEN, relay.now_ms
+        return
+    number = relay.commands[relay.sent].number if relay.sent < len(relay.commands) else 0
+    first = number or relay.latest + 1
+    latest = max(relay.latest, relay.latest_elsewhere)
+    watched = [b"WATCHED"] if relay.watch is Watch.LOST else []
+    relay.to_server.append(
+        encoded(b"SESSION", b"USE", relay.session, b"%d" % first, b"%d" % latest, *watched)
+    )
+    relay.state = ConnectionState.AWAITING_SESSION_USE
+
+
+def forget_session(relay: RelayState) -> None:
+    relay.session, relay.is_counted = None, False
+    relay.latest = relay.latest_elsewhere = 0
+    for command in relay.commands:
+        command.number = command.sends = 0
+
+
+def _answer_locally(relay: RelayState) -> None:
+    """Answers the next command itself."""
+    command = relay.commands[relay.sent]
+    del relay.commands[relay.sent]
+    # The server would give the number of this command to the next one.
+    relay.is_counted &= command.number == 0
+    answer = b"+OK\r\n"
+    if command.role is Role.ANSWERED:
+        answer = command.answer
+    elif command.role is Role.QUIT:
+        relay.is_over = True
+    elif command.role is Role.RESET:
+        # The next connection begins without any settings.
+        relay.settings = Settings()
+        relay.commands = deque(list(relay.commands)[relay.sent :])
+        relay.sent = relay.answered = 0
+        relay.watch = Watch.NONE
+        relay.is_queueing = relay.is_counted = relay.sends_transaction = False
+        relay.state = ConnectionState.DISCONNECTED
+        answer = b"+RESET\r\n"
+    if not command.is_silent:
+        relay.to_client.append(answer)

@@ -1,0 +1,157 @@
+//! Decides what happens to the next command in the queue, and sends it.
+
+use bytes::Bytes;
+use quorate_resp::encode_command;
+
+use super::crashes::STOPPED;
+use super::reply::Reply;
+use super::request::Role;
+use super::state::{ConnectionState, Watch};
+use super::{Answer, Output, Relay, SESSION_TTL_MS};
+
+/// What to do with the next command.
+enum Step {
+    Wait,
+    Send,
+    AskForSession,
+    ReplaceSession,
+    AskForLastEntry,
+    SendSubscriptions,
+    AskForOutcome,
+    AnswerLocally,
+}
+
+impl Relay {
+    pub(super) fn send<R: Reply>(&mut self, out: &mut Output<R>) {
+        while matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected) {
+            match self.next_step() {
+                Step::AnswerLocally => self.answer_locally(out),
+                _ if self.state == ConnectionState::Disconnected => return,
+                Step::Wait => return,
+                Step::Send => self.send_next(out),
+                Step::AskForSession => self.ask_for_session(out),
+                Step::ReplaceSession => self.replace_session(out),
+                Step::AskForOutcome => self.ask_for_outcome(out),
+                Step::AskForLastEntry => self.ask_for_last_entry(out),
+                Step::SendSubscriptions => self.send_subscriptions(out),
+            }
+        }
+    }
+
+    fn next_step(&self) -> Step {
+        let Some(command) = self.commands.get(self.sent) else { return Step::Wait };
+        let is_quiet = self.answered == self.sent;
+        let when_quiet = |next| if is_quiet { next } else { Step::Wait };
+        let follows_login =
+            self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
+        let has_room = self.kept < self.kept_max || self.sends_transaction;
+        let request = &command.request;
+        if follows_login && !is_quiet {
+            Step::Wait
+        } else if request.is_for_relay() {
+            when_quiet(Step::AnswerLocally)
+        } else if matches!(request.role, Role::Stopped { .. }) {
+            when_quiet(if command.number > 0 { Step::AskForOutcome } else { Step::AnswerLocally })
+        } else if request.role == Role::Listen && !self.sends_transaction {
+            when_quiet(Step::SendSubscriptions)
+        } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
+            // Before the session, because it may contain the login.
+            Step::Send
+        } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
+            // A client that only reads has no session.
+            Step::Send
+        } else if self.must_replace_session() {
+            when_quiet(Step::ReplaceSession)
+        } else if !self.is_counted || !has_room {
+            when_quiet(Step::AskForSession)
+        } else if request.role == Role::ReadNew
+            && !self.sends_transaction
+            && request.unknown_start().is_some()
+        {
+            when_quiet(Step::AskForLastEntry)
+        } else {
+            Step::Send
+        }
+    }
+
+    fn send_next<R>(&mut self, out: &mut Output<R>) {
+        let command = &mut self.commands[self.sent];
+        out.server.extend_from_slice(&command.request.bytes);
+        self.sent += 1;
+        if !self.is_counted {
+            return;
+        }
+        if command.number == 0 {
+            self.latest += 1;
+            command.number = self.latest;
+        }
+        command.sends += 1;
+        self.kept += 1;
+        self.sends_transaction |= command.request.role == Role::Multi;
+        self.sends_transaction &= !command.request.ends_transaction();
+    }
+
+    pub(super) fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
+        let Some(session) = &self.session else {
+            encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
+            (self.state, self.session_since_ms) = (ConnectionState::AwaitingSessionOpen, self.now_ms);
+            return;
+        };
+        let numbered =
+            self.commands.get(self.sent).map(|command| command.number).filter(|number| *number > 0);
+        let first = numbered.unwrap_or(self.latest + 1).to_string();
+        let latest = self.latest.to_string();
+        let mut words = vec![&b"SESSION"[..], b"USE", session, first.as_bytes(), latest.as_bytes()];
+        if self.watch == Watch::Lost {
+            words.push(b"WATCHED");
+        }
+        encode_command(&mut out.server, &words);
+        self.state = ConnectionState::AwaitingSessionUse;
+    }
+
+    fn ask_for_last_entry<R>(&mut self, out: &mut Output<R>) {
+        let command = &self.commands[self.sent];
+        let key = command.request.unknown_start().map_or(&b""[..], |(key, _)| key);
+        let words: [&[u8]; 6] = [b"XREAD", b"COUNT", b"1", b"STREAMS", key, b"+"];
+        encode_command(&mut out.server, &words);
+        (self.latest, self.kept, self.state) =
+            (self.latest + 1, self.kept + 1, ConnectionState::AwaitingLastEntry);
+    }
+
+    pub(super) fn forget_session(&mut self) {
+        (self.session, self.latest, self.is_counted) = (None, 0, false);
+        for command in &mut self.commands {
+            (command.number, command.sends) = (0, 0);
+        }
+    }
+
+    /// Answers the next command itself.
+    fn answer_locally<R>(&mut self, out: &mut Output<R>) {
+        let Some(command) = self.commands.remove(self.sent) else { return };
+        let mut answer = Answer::Status("OK");
+        // The server would give the number of this command to the next one.
+        self.is_counted &= command.number == 0;
+        if let Some(refusal) = command.refusal {
+            answer = Answer::Refused(refusal);
+        } else if let Role::Refused(error) = command.request.role {
+            answer = Answer::Refused(Bytes::from_static(error.as_bytes()));
+        } else if matches!(command.request.role, Role::Stopped { .. }) {
+            answer = Answer::Refused(Bytes::from_static(STOPPED.as_bytes()));
+        } else if let Role::Status(text) = command.request.role {
+            answer = Answer::Status(text);
+        } else if command.request.role == Role::Quit {
+            self.is_over = true;
+        } else if command.request.role == Role::Reset {
+            // The next connection begins without any settings.
+            self.settings.clear();
+            self.commands.drain(..self.sent);
+            (self.sent, self.answered, self.watch) = (0, 0, Watch::None);
+            (self.state, self.is_queueing, self.is_counted) = (ConnectionState::Disconnected, false, false);
+            self.sends_transaction = false;
+            answer = Answer::Status("RESET");
+        }
+        if !command.is_silent {
+            out.client.push(answer);
+        }
+    }
+}

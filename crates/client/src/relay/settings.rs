@@ -1,0 +1,64 @@
+//! Settings are the commands that configure a connection, such as `SELECT`, `HELLO` and `AUTH`. The relay
+//! remembers them, and begins every new connection with them.
+
+use bytes::Bytes;
+
+use super::Relay;
+use super::request::{Request, Role, words};
+
+/// A command that each connection begins with.
+#[derive(Debug)]
+pub(super) struct Setting {
+    name: Vec<u8>,
+    pub(super) bytes: Bytes,
+    is_login: bool,
+}
+
+impl Relay {
+    /// Whether the client has logged in itself.
+    #[must_use]
+    pub fn has_login(&self) -> bool {
+        self.settings.iter().any(|setting| setting.is_login)
+    }
+
+    /// Whether the client can read messages that answer no command.
+    #[must_use]
+    pub fn knows_messages(&self) -> bool {
+        let hello = self.settings.iter().rfind(|setting| setting.name.starts_with(b"hello"));
+        hello.is_some_and(|setting| words(&setting.bytes).nth(1) == Some(b"3"))
+    }
+
+    /// Whether the client caches keys, so that it must hear of every change.
+    pub(super) fn caches(&self) -> bool {
+        self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
+    }
+
+    /// This command has run. If it is a setting, each connection begins with it from now on.
+    pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
+        let Role::Setting { is_login } = request.role else { return };
+        // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+        if words(&request.bytes).nth(1).is_none() {
+            return;
+        }
+        if is_in_transaction && request.selects_no_database() {
+            return;
+        }
+        let setting = Setting { name: request.setting(), bytes: request.bytes.clone(), is_login };
+        if setting.name == b"client tracking off" {
+            self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
+            return;
+        }
+        if setting.name == b"hello auth" {
+            // It replaces both.
+            self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
+        }
+        match self.settings.iter_mut().find(|other| other.name == setting.name) {
+            Some(other) => *other = setting,
+            None => self.settings.push(setting),
+        }
+        if is_login {
+            // A session belongs to one user.
+            (self.session, self.latest, self.is_counted) = (None, 0, false);
+        }
+    }
+}
