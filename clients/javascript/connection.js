@@ -7,10 +7,10 @@ const { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENC
 const { Relay, UNKNOWN, UNSENT, line } = require("./relay.js");
 const { TimeLimit } = require("./time_limit.js");
 
-/** Pauses between attempts are random, and at most as long as this. */
+/** The bounds of the pause between attempts. Each pause is shortened at random. */
 const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
-/** A command that makes a server crash does so soon. */
+/** A command that crashes a server does so within this time. */
 const CRASHED_SOON_MS = 1_000;
 /** After this time without a command, a connection may have ended unnoticed (`Relay.wasIdle`). */
 const IDLE_AFTER_MS = 5_000;
@@ -23,12 +23,18 @@ class NoAnswer extends Error {
   }
 }
 
-/** A session lives for this much longer than commands are repeated. So those of killed processes end soon. */
+/**
+ * The TTL of a session exceeds `retryFor` by this time. The TTL is short, so that the sessions of killed
+ * processes expire soon.
+ */
 const SESSION_RESERVE_MS = 90_000;
-/** The server admits no longer lives. */
+/** The longest TTL that a server accepts. */
 const SESSION_TTL_MAX_MS = 86_400_000;
 
-/** When the process ends, their sessions end as well. The system still sends what is written then. */
+/**
+ * The open connections. When the process exits, their sessions are closed. The operating system still sends
+ * what is written during the exit.
+ */
 const connections = new Set();
 process.on("exit", () => connections.forEach((connection) => connection.isOpen && connection.hangUp()));
 
@@ -36,14 +42,15 @@ process.on("exit", () => connections.forEach((connection) => connection.isOpen &
 const nameOf = ({ host, port, path }) => path ?? (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
 /**
- * Looks like a connection to one server that never ends and is never silent. Its other end is a relay in this process. The connection does
- * for it what needs sockets and clocks: it chooses a server, notices when that is silent, and gives up after `retryFor` milliseconds.
+ * The substitute for a socket that ioredis gets: it never breaks and is never silent. The other end is a
+ * relay in this process. The connection gives the relay sockets and clocks: it chooses a server, notices when
+ * that server is silent, and gives up after `retryFor` milliseconds.
  */
 class Connection extends Duplex {
-  /** `saved` is the state of an earlier process, or an empty text if this one will leave its own. */
+  /** `saved` is the state of an earlier process, or an empty string to begin a session that can be saved. */
   constructor({ servers, retryFor, saved, hasAnswered = false, ...options }) {
     super();
-    /** Before a server has answered, errors that no server can repair end the first command at once. */
+    /** Until a server has answered, an error from wrong settings fails the first command at once. */
     Object.assign(this, { servers, retryFor, saved, options, hasAnswered });
     /** How many servers in a row cannot be used with these settings. */
     this.unusable = 0;
@@ -53,17 +60,17 @@ class Connection extends Duplex {
     this.at = Math.floor(Math.random() * servers.length);
     /** The socket is connected. */
     this.isOpen = false;
-    /** The server must not be silent, and when it was heard last. */
+    /** Whether a silent server needs a health check, and when the server last sent something. */
     this.isWatched = false;
     this.heardAt = 0;
     this.limit = new TimeLimit(retryFor);
     this.pause = PAUSE_MIN_MS;
-    /** Those who want to save the state. */
+    /** The pending calls of `state()`. */
     this.savers = [];
     connections.add(this);
   }
 
-  // ---- the library --------------------------------------------------------------------------------------------
+  // ---- called by ioredis ----------------------------------------------------------------------------------
 
   _write(chunk, _encoding, done) {
     this.relay.nowMs = performance.now();
@@ -75,7 +82,7 @@ class Connection extends Duplex {
 
   _read() {}
 
-  /** The library leaves. What it has sent before is still answered, unless the server is silent. */
+  /** ioredis disconnects. Commands that were already sent are still answered, unless the server is silent. */
   _final(done) {
     this.isEnding = true;
     this.endTimer = setTimeout(() => this.destroy(), this.options.disconnectTimeout);
@@ -93,25 +100,25 @@ class Connection extends Duplex {
     done(error);
   }
 
-  // The library calls these on a socket.
+  // ioredis calls these methods on a socket.
   setNoDelay() {}
   setKeepAlive() {}
   setTimeout() {}
 
-  /** From here on, commands have numbers, so that another process can continue. */
+  /** From here on, every command has a sequence number, so that another process can continue. */
   continue() {
     if (this.saved === undefined || this.relay.isSaved) return;
     this.relay.continueSession(this.saved);
     this.stepSoon();
   }
 
-  /** Returns where the next connection of this client continues. */
+  /** Gives up this connection, and returns the state from which the client's next connection continues. */
   leaveState() {
     this.relay.giveUp();
     return this.relay.isSaved ? this.relay.savedState() : this.saved;
   }
 
-  /** What another process needs to continue. */
+  /** The state from which another process can continue. */
   state() {
     return new Promise((resolve, reject) => {
       this.savers.push({ resolve, reject });
@@ -120,7 +127,7 @@ class Connection extends Duplex {
     });
   }
 
-  /** Answers those who want to save the state, as soon as the server knows the session. */
+  /** Resolves the pending calls of `state()`, once the server has accepted the session. */
   save() {
     const state = this.relay.isBeginning ? "" : this.relay.savedState();
     if (state) this.savers.splice(0).forEach(({ resolve }) => resolve(state));
@@ -130,9 +137,12 @@ class Connection extends Duplex {
     this.savers.splice(0).forEach(({ reject }) => reject(error));
   }
 
-  // ---- the relay ----------------------------------------------------------------------------------------------
+  // ---- the relay ------------------------------------------------------------------------------------------
 
-  /** The library expects no answer before it has returned from sending. And what it sends together stays together. */
+  /**
+   * Defers the step: ioredis expects no reply before its write has returned, and commands that were written
+   * together stay together.
+   */
   stepSoon() {
     if (this.isScheduled) return;
     this.isScheduled = true;
@@ -142,7 +152,7 @@ class Connection extends Duplex {
     });
   }
 
-  /** Does what the relay wants. */
+  /** Delivers the output of the relay, and connects or disconnects as the relay requires. */
   step() {
     if (this.destroyed) return;
     const { relay } = this;
@@ -167,7 +177,10 @@ class Connection extends Duplex {
     this.watch();
   }
 
-  /** The server has got everything. It answers, and ends the connection. */
+  /**
+   * Closes the session and the sending side of the socket. The server answers the remaining commands, and
+   * then ends the connection.
+   */
   hangUp() {
     const { lastSession } = this.relay;
     if (this.socket.writable) this.socket.end(lastSession ? encode(["SESSION", "CLOSE", lastSession]).bytes : undefined);
@@ -183,7 +196,7 @@ class Connection extends Duplex {
     this.destroy();
   }
 
-  // ---- the server ---------------------------------------------------------------------------------------------
+  // ---- the server -----------------------------------------------------------------------------------------
 
   connect() {
     let cause = new Error("the connection has ended");
@@ -225,7 +238,7 @@ class Connection extends Duplex {
     for (const reply of replies) {
       const { isSaved } = relay;
       const reason = relay.received(reply);
-      // This answers no command, but the wish to continue a session.
+      // This error answers no command: the server has refused to continue the session.
       if (isSaved && !relay.isSaved) this.refuseToSave(new Error(String(relay.toClient.pop()).slice(1).trimEnd()));
       if (reason) {
         this.refuse(new Error(reason));
@@ -239,7 +252,7 @@ class Connection extends Duplex {
     this.step();
   }
 
-  /** The server answers, or is well. */
+  /** Notes that the server has answered, or has passed a health check. */
   succeed() {
     this.hasAnswered = true;
     this.unusable = 0;
@@ -261,7 +274,10 @@ class Connection extends Duplex {
     this.fail(cause);
   }
 
-  /** The connection has ended, or is of no use any more. Another server may answer, after a pause if it is not known. */
+  /**
+   * Leaves the current server. Continues with the server `other` at once, or else with the next server after
+   * a pause.
+   */
   fail(cause, other) {
     const advice = this.hasAnswered ? undefined : adviceFor(cause);
     this.unusable = advice ? this.unusable + 1 : 0;
@@ -284,7 +300,7 @@ class Connection extends Duplex {
     this.step();
   }
 
-  /** After the first failure, an answer must come in time if somebody waits for one. */
+  /** Records a failure. If an answer is awaited, the first failure starts the time limit. */
   expire(cause) {
     this.cause = cause;
     const { relay, limit } = this;
@@ -321,9 +337,12 @@ class Connection extends Duplex {
     this.step();
   }
 
-  // ---- silence ------------------------------------------------------------------------------------------------
+  // ---- silence --------------------------------------------------------------------------------------------
 
-  /** Watches the server while an answer is missing. A client that caches depends on its messages, also without a command. */
+  /**
+   * Watches for silence while a reply is missing. A client that caches keys depends on invalidations, even
+   * without a command.
+   */
   watch() {
     const isWatched = this.isOpen && (this.relay.isWaiting || this.relay.caches);
     if (isWatched && !this.isWatched) this.heardAt = performance.now();
@@ -343,7 +362,7 @@ class Connection extends Duplex {
     if (this.isWatched && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), rest > 0 ? rest : SILENCE_MS);
   }
 
-  /** The server is silent. Another one is used only if that is better. */
+  /** Checks a silent server, and moves to another server only if its condition is better. */
   async lookAfterTheServer() {
     const { heardAt, socket, relay } = this;
     const isSilent = () => this.isWatched && this.heardAt === heardAt && this.socket === socket;
@@ -352,7 +371,8 @@ class Connection extends Duplex {
     const condition = await this.health.check();
     if (!isSilent()) return;
     const cause = new Error(`${name} ${condition === Condition.UNWELL ? "is silent" : "cannot reach all groups"}`);
-    // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+    // A blocking command may be waiting in a healthy group. If its group is down, the proxy answers with an
+    // error after the proxy's own time limit.
     if (condition === Condition.WELL || (condition === Condition.LACKS_GROUPS && isBlocked(relay))) {
       this.limit.serverIsWell();
       this.succeed();
@@ -361,12 +381,13 @@ class Connection extends Duplex {
     }
     const other = condition === Condition.WELL ? undefined : await this.findBetter(condition);
     if (!isSilent()) return;
-    // The other servers may go on without a client that caches, and it would not hear of their changes.
+    // The other servers may go on without this server, and a client that caches keys would miss their
+    // invalidations.
     if (other !== undefined || (condition === Condition.UNWELL && relay.caches)) this.fail(cause, other);
     else if (condition === Condition.WELL) this.heardAt = performance.now();
   }
 
-  /** Another server whose condition is better than this one. */
+  /** The place in the list of another server whose condition is better than `condition`. */
   findBetter(condition) {
     const checks = this.servers.map(async (server, at) => {
       if (at === this.at) throw new Error("is silent");

@@ -6,11 +6,14 @@ const { Queue } = require("./queue.js");
 const { OK, QUEUED, ABORTED, lengthOf, line } = require("./reply.js");
 const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 
-// A command that ends a server would end all of them if it was sent to one after the other. So a command during which two servers have
-// crashed is not sent to a third. Its number shows whether it has run: if so, the client gets its answer. If not, it never will.
-// `crates/client/src/relay/crashes.rs` is the same in Rust.
+// Stops a command that crashes servers, like `crates/client/src/relay/crashes.rs`.
+//
+// Such a command would crash the whole cluster if it was retried on one server after another. So a command
+// during which two servers have crashed is not sent to a third. The relay then probes the command's sequence
+// number. If the command has run, the client gets the stored reply. If not, the probe uses up the number, so
+// the command never runs.
 
-/** This many servers may crash during a command. One crash has another reason almost always. */
+/** A command is stopped after this many crashes. A single crash almost always has another cause. */
 const CRASHES_MAX = 2;
 const STOPPED = line(
   "-ERR not executed: two servers have crashed during this command, so it was not sent to another one. " +
@@ -20,47 +23,54 @@ const IN_DOUBT = line(
   "-INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. Their logs say why",
 );
 
-/** Questions about a stopped command. Each takes its number, so that it never runs if it has not run yet. */
+/**
+ * A probe is a harmless command that is sent with the sequence number of a stopped command. A probe uses up
+ * the number, so the stopped command never runs if it has not run yet. All probes but the first are
+ * `DISCARD`, which gets the stored reply if the command has run, and otherwise `OK`.
+ */
 const Probe = {
-  /** `EXISTS` gets its usual answer only if the number was free. */
+  /** `EXISTS` gets a normal reply only if the sequence number was unused. */
   IS_FREE: "is free",
-  /** `DISCARD` gets the answer of what has run, and else `OK`. So `OK` says that the command has run, … */
+  /** `DISCARD` after `EXISTS` has shown that the command has run. `OK` is the stored reply. */
   ANSWER_OF_RUN: "answer of run",
-  /** … or has not run, because a transaction has another answer, … */
+  /** `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that it has not run. */
   ANSWER_OF_EXEC: "answer of exec",
-  /** … or one of both: the client may not use `EXISTS`. */
+  /** `DISCARD` after `EXISTS` was refused, for example without the permission. `OK` proves nothing. */
   ANSWER: "answer",
 };
 
 const isStopped = (command) => command.role === Role.STOPPED || command.role === Role.STOPPED_EXEC || isForRelay(command);
-/** Each connection begins with these, so that stopping them would not protect a server. And the rest would run in another database. */
+/**
+ * Settings are never stopped. Every connection begins with them, so that would not protect a server, and
+ * later commands would run in another database.
+ */
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
 
-/** The place of the first command from this place on that ends a transaction, or -1. */
+/** The place of the first command that ends a transaction, from `place` on; -1 if there is none. */
 function endOfTransaction(commands, place) {
   let end = place;
   while (end < commands.length && !isEnd(commands[end]) && commands[end].role !== Role.RESET) end += 1;
   return end < commands.length ? end : -1;
 }
 
-/** Whether it can wait for hours, so that servers crash meanwhile for other reasons. */
+/** Whether the command can block for hours, so that servers may crash meanwhile for other reasons. */
 function waits({ frame }) {
   const words = texts(frame).map((word) => word.toString("latin1", 0, 20));
   return /^b.*(pop|move)|wait/i.test(words[0]) || words.some((word) => /^block$/i.test(word));
 }
 
-/** A server has crashed instead of answering these. */
+/** Counts a crash for each command that the server has not answered. */
 function countCrash(commands, isSoon) {
   for (const command of commands.filter((command) => !isSetting(command))) {
     command.crashes = isSoon || !waits(command) ? command.crashes + 1 : 1;
   }
 }
 
-/** The relay answers itself. */
+/** The relay answers without a server. */
 const refuse = (command, answer) => Object.assign(command, { role: Role.ANSWER, answer });
 
-/** A write may have run. `ONCE` has a number of the client, which only the client may ask about. */
+/** Stops a write that may have run. Only the client may probe the sequence number of a `ONCE`. */
 function stopWrite(command, role) {
   if (isOnce(command.frame)) refuse(command, IN_DOUBT);
   else command.role = role;
@@ -78,7 +88,7 @@ function stopTransaction(relay, commands) {
   const transaction = commands.slice(0, -1).map((command) => ({ ...command }));
   for (const command of commands.slice(0, -1)) refuse(command, command.role === Role.MULTI ? OK : QUEUED);
   if (end.hasRun) {
-    // Its reply is lost, but its settings hold.
+    // The reply of the transaction is lost, but its settings are in effect.
     refuse(end, IN_DOUBT);
     for (const command of transaction) relay.remember(command, true);
   } else {
@@ -88,8 +98,8 @@ function stopTransaction(relay, commands) {
 }
 
 /**
- * Stops the commands during which too many servers have crashed, and returns whether there are any. A transaction is sent as a whole, so
- * it is stopped as a whole.
+ * Stops the commands during which too many servers have crashed, and returns whether there are any. A
+ * transaction is sent as a whole, so it is stopped as a whole.
  */
 function stop(relay) {
   const commands = relay.commands.toArray();
@@ -114,7 +124,10 @@ function stop(relay) {
   return true;
 }
 
-/** `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one. */
+/**
+ * Refuses the rest of a transaction whose `MULTI` could not be sent. Otherwise, those commands would run one
+ * by one. `has_begun` means that the client got `OK` for `MULTI` on an earlier connection.
+ */
 function refuseTransaction(relay, error, hasBegun) {
   const commands = relay.commands.toArray();
   const end = endOfTransaction(commands, 0);
@@ -126,9 +139,11 @@ function refuseTransaction(relay, error, hasBegun) {
 }
 
 /**
- * The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies to its commands on keys, and none
- * for commands such as `SELECT` or `PING`. So the transaction is sent again after `SESSION USE … WATCHED`. Then the server runs no command
- * on keys, adds the missing replies to the stored ones, and changes the settings of the connection.
+ * Completes the reply of a transaction that has run. Its `EXEC` is the next command.
+ *
+ * The cluster stores only the replies to commands on keys, and none for commands such as `SELECT` or `PING`.
+ * So the relay sends the transaction again after `SESSION USE … WATCHED`. The server then runs no command on
+ * keys, adds the missing replies to the stored ones, and applies the settings to the connection.
  */
 function repeatTransaction(relay) {
   const end = relay.commands.at(0);
@@ -138,18 +153,18 @@ function repeatTransaction(relay) {
   relay.watch = Watch.LOST;
 }
 
-/** Asks whether the next command has run. Without a question, it asks the first one. */
+/** Sends a probe, by default the first one, to find out whether the next command has run. */
 function askForOutcome(relay, probe) {
   const command = relay.commands.at(relay.sent);
   relay.probe = probe ?? (command.role === Role.STOPPED_EXEC ? Probe.ANSWER_OF_EXEC : Probe.IS_FREE);
   const words = relay.probe === Probe.IS_FREE ? ["EXISTS", texts(command.frame)[1] ?? "quorate"] : ["DISCARD"];
   relay.toServer.push(encode(["ONCE", relay.session, command.number, 0, ...words]));
   relay.state = ConnectionState.AWAITING_OUTCOME;
-  // If the server counts the commands on this connection, it counts the question, too.
+  // The server counts the probe like any command, so its count no longer matches the relay's.
   relay.isCounted = false;
 }
 
-/** The server has answered that question. */
+/** Handles the reply to a probe. */
 function onOutcome(relay, reply, error) {
   const { probe } = relay;
   const isOk = String(reply) === "+OK\r\n";
@@ -160,7 +175,7 @@ function onOutcome(relay, reply, error) {
   } else if (probe === Probe.IS_FREE || (isOk && probe === Probe.ANSWER_OF_EXEC)) {
     relay.answerNextWith(STOPPED);
   } else if ((isOk && probe === Probe.ANSWER) || error.startsWith("OOM")) {
-    // Without memory, nothing can note that it never runs.
+    // After `OOM`, the cluster has not recorded that the command must never run.
     relay.answerNextWith(IN_DOUBT);
   } else if (length >= 0 && length + 1 < relay.commands.at(relay.sent).transaction?.length) {
     repeatTransaction(relay);

@@ -8,7 +8,10 @@ const [ARRAY, SET, PUSH] = [42, 126, 62]; // * ~ >
 const [MAP, ATTRIBUTE] = [37, 124]; // % |
 const SIMPLE = Buffer.from("+-:_,#(");
 
-/** Some bytes of a chunk. A buffer for each command and each reply would take more time than everything else that happens to them. */
+/**
+ * A range of bytes in a chunk. Creating a `Buffer` for each command and each reply would take longer than all
+ * their other processing.
+ */
 class Slice {
   constructor(chunk, start = 0, end = chunk.length) {
     this.chunk = chunk;
@@ -29,14 +32,15 @@ class Slice {
   }
 }
 
-/** Splits a stream of bytes into commands or replies. Keeps what is incomplete. */
+/** Splits a stream of bytes into commands or replies. Keeps an incomplete frame for the next chunk. */
 class Frames {
   constructor() {
     this.rest = [];
-    // Values that are missing until the frame is complete, and bytes of the current one.
+    // How many values the current frame still lacks, and how many bytes the current value lacks.
     this.left = 1;
     this.skip = 0;
-    // The line of the current value: its first byte, and its number. Pipelines have many, so none becomes a string.
+    // The first byte and the number in the current value's first line. Pipelines have many such lines, so the
+    // lines are not converted to strings.
     this.kind = 0;
     this.number = 0;
     this.isNegative = false;
@@ -71,7 +75,7 @@ class Frames {
     return frames;
   }
 
-  /** Returns where the line ends, or the chunk. */
+  /** Returns the offset at which the line ends, or the end of the chunk. */
   readLine(chunk, start) {
     let at = start;
     if (this.kind === 0) {
@@ -109,7 +113,7 @@ class Frames {
       case MAP:
         this.left += 2 * count - 1;
         break;
-      // An attribute belongs to the value behind it.
+      // An attribute belongs to the value that follows it.
       case ATTRIBUTE:
         this.left += 2 * count;
         break;
@@ -120,7 +124,7 @@ class Frames {
   }
 }
 
-/** All frames in one buffer. Those that follow each other in a chunk need no copy. */
+/** Joins frames into one buffer. Frames that follow each other in a chunk need no copy. */
 function join(frames) {
   const buffers = [];
   for (let place = 0; place < frames.length; ) {
@@ -132,7 +136,7 @@ function join(frames) {
   return buffers.length === 1 ? buffers[0] : Buffer.concat(buffers);
 }
 
-/** A command as a client sends it. Its words are texts, numbers or buffers. */
+/** Encodes a command. Its words are strings, numbers or buffers. */
 function encode(words) {
   const parts = [`*${words.length}\r\n`];
   for (const word of words) {
@@ -142,7 +146,7 @@ function encode(words) {
   return new Slice(Buffer.concat(parts.map((part) => Buffer.from(part))));
 }
 
-/** All texts in a frame, in their order. The words of a command are its texts. */
+/** All strings in a frame, in order. For a command, these are its words. */
 function texts({ bytes }) {
   const found = [];
   let at = 0;

@@ -6,13 +6,19 @@ const { waits } = require("./crashes.js");
 const { Frames, encode, texts } = require("./frames.js");
 const { errorOf, isTemporary } = require("./reply.js");
 
-/** How long a server may be silent before it is asked whether it is well, and how long it may take to answer that. */
+/** How long a server may be silent before it gets a health check, and how long the check may take. */
 const SILENCE_MS = 1_000;
 const CONNECT_TIMEOUT_MS = 3_000;
 const KEEP_ALIVE_MS = 10_000;
-/** A server needs a majority for this read. It names no key, because a proxy would only ask the group of that key. */
+/**
+ * A server needs a majority for this read. The read names no key, because a proxy would ask only the group of
+ * that key.
+ */
 const READ = encode(["DBSIZE"]);
-/** A server refuses a user without the permission for `READ` with or without a majority. This question needs no permission. */
+/**
+ * If the user may not run `READ`, a server reports that even without a majority. This command needs no
+ * permission.
+ */
 const VERDICT = encode(["GROUP", "VERDICT"]);
 /** How a proxy begins its answer to `READ` while one of its groups is down. */
 const NEEDS_ALL_GROUPS = "CLUSTERDOWN this command needs all groups";
@@ -23,7 +29,7 @@ const NOT_SERVING = "Not serving";
 const Condition = {
   /** The server hangs, cannot be reached, or has no majority. */
   UNWELL: 0,
-  /** It is a proxy that works, but cannot reach all of its groups. */
+  /** The server is a proxy that works, but cannot reach all of its groups. */
   LACKS_GROUPS: 1,
   WELL: 2,
 };
@@ -43,7 +49,9 @@ function open(server, { tls: security, connectTimeout = CONNECT_TIMEOUT_MS }, co
   return socket;
 }
 
-/** Errors that come from wrong settings, and what to correct. The others can end without the user. */
+/**
+ * Errors that come from wrong settings, and the setting to correct. Other errors can go away by themselves.
+ */
 const ADVICE = [
   [/^(ENOTFOUND|EAI_NONAME)$/, "Check the names of the servers"],
   [/^(ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)|EPROTO|PLAIN$)/, "The server does not use TLS: remove the option tls, or correct the port"],
@@ -53,7 +61,10 @@ const ADVICE = [
 ];
 const adviceFor = ({ code = "" }) => ADVICE.find(([pattern]) => pattern.test(code))?.[1];
 
-/** Why there is no TLS: a Redis server waits in silence for the rest of what it takes for a command. */
+/**
+ * Explains a failed TLS handshake if the server does not use TLS. A plain Redis server takes the handshake
+ * for an incomplete command, and silently waits for the rest.
+ */
 function explain(error, server, { tls: security }) {
   if (!security || adviceFor(error)) return Promise.resolve(error);
   return new Promise((resolve) => {
@@ -68,7 +79,7 @@ function explain(error, server, { tls: security }) {
   });
 }
 
-/** Whether the process of a server has ended, although its machine answers. After a crash, this is so at once. */
+/** Whether the server's process has ended: its machine refuses connections, as right after a crash. */
 function hasEnded(server) {
   return new Promise((resolve) => {
     const socket = net.connect(server, () => socket.destroy());
@@ -78,7 +89,10 @@ function hasEnded(server) {
   });
 }
 
-/** Whether the client of a relay is waiting for an element or a message, so that a long silence says nothing about the server. */
+/**
+ * Whether the client of a relay is waiting for an element or a message, so that a long silence says nothing
+ * about the server.
+ */
 function isBlocked({ commands }) {
   for (let place = 0; place < commands.length; place += 1) {
     if (!commands.at(place).isAnswered) return waits(commands.at(place));
@@ -86,7 +100,10 @@ function isBlocked({ commands }) {
   return true;
 }
 
-/** Asks a server an easy question on a connection of its own. A command may take as long as it needs, but the answer to this may not. */
+/**
+ * Checks the health of a server on a separate connection. A command may take any time, but this check has a
+ * time limit.
+ */
 class Health {
   /** `login` are the commands with which the client has logged in. */
   constructor(server, options, login) {
@@ -118,7 +135,7 @@ class Health {
       if (!read || isTemporary(read)) return Condition.UNWELL;
       if (!errorOf(read)) return Condition.WELL;
       const verdict = await this.ask(VERDICT);
-      // An old server does not know the question, and counts as well because it answers.
+      // A server of an older version does not know the command, and counts as healthy because it answers.
       const isUnwell = !verdict || isTemporary(verdict) || String(texts(verdict)[0]) === NOT_SERVING;
       return isUnwell ? Condition.UNWELL : Condition.WELL;
     } finally {
@@ -126,7 +143,7 @@ class Health {
     }
   }
 
-  /** The answer, or `undefined` if the connection ends before it. */
+  /** The reply, or `undefined` if the connection ends first. */
   ask(question) {
     return new Promise((resolve) => {
       this.settle = resolve;

@@ -13,7 +13,7 @@ export interface Options extends RedisOptions {
 /** No server has answered in time. The message says whether the command may have run. */
 export class NoAnswer extends Error {}
 
-/** A client of ioredis whose writes run exactly once. */
+/** An ioredis client whose writes run exactly once. */
 export class Redis extends IORedis {
   /** `servers` are the addresses of all servers, such as `"10.0.0.1:6379, 10.0.0.2:6379"`. */
   constructor(servers?: string | (string | Server)[], options?: Options);
@@ -21,12 +21,15 @@ export class Redis extends IORedis {
   constructor(options: Options);
   constructor(port: number, host?: string, options?: Options);
   constructor(port: number, options: Options);
-  /** The same as `new Redis()`. */
+  /** Calls `new Redis()` with these arguments. */
   static createClient(...named: any[]): Redis;
   duplicate(override?: Partial<Options>): Redis;
-  /** The versions of ioredis declare it differently. This fits all of them. */
+  /** The versions of ioredis declare `duplicate` differently. This overload fits all versions. */
   duplicate(override?: any): any;
-  /** A client whose state can be saved, so that a restarted program can continue. `saved` is that state. */
+  /**
+   * A client whose state can be saved, so that a restarted application can continue. `saved` is the result of
+   * an earlier `state()`.
+   */
   continued(saved?: string): Redis;
   /** The state of a client from `continued()`. Save it before you send commands. */
   state(): Promise<string>;

@@ -8,24 +8,28 @@ const IORedis = require("ioredis");
 const { Connection, NoAnswer } = require("./connection.js");
 const { parse } = require("./options.js");
 
-/** Options of ioredis that would work against a connection that never ends. */
+/** Overrides the options of ioredis that would interfere with the relay. */
 const OPTIONS = {
-  // The connection sends commands again itself.
+  // The relay retries commands itself.
   autoResendUnfulfilledCommands: false,
   maxRetriesPerRequest: null,
-  // It notices when a server is silent. These would end commands that another server still answers.
+  // The connection detects a silent server itself. These timeouts would fail commands that another server can
+  // still answer.
   socketTimeout: undefined,
   blockingTimeout: undefined,
-  // Quorate does not have these.
+  // Quorate does not have these features.
   readOnly: false,
   maintNotifications: "disabled",
 };
-/** The longest time that timers know. */
+/** The longest delay that a timer accepts. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
-/** With a state that can be saved, the library must not send commands of its own: they would have numbers, too. */
+/**
+ * If the state can be saved, ioredis must not send commands of its own, because they would use up sequence
+ * numbers.
+ */
 const SILENT = { enableReadyCheck: false, disableClientInfo: true };
 
-/** A client of ioredis whose writes run exactly once. */
+/** An ioredis client whose writes run exactly once. */
 class Redis extends IORedis {
   constructor(...named) {
     const options = parse(...named);
@@ -47,7 +51,7 @@ class Redis extends IORedis {
           saved: last ? last.leaveState() : saved,
           hasAnswered: last?.hasAnswered,
         });
-        // What has no answer by then never gets one.
+        // A command that is unanswered when the connection closes never gets an answer.
         this.connection.once("close", () => client.flushQueue(new Error("Connection is closed."), { offlineQueue: false }));
         this.connection.once("close", () => client.refuseOfflineQueue());
         return this.connection;
@@ -65,7 +69,7 @@ class Redis extends IORedis {
     client = this;
   }
 
-  /** What `console.log` shows. The options contain the password. */
+  /** The text for `console.log`. It omits the options, because they contain the password. */
   [inspect.custom]() {
     return `Redis { servers: ${inspect(this.options.servers)}, status: ${inspect(this.status)} }`;
   }
@@ -79,7 +83,7 @@ class Redis extends IORedis {
   }
 
   duplicate(override) {
-    // Two clients with the same numbers would get each other's answers.
+    // Two clients with the same session and sequence numbers would get each other's replies.
     const saved = this.options.saved === undefined ? undefined : "";
     const isElsewhere = ["host", "port", "path"].some((name) => override?.[name] !== undefined);
     const place = isElsewhere ? { servers: undefined, path: undefined } : {};
@@ -87,10 +91,10 @@ class Redis extends IORedis {
   }
 
   /**
-   * A client whose state can be saved, so that a restarted program can continue.
+   * A client whose state can be saved, so that a restarted application can continue.
    *
-   * Save `state()` before you send commands. With that state, another process sends the same commands in the same order:
-   * those that have run already return their first replies.
+   * Save `state()` before you send commands. With that state, another process sends the same commands in the
+   * same order. Commands that have already run return their first replies.
    */
   continued(saved = "") {
     if (saved !== "" && !/^[^:]+:\d+$/.test(saved)) {
@@ -109,14 +113,15 @@ class Redis extends IORedis {
   }
 
   sendCommand(command, stream) {
-    // Before, the library prepares the connection.
+    // Until the status is "ready", ioredis sends its handshake, which must get no sequence numbers.
     if (this.options?.saved !== undefined && this.status === "ready") this.stream.continue();
     return super.sendCommand(command, stream);
   }
 
   /**
-   * The connection has closed. If that is because no server has answered the handshake, the commands that wait for it have had their time.
-   * Otherwise they would wait for one connection after the other, without a limit.
+   * Fails the commands in the offline queue if the connection has closed because no server answered the
+   * handshake. Their time limit has passed. Otherwise, they would wait for one connection after another,
+   * without a limit.
    */
   refuseOfflineQueue() {
     const text = this.lastNoAnswer;
@@ -136,7 +141,10 @@ class Redis extends IORedis {
   }
 }
 
-/** For `new Redis.Cluster(servers, options)`. Every server of Quorate answers all commands, so it is a usual client. */
+/**
+ * For `new Redis.Cluster(servers, options)`. Every server of a group answers all commands, so this is an
+ * ordinary client.
+ */
 class AllServers extends Redis {
   constructor(servers, { redisOptions, ...options } = {}) {
     super(servers, { ...redisOptions, ...options });

@@ -1,6 +1,6 @@
-// This module is internal. Programs use `index.d.ts`.
+// This module is internal. Applications use `index.d.ts`.
 
-/** What the server knows about a client that listens. */
+/** The state of a subscriber on the server, as far as the relay knows it. */
 export class Listener {
   hasFirstReply: boolean;
   isUnsubscribing: boolean;

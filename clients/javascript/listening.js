@@ -5,28 +5,33 @@ const { Role, changesSettings, endsSubscription } = require("./request.js");
 const { isNotSent, isTemporary, lengthOf, subscriptionsIn } = require("./reply.js");
 const { ConnectionState } = require("./state.js");
 
-// While a client listens to messages, its commands and the server's replies pass unchanged. The relay only looks for the moment at which
-// the last subscription has ended, because it numbers the commands again from then on.
-// `crates/client/src/relay/listening.rs` is the same in Rust.
+// Handles subscribers, like `crates/client/src/relay/listening.rs`.
+//
+// While a client is subscribed, its commands and the server's replies pass unchanged. The relay only watches
+// for the end of the last subscription, because from then on it numbers the commands again.
 
-/** The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer. */
+/**
+ * The relay sends this text with `PING` after the last subscription has ended. No message can follow the
+ * reply.
+ */
 const MARK = "no more messages";
-/** Besides the settings, these commands change the connection. */
+/** Like settings, these commands change the connection, and so pin a subscriber to it. */
 const BINDING = [Role.MULTI, Role.WATCH, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP];
 
-/** What the server knows about a client that listens. */
+/** The state of a subscriber on the server, as far as the relay knows it. */
 class Listener {
   /** The first reply has come. */
   hasFirstReply = false;
-  /** The last command ends a subscription. */
+  /** The command that was sent last ends a subscription. */
   isUnsubscribing = false;
-  /** The client has channels or patterns. */
+  /** The client is subscribed to channels or patterns. */
   hasChannels = false;
-  /** The client has sharded channels, which a server counts separately. */
+  /** The client is subscribed to sharded channels, which a server counts separately. */
   hasShards = false;
   /**
-   * The client has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so it
-   * cannot continue on another connection, even after the last subscription.
+   * The subscriber has changed the connection, for example with `SELECT`. The relay does not know whether the
+   * server has accepted the change. So the client cannot move to another connection, even after the last
+   * subscription.
    */
   isPinned = false;
 
@@ -34,7 +39,10 @@ class Listener {
     return this.hasChannels || this.hasShards;
   }
 
-  /** If this reply confirms that a subscription begins or ends, returns how many of its kind the client has. */
+  /**
+   * If the reply confirms that a subscription begins or ends, returns how many subscriptions of that kind the
+   * client has.
+   */
   note(reply) {
     const found = subscriptionsIn(reply);
     if (found) this[found.isSharded ? "hasShards" : "hasChannels"] = found.count > 0;
@@ -42,27 +50,31 @@ class Listener {
   }
 }
 
-/** Sends a command without a number. */
+/** Sends a command without a sequence number. */
 function pass(relay, command) {
   relay.toServer.push(command.frame);
   relay.listener.isPinned ||= changesSettings(command) || BINDING.includes(command.role);
   relay.listener.isUnsubscribing = endsSubscription(command.frame);
 }
 
-/** Sends the subscriptions at the beginning of the queue. They stay there until the first reply, so that they can be sent again. */
+/**
+ * Sends the subscriptions at the beginning of the queue.
+ *
+ * They stay in the queue until the first reply, so that they can be retried.
+ */
 function sendSubscriptions(relay) {
   if (relay.state !== ConnectionState.AWAITING_MESSAGES) relay.listener = new Listener();
   relay.state = ConnectionState.AWAITING_MESSAGES;
   for (; relay.commands.at(relay.sent)?.role === Role.LISTEN; relay.sent += 1) pass(relay, relay.commands.at(relay.sent));
 }
 
-/** Sends the commands that have waited, and goes on listening. */
+/** Sends the rest of the queue without sequence numbers, and waits for messages. */
 function keepListening(relay) {
   for (; relay.commands.length > 0; relay.missing -= 1) pass(relay, relay.commands.shift());
   relay.state = ConnectionState.AWAITING_MESSAGES;
 }
 
-/** A reply or a message for a client that listens. */
+/** Handles a reply or a message for a subscriber. */
 function onMessage(relay, reply, error) {
   const { listener } = relay;
   const left = listener.note(reply);
@@ -77,7 +89,8 @@ function onMessage(relay, reply, error) {
   if (isRefused) {
     relay.state = ConnectionState.AWAITING_REPLIES;
   } else if (listener.isUnsubscribing && left === 0 && !listener.isSubscribed && !listener.isPinned) {
-    // More than one command may have ended subscriptions, and each gets messages.
+    // Several commands may have unsubscribed, and each gets confirmations. The reply to `PING` marks their
+    // end.
     relay.toServer.push(encode(["PING", MARK]));
     relay.state = ConnectionState.AWAITING_PONG;
     listener.isUnsubscribing = false;
@@ -93,15 +106,16 @@ function isAnswerToMark(reply, error) {
   return String(reply) === `$${MARK.length}\r\n${MARK}\r\n`;
 }
 
-/** A reply that comes while the relay waits for the answer to its `PING`. */
+/** Handles what arrives while the relay waits for the reply to its `PING`. */
 function onPongOrMessage(relay, reply, error) {
   if (!isAnswerToMark(reply, error)) {
     relay.listener.note(reply);
-    // These errors can answer the `PING` or a command of the client, so later replies could go to the wrong commands.
+    // These errors can answer either the `PING` or a command of the client, so later replies could be matched
+    // to the wrong commands.
     relay.isOver ||= isTemporary(reply) || isNotSent(error) || error.startsWith("NOAUTH");
     relay.toClient.push(reply);
   } else if (relay.listener.isSubscribed) {
-    // A command that was already on its way has subscribed again.
+    // A command that was already in flight has subscribed again.
     keepListening(relay);
   } else {
     relay.state = ConnectionState.AWAITING_REPLIES;

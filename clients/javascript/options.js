@@ -11,13 +11,16 @@ const ADDRESS = /^(\[[^\]]+\]|[^\][:;/@\s]+)(?::(\d+))?$/;
 /** The addresses of a URL, and what comes before and after them. */
 const URL_PARTS = /^(rediss?:\/\/(?:[^/@]*@)?)([^/?]*)(.*)$/;
 
-/** An address or a URL for an error: without what can be a password. */
+/** An address or a URL for an error message, without the parts that can be a password. */
 function shown(value) {
   const text = typeof value === "object" ? `${value.host}:${value.port}` : String(value);
   return JSON.stringify(text.replace(/^.*@/s, "…@").replace(/\?.*$/s, ""));
 }
 
-/** Reads `host:port, host:port`. The port can be missing. Also a path, and the objects of ioredis. */
+/**
+ * Parses `host:port, host:port`. The port can be missing. Also accepts a socket path, and the address objects
+ * of ioredis.
+ */
 function addresses(servers, usualPort = PORT) {
   // A password can contain a comma.
   if (typeof servers === "string" && servers.includes("@")) {
@@ -37,10 +40,10 @@ function addresses(servers, usualPort = PORT) {
   });
 }
 
-/** The hosts of an option, which often comes from the environment. */
+/** Parses the option `host`, which can hold several addresses, often from an environment variable. */
 const named = (host, port) => addresses(/[,[]/.test(host) ? host : [{ host, port }], port);
 
-/** The error of Node.js would contain the password. */
+/** Parses a URL without throwing, because the error of Node.js would contain the password. */
 function readUrl(text) {
   try {
     return new URL(text);
@@ -63,7 +66,10 @@ function fromUrl([, login, servers, rest]) {
   return [addresses(servers || HOST), options];
 }
 
-/** Reads the arguments of the constructor, which can be those of ioredis. Returns the addresses and the options. */
+/**
+ * Reads the arguments of the constructor, which can be those of ioredis. Returns the addresses and the
+ * options.
+ */
 function split(first, others) {
   const options = Object.assign({}, ...others.filter((other) => typeof other === "object"));
   if (typeof first === "number" || /^\d+$/.test(first)) {
@@ -81,7 +87,10 @@ function split(first, others) {
   return [servers, options];
 }
 
-/** The options of ioredis, with all `servers`. Other libraries look for the address of one of them. */
+/**
+ * The options for ioredis, with all `servers`. The first address is also set directly, because other
+ * libraries look for it there.
+ */
 function parse(first, ...others) {
   const [servers, options] = split(first ?? HOST, others);
   if (options.sentinels) {

@@ -1,6 +1,6 @@
 "use strict";
 
-/** A list that is read from its beginning. An array would move all its elements each time. */
+/** A FIFO queue. `Array.shift` would move all elements each time. */
 class Queue {
   constructor(items = []) {
     this.items = items;

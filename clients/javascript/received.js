@@ -10,7 +10,7 @@ const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 
 // Handles what a server sends to a relay. Each connection state has its own handler.
 
-/** A proxy knows that no attempt has run, because the session has no part in the group of the command. */
+/** A proxy's error if the session has no part in the command's group, so that no attempt can have run. */
 const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
@@ -30,14 +30,14 @@ function receive(relay, reply) {
   return undefined;
 }
 
-/** Whether the command that gets this error is sent again. */
+/** Whether the relay retries the command that gets this error. */
 function triesAgain(relay, reply, error) {
   if (relay.getsMessages) return false;
   if (!isNotSent(error)) return isTemporary(reply);
   if (relay.state !== ConnectionState.AWAITING_REPLIES || relay.answered === relay.sent) return true;
   const command = relay.commands.at(relay.answered);
-  // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
-  // with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+  // A proxy of version 0.2 still runs the later commands, so a retry of a write would change the order. Later
+  // proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always retried as a whole.
   const isTransaction = relay.isQueueing || command.role === Role.MULTI;
   if (relay.answered + 1 < relay.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
   // This attempt has not reached a server.
@@ -54,7 +54,7 @@ function handle(relay, reply, error) {
     case ConnectionState.AWAITING_PONG:
       return onPongOrMessage(relay, reply, error);
     case ConnectionState.AWAITING_SETUP:
-      // Its own login, or that of the client, which was accepted before.
+      // The caller's login was refused, or a login of the client that an earlier connection has accepted.
       if (REFUSED_LOGIN.test(error)) return error;
       relay.setupRepliesMissing -= 1;
       if (relay.setupRepliesMissing === 0) relay.state = ConnectionState.AWAITING_REPLIES;
@@ -82,13 +82,14 @@ function handle(relay, reply, error) {
 function onSessionOpen(relay, reply, error) {
   relay.state = ConnectionState.AWAITING_REPLIES;
   if (error) {
-    // Without a session, the command is not sent. It gets this error.
+    // Without a session, the command is not sent. The client gets this error as the answer.
     relay.answerNextWith(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
     return;
   }
   const session = texts(reply)[0].toString();
   if (relay.isSaved && session.split(",").includes("")) {
-    // The id has no part for a group that is down. A write for that group would need a second session, which is not in the saved state.
+    // The session id has no part for a group that is down. A write for that group would need a second
+    // session, which the saved state would not contain.
     relay.toServer.push(encode(["SESSION", "CLOSE", session]));
     relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE;
     return;
@@ -113,12 +114,15 @@ function onSessionUse(relay, reply, error) {
 
 function onLastEntry(relay, reply, error) {
   const command = relay.commands.at(relay.sent);
-  // After an error, the command gets the same one.
+  // After an error, the command is sent unchanged, and the server answers it with the same error.
   if (error) command.role = Role.ORDINARY;
   else command.frame = startAfter(command.frame, reply);
 }
 
-/** Whether the next command was sent before, so that it can have run. Those of a transaction run with its end. */
+/**
+ * Whether the next command was sent before, so that it may have run. For `MULTI`, the end of the transaction
+ * decides.
+ */
 function hasPerhapsRun(relay) {
   let place = relay.sent;
   const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
@@ -128,14 +132,15 @@ function hasPerhapsRun(relay) {
   return place < relay.commands.length && relay.commands.at(place).sends > 0;
 }
 
-/** An answer to a command. */
+/** Handles the reply to the oldest command in flight. */
 function onReply(relay, reply, error) {
   if (relay.answered === relay.sent) return undefined;
   const command = relay.commands.at(relay.answered);
   const { role } = command;
   if (error.startsWith("SESSIONEXPIRED") && command.number > relay.latestElsewhere && !namesSession(command.frame)) {
     if (command.sends === 1 || error.startsWith(NEVER_RUN) || (relay.isQueueing && role !== Role.EXEC)) {
-      // The session had ended before this command was sent, or nothing of its transaction has run.
+      // The session had expired before this command was sent, or nothing of its transaction has run. A retry
+      // in a new session is safe.
       relay.forgetSession();
       return error;
     }
@@ -149,7 +154,7 @@ function onReply(relay, reply, error) {
   if (role === Role.MULTI) relay.isQueueing ||= !error;
   else if (role === Role.WATCH && !error) relay.watch = Watch.ACTIVE;
   else if (role === Role.UNWATCH && !relay.isQueueing) relay.watch = Watch.NONE;
-  // Without `MULTI`, a server refuses both, and goes on watching its keys.
+  // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
   else if (relay.isQueueing && (role === Role.EXEC || role === Role.DISCARD)) {
     relay.watch = Watch.NONE;
     relay.isQueueing = false;
@@ -157,14 +162,14 @@ function onReply(relay, reply, error) {
   if (relay.isQueueing) return undefined;
   retireAnswered(relay, !error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
   if (role === Role.MULTI && relay.commands.toArray().every((other) => other.role !== Role.MULTI)) {
-    // The server has refused it, so no transaction has begun.
+    // The server has refused `MULTI`, so no transaction has begun.
     relay.clientTransaction = ClientTransaction.NONE;
     relay.sendsTransaction = false;
   }
   return undefined;
 }
 
-/** Forgets the commands that never have to be sent again, and remembers what they have set. */
+/** Removes the answered commands from the queue. If they have run, remembers the settings among them. */
 function retireAnswered(relay, hasRun) {
   const isTransaction = relay.answered > 1;
   for (; relay.answered > 0; relay.answered -= 1) {

@@ -10,86 +10,116 @@ const { Role, REFUSALS, changesSettings, roleOf, selectsNoDatabase, settingName 
 const { send } = require("./sending.js");
 const { ClientTransaction, ConnectionState, ReplyMode, Watch } = require("./state.js");
 
-/** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
+/**
+ * The default TTL of a session. If an idle session expires, the next command opens another session, and
+ * nothing is lost.
+ */
 const SESSION_TTL_MS = 600_000;
-/** After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB. */
+/**
+ * After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
+ * replies. The server stores at most 16 MiB of replies.
+ */
 const KEPT_ANSWERS_MAX = 1_000;
-/** It must have got them all for that. So a long pipeline continues up to this many commands, because it would have to stop. */
+/**
+ * Before it sends `SESSION USE`, the relay must wait for all replies. To avoid that stall, a long pipeline
+ * continues for up to this many commands.
+ */
 const SENT_TOGETHER_MAX = 10_000;
 /** Another process may have sent this many commands after it has saved its state. */
 const SENT_ELSEWHERE_MAX = 1_000_000;
-/** If this many living servers have closed the connection instead of an answer, the command is the reason. */
+/**
+ * If this many healthy servers close the connection instead of answering a command, the command is the cause,
+ * and the client is disconnected.
+ */
 const CLOSED_MAX = 3;
 
 /**
- * Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends, the relay
- * continues on another one, and sends the commands that have no answer again, as they are. Each write runs once.
+ * The relay stands between a Redis library and the cluster, and makes each write run exactly once.
  *
- * The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows which commands write. The relay
- * uses no clock and no sockets. Its caller connects, decides when a server is silent, and how long to try. The scripts in `clients/rules`
- * say what it does.
+ * The library sees one server that is always there. When a connection ends, the relay continues on another
+ * connection, and sends the unanswered commands again, unchanged. After `SESSION USE`, the server and the
+ * relay both count the commands on the connection. The count gives each command its sequence number, so the
+ * relay does not need to know which commands write.
+ *
+ * The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and decides
+ * how long to retry. The scripts in `clients/rules` specify the behaviour. The Rust relay,
+ * `crates/client/src/relay.rs`, has the same states and a diagram of them.
  *
  * Invariants:
- * - A number belongs to one command. It is sent again only with that command, and used for another one only in another session.
- * - Each command gets one answer, in the order in which the client has sent them.
+ * - A sequence number belongs to one command. Within a session, the number is never sent with another
+ *   command.
+ * - Each command gets one answer, in the order in which the client has sent the commands.
  */
 class Relay {
   constructor(keptMax = KEPT_ANSWERS_MAX, togetherMax = SENT_TOGETHER_MAX) {
-    /** What it wants to send. The caller takes it. */
+    /** The output of the relay, which the caller takes and sends. */
     this.toServer = [];
     this.toClient = [];
     this.state = ConnectionState.DISCONNECTED;
-    /** While it prepares a connection: how many answers are missing. */
+    /** In `AWAITING_SETUP`: how many replies are missing. */
     this.setupRepliesMissing = 0;
     this.listener = new Listener();
     this.session = "";
-    /** The caller's monotonic clock when the client sent its latest command, and when the session was requested. */
+    /**
+     * The caller's monotonic clock when the client sent its latest command, and when the session was
+     * requested.
+     */
     this.nowMs = this.sessionSinceMs = 0;
-    /** The highest number of a command in this session, and the highest one that was perhaps sent elsewhere. */
+    /** The highest sequence number in this session, and the highest that another process may have sent. */
     this.latest = this.latestElsewhere = 0;
-    /** Another process may continue the session, from the command after this number. */
+    /**
+     * Whether another process may continue the session. That process begins after sequence number `saved`.
+     */
     this.isSaved = false;
     this.saved = 0;
-    /** It waits for the session that the client wants to save. */
+    /** The relay waits for the session that the client wants to save. */
     this.isBeginning = false;
     Object.assign(this, { keptMax, togetherMax, ttl: SESSION_TTL_MS });
-    /** Commands since the last `SESSION USE`. */
+    /** The number of commands since the last `SESSION USE`. The server keeps their replies. */
     this.kept = 0;
-    /** The server counts the commands on this connection. */
+    /**
+     * The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay does.
+     */
     this.isCounted = false;
-    /** Those without an answer, and those of a transaction that has not ended. */
+    /** The queue: unanswered commands, and the answered commands of an open transaction. */
     this.commands = new Queue();
-    /** How many of them were sent on this connection, how many answered there, and how many have no answer at all. */
+    /**
+     * How many commands of the queue were sent on this connection, how many were answered on this connection,
+     * and how many the client has no answer to.
+     */
     this.sent = this.answered = this.missing = 0;
-    /** What is sent next belongs to a transaction. */
+    /** `MULTI` was sent on this connection, but not yet the end of its transaction. */
     this.sendsTransaction = false;
-    /** `MULTI` was answered, and its transaction has not ended. */
+    /** The server has accepted `MULTI`, and has not yet answered the end of the transaction. */
     this.isQueueing = false;
-    /** The commands that each connection begins with, by name. */
+    /** The commands that every new connection begins with, by name. */
     this.settings = new Map();
     this.watch = Watch.NONE;
     this.clientTransaction = ClientTransaction.NONE;
     this.replyMode = ReplyMode.ON;
-    /** The client must be disconnected, after it has got its answers. */
+    /** The caller must disconnect the client, after delivering the remaining answers. */
     this.isOver = false;
   }
 
-  /** The session that ends with the client. */
+  /** The session to close when the client disconnects. */
   get lastSession() {
     return this.isCounted && !this.isSaved ? this.session : "";
   }
 
-  /** Whether nothing waits for an answer. */
+  /** Whether every command has its answer. */
   get isIdle() {
     return this.missing === 0;
   }
 
-  /** Whether it needs a connection and has none. */
+  /** Whether the relay needs a connection and has none. */
   get needsConnection() {
     return this.state === ConnectionState.DISCONNECTED && !this.isOver && (!this.isIdle || this.isBeginning || this.caches);
   }
 
-  /** Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent. */
+  /**
+   * Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
+   * silent server.
+   */
   get isWaiting() {
     return this.state === ConnectionState.AWAITING_REPLIES ? this.answered < this.sent : this.state !== ConnectionState.DISCONNECTED;
   }
@@ -99,17 +129,17 @@ class Relay {
     return this.state === ConnectionState.AWAITING_PONG;
   }
 
-  /** Whether the server has everything. */
+  /** Whether all commands of the client were sent on this connection. */
   get isSent() {
     return this.state === ConnectionState.AWAITING_MESSAGES || this.sent === this.commands.length;
   }
 
-  /** Whether it uses a connection. If not, the caller closes the one that it may have. */
+  /** Whether the relay uses a connection. If not, the caller closes any connection that is still open. */
   get isConnected() {
     return this.state !== ConnectionState.DISCONNECTED;
   }
 
-  /** Whether the client caches keys, so that it must hear of every change. */
+  /** Whether the client caches keys, so that it must receive every invalidation. */
   get caches() {
     return this.settings.size > 0 && [...this.settings.keys()].some((name) => name.startsWith("client tracking"));
   }
@@ -119,9 +149,9 @@ class Relay {
     return [...this.settings.values()].filter(({ isLogin }) => isLogin).map(({ frame }) => frame);
   }
 
-  // ---- the client -------------------------------------------------------------------------------------------
+  // ---- the client -----------------------------------------------------------------------------------------
 
-  /** The client has sent a command. */
+  /** Accepts a command from the client. */
   command(frame) {
     const role = roleOf(frame);
     const command = { frame, role, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
@@ -140,7 +170,7 @@ class Relay {
     else send(this);
   }
 
-  /** What a special command, or one of a transaction that was given up, means for the relay. */
+  /** Updates the relay for a command with a special role, or for a command of an aborted transaction. */
   examine(command) {
     const { role } = command;
     const isEnd = role === Role.EXEC || role === Role.DISCARD;
@@ -161,21 +191,22 @@ class Relay {
     if (role === Role.REPLY_SKIP && this.replyMode === ReplyMode.ON) this.replyMode = ReplyMode.SKIP;
   }
 
-  /** Gives up all commands without an answer, and the connection if there is one. */
+  /** Gives up all unanswered commands, and the connection if there is one. */
   giveUp() {
     this.lost(false);
-    // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or as another user.
+    // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the next
+    // commands would run in another database, or as another user.
     this.isOver ||= this.commands.toArray().some(changesSettings);
     for (const { role, isAnswered, isSilent, sends } of this.commands.toArray()) {
-      // For the program, nothing is watched after these, whatever has become of them.
+      // After these commands, the client assumes that nothing is watched, whatever the answer.
       if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.watch = Watch.NONE;
       if (!isAnswered && !isSilent) this.toClient.push(sends > 0 ? UNKNOWN : UNSENT);
     }
     if (!this.isSaved) {
-      // Their numbers must not be used again.
+      // The sequence numbers of these commands must not be used for other commands.
       this.forgetSession();
     } else if (!this.isIdle) {
-      // The program repeats what it has done since it saved the state.
+      // The application repeats the commands that it has sent since it saved the state.
       this.latestElsewhere = Math.max(this.latestElsewhere, this.latest);
       this.latest = this.saved;
     }
@@ -186,8 +217,9 @@ class Relay {
   }
 
   /**
-   * The connection was idle for a while, so it may have ended unnoticed, and the session may have expired. The next command is sent only
-   * after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
+   * Reports that the connection was idle for a while: it may have ended unnoticed, and the session may have
+   * expired. The relay sends the next command only after the server has confirmed the session. Otherwise,
+   * nothing would show that the command has not run.
    */
   wasIdle() {
     // A saved session lives for a day, and the server must keep its answers until the next state is saved.
@@ -196,11 +228,12 @@ class Relay {
     }
   }
 
-  // ---- a session that another process can continue -----------------------------------------------------------
+  // ---- a session that another process can continue --------------------------------------------------------
 
   /**
-   * Continues the session from this state, or begins one that can be saved. From here on, every command has a number, so that the other
-   * process counts in the same way.
+   * Continues the session from a saved state. With an empty state, opens a session that can be saved.
+   *
+   * From here on, every command has a sequence number, so that another process counts in the same way.
    */
   continueSession(state) {
     const [session, first] = (state || ":1").split(":");
@@ -212,19 +245,23 @@ class Relay {
     send(this);
   }
 
-  /** From here on, another process can continue, beginning with the first command without an answer. */
+  /** The state from which another process can continue, at the first unanswered command. */
   savedState() {
     if (!this.session) return "";
-    // So that no answer to the next commands is forgotten before the next state is saved.
+    // Sends `SESSION USE` early, so that the server forgets no reply to the next commands before the next
+    // state is saved.
     if (2 * this.kept >= this.keptMax) this.kept = this.keptMax;
     const first = this.commands.at(0)?.number || this.latest + 1;
     this.saved = first - 1;
     return `${this.session}:${first}`;
   }
 
-  // ---- the connection ---------------------------------------------------------------------------------------
+  // ---- the connection -------------------------------------------------------------------------------------
 
-  /** A new connection. It begins with these commands: each of them gets an answer. */
+  /**
+   * Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
+   * client's settings. Each of these commands must get exactly one reply.
+   */
   connected(first = []) {
     for (const frame of first) this.toServer.push(frame);
     for (const { frame } of this.settings.values()) this.toServer.push(frame);
@@ -233,22 +270,25 @@ class Relay {
     send(this);
   }
 
-  /** The connection has ended. `isAlive` says that the server is well: it has closed the connection for a reason. */
+  /**
+   * Reports that the connection has ended. `isAlive` means that the server is healthy, so it has closed the
+   * connection on purpose.
+   */
   lost(isAlive) {
     if (isAlive && this.state === ConnectionState.AWAITING_REPLIES && this.answered < this.sent) {
       const command = this.commands.at(this.answered);
       command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
-    // The client may have missed messages, and subscribes again by itself.
+    // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
     this.isOver ||= this.getsMessages;
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();
   }
 
   /**
-   * The connection has ended because its server has crashed. `isSoon` says that it had just begun, so that the commands that were repeated
-   * on it can be the reason.
+   * Reports that the connection has ended because its server has crashed. `isSoon` means that the connection
+   * had just begun, so that even a blocking command that was retried on it can be the cause.
    */
   crashed(isSoon) {
     const isSubscribing = this.state === ConnectionState.AWAITING_MESSAGES && !this.listener.hasFirstReply;
@@ -266,7 +306,10 @@ class Relay {
     if (this.watch === Watch.ACTIVE) this.watch = Watch.LOST;
   }
 
-  /** The server has sent this. Returns the reason if it cannot go on: then the caller closes the connection, and tries another server. */
+  /**
+   * Handles a reply from the server. Returns the reason if the relay must leave this server. The caller then
+   * closes the connection, calls `lost`, and tries another server.
+   */
   received(reply) {
     return receive(this, reply);
   }
@@ -280,10 +323,10 @@ class Relay {
     for (const command of this.commands.toArray()) command.number = command.sends = 0;
   }
 
-  /** The next command gets this answer instead of being sent. */
+  /** Removes the next command from the queue unsent, and gives this reply to the client as its answer. */
   answerNextWith(reply) {
     if (this.sent === this.commands.length) {
-      // The client has asked for a session that it can save.
+      // No command waits: the error answers the request for a session that can be saved.
       this.forgetSession();
       this.isSaved = this.isBeginning = false;
       this.toClient.push(reply);
@@ -296,10 +339,10 @@ class Relay {
     if (!isSilent) this.toClient.push(reply);
   }
 
-  /** This command has run. If it is a setting, each connection begins with it from now on. */
+  /** Notes that this command has run. If the command is a setting, every later connection begins with it. */
   remember({ role, frame }, isInTransaction) {
     const isLogin = role === Role.LOGIN;
-    // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+    // `HELLO` without arguments changes nothing, so it must not replace the chosen protocol.
     if ((!isLogin && role !== Role.SETTING) || texts(frame).length === 1) return;
     if (isInTransaction && selectsNoDatabase(frame)) return;
     const name = settingName(frame);
@@ -308,10 +351,10 @@ class Relay {
       return;
     }
     if (name === "hello auth") ["auth", "hello"].forEach((other) => this.settings.delete(other));
-    // A copy: a slice would keep everything in memory that was sent with it.
+    // A copy: a slice would keep its whole chunk in memory.
     this.settings.set(name, { frame: new Slice(Buffer.from(frame.bytes)), isLogin });
     if (isLogin) {
-      // A session belongs to one user.
+      // A session belongs to one user, so the commands after a login wait for its reply.
       this.session = "";
       this.latest = this.latestElsewhere = 0;
       this.isCounted = false;

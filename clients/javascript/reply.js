@@ -2,18 +2,18 @@
 
 const { Slice, texts } = require("./frames.js");
 
-/** The first words of errors after which commands are sent again. */
+/** The error classes after which the relay retries on another connection. */
 const TEMPORARY = /^(TRYAGAIN|CLUSTERDOWN|LOADING|INDOUBT)/;
-/** A proxy has given up a command before it was sent. */
+/** The beginning of a proxy's error for a command that the proxy has given up without sending it. */
 const NOT_SENT = /^ERR the command was not sent/;
-/** These answer a login that failed, or is missing. */
+/** The errors that report a failed or missing login. */
 const REFUSED_LOGIN = /^(WRONGPASS|NOAUTH|NOPERM)/;
 
 const line = (text) => new Slice(Buffer.from(`${text}\r\n`));
 const [OK, QUEUED] = [line("+OK"), line("+QUEUED")];
 const ABORTED = line("-EXECABORT Transaction discarded because of previous errors.");
 const NO_SESSIONS = line("-ERR the server is a Redis server, not Quorate");
-/** The client caches keys, and may have missed changes: it must forget all of them. */
+/** The client caches keys and may have missed invalidations, so it must empty its cache. */
 const FORGET = line(">2\r\n$10\r\ninvalidate\r\n_");
 /** No server has answered in time. The command may have run, or may still run. */
 const UNKNOWN = line("-NOANSWER The command may have run, or may still run.");
@@ -21,30 +21,36 @@ const UNKNOWN = line("-NOANSWER The command may have run, or may still run.");
 const UNSENT = line("-NOANSWER The command has not run.");
 
 const [MINUS, BLOB_ERROR, PUSH, ARRAY] = [45, 33, 62, 42]; // - ! > *
-/** The answer to a command that begins or ends a subscription starts with its name, and the length of the channel. */
+/**
+ * The reply to a command that begins or ends a subscription starts with the command's name and the length of
+ * the channel.
+ */
 const CONFIRMATION = /^[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n/;
 const CONFIRMATION_START_BYTES = 40;
 
-/** The text of an error; an empty one for other answers. */
+/** The text of an error; an empty string for other replies. */
 function errorOf(reply) {
   if (reply.first === MINUS) return reply.toString().slice(1, -2);
   return reply.first === BLOB_ERROR ? texts(reply)[0].toString() : "";
 }
 
-/** Whether another server, or this one later, may answer instead. */
+/** Whether the reply is a temporary error: a retry can succeed, on another server or later. */
 const isTemporary = (reply) => TEMPORARY.test(errorOf(reply));
 
 const isNotSent = (error) => NOT_SENT.test(error);
 
 const isNil = (reply) => reply.end - reply.start <= 5 && ["$-1\r\n", "*-1\r\n", "_\r\n"].includes(String(reply));
 
-/** The first bytes of a reply, as a text. */
+/** The first bytes of a reply, as a string. */
 const startOf = ({ chunk, start, end }, bytes) => chunk.toString("latin1", start, Math.min(end, start + bytes));
 
-/** The number of its items if it is a list, and else -1. */
+/** The number of items if the reply is an array, and otherwise -1. */
 const lengthOf = (reply) => (reply.first === ARRAY ? Number.parseInt(startOf(reply, 20).slice(1), 10) : -1);
 
-/** If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has. */
+/**
+ * For a confirmation that a subscription begins or ends: whether the channel is sharded, and how many
+ * subscriptions the client has.
+ */
 function subscriptionsIn(reply) {
   const found = CONFIRMATION.exec(startOf(reply, CONFIRMATION_START_BYTES));
   if (!found) return undefined;

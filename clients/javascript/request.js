@@ -2,7 +2,7 @@
 
 const { encode, texts } = require("./frames.js");
 
-/** What a command means for the connection. */
+/** How a command affects the connection. */
 const Role = {
   /** Nothing. */
   ORDINARY: "ordinary",
@@ -11,24 +11,27 @@ const Role = {
   DISCARD: "discard",
   WATCH: "watch",
   UNWATCH: "unwatch",
-  /** It describes the connection, so each new one begins with it. */
+  /** The command configures the connection, so every new connection begins with it. */
   SETTING: "setting",
   /** A setting that names the user. */
   LOGIN: "login",
-  /** More than one answer follows, or the client numbers its commands itself. */
+  /**
+   * Commands pass without sequence numbers from here on: the client subscribes, monitors, or numbers its
+   * commands itself with `SESSION USE`.
+   */
   LISTEN: "listen",
-  /** It waits for entries that are newer than now. */
+  /** `XREAD BLOCK`, which can wait for entries that are added after the call. */
   READ_NEW: "read new",
-  /** `CLIENT REPLY`: the client wants answers, or none, or not the next one. */
+  /** `CLIENT REPLY`, with each of its arguments. */
   REPLY_ON: "reply on",
   REPLY_OFF: "reply off",
   REPLY_SKIP: "reply skip",
   RESET: "reset",
   QUIT: "quit",
-  /** Servers have crashed during it, so it is not sent again. It may have run. */
+  /** Servers have crashed during the command, so it is not retried. It may have run. */
   STOPPED: "stopped",
   STOPPED_EXEC: "stopped exec",
-  /** The relay answers with this line. */
+  /** The relay answers without a server, with the command's `answer`. */
   ANSWER: "answer",
   /** `CLIENT MAINT_NOTIFICATIONS` */
   NOTIFICATIONS: "notifications",
@@ -38,23 +41,26 @@ const Role = {
 
 /** Why the relay refuses a command. */
 const REFUSALS = {
-  /** Of a client that continues a session. After a restart, the keys have changed, perhaps by the transaction itself. */
+  /**
+   * For a client that continues a session. After a restart, the watched keys would have changed, perhaps by
+   * the transaction itself.
+   */
   [Role.WATCH]: "-ERR a client that continues a session cannot watch keys: use a script",
-  /** Otherwise, a server that stops would send the client away from the relay. */
+  /** With these notifications, a server that shuts down would send the client away from the relay. */
   [Role.NOTIFICATIONS]: "-ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS",
-  /** Otherwise, the server would count in another way than the relay. */
+  /** After `SESSION AT`, the server would count differently than the relay. */
   [Role.NUMBER]: "-ERR SESSION AT must follow SESSION USE",
 };
 
-/** Subcommands of `CLIENT` that describe the connection. The others run once. */
+/** The subcommands of `CLIENT` that are settings. All other subcommands run once. */
 const CLIENT_SETTINGS = new Set(["setname", "setinfo", "tracking", "no-evict", "no-touch"]);
 /** The databases of a server. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
-/** The changes of keys are a stream. Its positions are not those of entries. */
+/** The prefix of the change feed. The feed is read like a stream, but its positions are not entry ids. */
 const FEED = "__changes@";
 
 const ROLES = {
-  // With arguments, it is refused and begins no transaction.
+  // The server refuses `MULTI` with arguments, so no transaction begins.
   multi: (words) => (words.length === 1 ? Role.MULTI : Role.ORDINARY),
   exec: () => Role.EXEC,
   discard: () => Role.DISCARD,
@@ -82,12 +88,15 @@ const ROLES = {
   xread: (words) => (words.includes("block") ? Role.READ_NEW : Role.ORDINARY),
 };
 
-/** The length and the first letter of those names. Most other commands differ, so their names need not become strings. */
+/**
+ * Hashes the length and the first letter of a command's name. Most ordinary commands differ in these from the
+ * names in `ROLES`, so their names need no conversion to strings.
+ */
 const hash = (length, letter) => (length << 5) | (letter & 31);
 const SPECIAL = new Uint8Array(hash(32, 0));
 for (const name of Object.keys(ROLES)) SPECIAL[hash(name.length, name.charCodeAt(0))] = 1;
 
-/** Commands that change nothing, and are often the only ones of a client. */
+/** Common read-only commands. A client that sends only these needs no session. */
 const READS = new Set(
   (
     "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall " +
@@ -97,10 +106,10 @@ const READS = new Set(
 
 const lower = (word) => word.toString("latin1").toLowerCase();
 
-/** The role of a command, which is an array of texts. */
+/** The role of a command, which is encoded as an array of strings. */
 function roleOf(command) {
   const { chunk, end } = command;
-  // The name stands after the number of words and its own length.
+  // The name follows the number of words and the length of the name.
   let at = command.start;
   while (at < end && chunk[at] !== 36 /* $ */) at += 1;
   let length = 0;
@@ -113,13 +122,19 @@ function roleOf(command) {
 /** Whether a command certainly changes nothing. */
 const isRead = (command) => READS.has(lower(texts(command)[0]));
 
-/** Whether it runs in a session that the client has opened, and not in that of the relay. */
+/** Whether the command is `ONCE`, which runs in a session of the client instead of the relay's session. */
 const isOnce = (command) => lower(texts(command)[0]) === "once";
 
-/** Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay. */
+/**
+ * Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of the relay's
+ * session.
+ */
 const namesSession = (command) => ["once", "session"].includes(lower(texts(command)[0]));
 
-/** Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run. */
+/**
+ * Whether the command is a `SELECT` of a database that does not exist. In a transaction, the server still
+ * queues such a `SELECT`, and the other commands run.
+ */
 function selectsNoDatabase(command) {
   const [name, database] = texts(command).map(lower);
   return name === "select" && !DATABASES.includes(database);
@@ -136,17 +151,20 @@ const isForRelay = ({ role }) => [Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REP
 /** The name under which a setting is kept. */
 function settingName(command) {
   const words = texts(command).map(lower);
-  // A later one without a login keeps that of the earlier one.
+  // A later `HELLO` without `AUTH` must not replace this login.
   if (words[0] === "hello" && words.includes("auth")) return "hello auth";
   if (words[0] !== "client") return words[0];
-  // Several words of `TRACKING` can hold at once.
+  // Several `CLIENT TRACKING` commands can be in effect at once.
   const length = { setinfo: 3, tracking: words.length }[words[1]] ?? 2;
   return words.slice(0, length).join(" ");
 }
 
 const endsSubscription = (command) => /^[ps]?unsubscribe$/.test(lower(texts(command)[0]));
 
-/** A stream that is read from `$` on, and the place of that word. A repeated command would miss what has come meanwhile. */
+/**
+ * The key of the first stream that `XREAD` reads from `$`, and the place of that `$` among the words. A retry
+ * with `$` would miss the entries that were added since the first attempt.
+ */
 function unknownStart(command) {
   const words = texts(command);
   const keys = 1 + words.findIndex((word) => lower(word) === "streams");
@@ -157,7 +175,10 @@ function unknownStart(command) {
   return place < 0 ? undefined : { key: words[place - count], place };
 }
 
-/** The command with the id of the last entry instead of that word. The id is in this answer to `XREAD … +`. */
+/**
+ * The command with its first `$` replaced by the id of the stream's last entry, taken from this reply to
+ * `XREAD … +`.
+ */
 function startAfter(command, last) {
   const words = texts(command);
   words[unknownStart(command).place] = texts(last)[1] ?? "0-0";

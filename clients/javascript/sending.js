@@ -9,10 +9,10 @@ const { ConnectionState, Watch } = require("./state.js");
 
 // Decides what happens to the next command in the queue of a relay, and sends it.
 
-/** A session that another process may continue lives longer: a day. */
+/** The TTL of a session that another process may continue: one day. */
 const SAVED_TTL_MS = 86_400_000;
 
-/** What to do with the next command. */
+/** The relay's step for the next command. */
 const Step = {
   WAIT: 0,
   SEND: 1,
@@ -43,7 +43,7 @@ function nextStep(relay) {
   const whenQuiet = (next) => (isQuiet ? next : Step.WAIT);
   if (relay.sent === relay.commands.length) return relay.isBeginning ? whenQuiet(Step.ASK_FOR_SESSION) : Step.WAIT;
   const command = relay.commands.at(relay.sent);
-  // A session belongs to one user.
+  // A session belongs to one user, so the commands after a login wait for its reply.
   if (!isQuiet && relay.isCounted && relay.commands.at(relay.sent - 1).role === Role.LOGIN) return Step.WAIT;
   const isFull = relay.kept >= (isQuiet ? relay.keptMax : relay.togetherMax);
   const needsSession = !relay.isCounted || (isFull && !relay.sendsTransaction);
@@ -68,7 +68,7 @@ function nextStep(relay) {
       break;
     case Role.SETTING:
     case Role.LOGIN:
-      // Before the session, because it may contain the login.
+      // Settings go before the session, because opening a session may need the login.
       if (!relay.isCounted && !relay.isSaved) return Step.SEND;
       break;
   }
@@ -79,8 +79,9 @@ function nextStep(relay) {
 }
 
 /**
- * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would show whether the first attempt
- * has run. But a retry must stay in its session, and a transaction in the session in which its keys were watched.
+ * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would
+ * show whether the first attempt has run. But a retry must stay in its session, and a transaction must stay
+ * in the session in which its keys were watched.
  */
 function mustReplaceSession(relay, command) {
   if (relay.nowMs - relay.sessionSinceMs <= relay.ttl / 2 || !relay.session || relay.isSaved) return false;
@@ -89,7 +90,7 @@ function mustReplaceSession(relay, command) {
   return relay.answered < relay.sent || relay.commands.toArray().every(({ number }) => number === 0);
 }
 
-/** Closes the session, all of whose commands are answered, and asks for another one. */
+/** Closes the session, all of whose commands are answered, and opens another session. */
 function replaceSession(relay) {
   relay.toServer.push(encode(["SESSION", "CLOSE", relay.session]));
   relay.forgetSession();
@@ -133,11 +134,12 @@ function askForLastEntry(relay) {
   relay.state = ConnectionState.AWAITING_LAST_ENTRY;
 }
 
-/** Answers the next command itself. */
+/** Answers the next command without sending it. */
 function answerLocally(relay) {
   const { role, isSilent, answer, number } = relay.commands.remove(relay.sent);
   relay.missing -= 1;
-  // The server would give the number of this command to the next one.
+  // If this command has a sequence number, the server would give that number to the following command.
+  // Another `SESSION USE` corrects the count.
   if (number > 0) relay.isCounted = false;
   if (!isSilent) relay.toClient.push(role === Role.RESET ? line("+RESET") : answer);
   if (role === Role.QUIT) relay.isOver = true;

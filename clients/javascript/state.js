@@ -12,7 +12,10 @@ const ConnectionState = {
   AWAITING_SESSION_CLOSE: "awaiting session close",
   /** The reply to `SESSION OPEN`. */
   AWAITING_SESSION_OPEN: "awaiting session open",
-  /** The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The relay then leaves the server. */
+  /**
+   * The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The relay then
+   * leaves the server.
+   */
   AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
   /** The reply to `SESSION USE`. */
   AWAITING_SESSION_USE: "awaiting session use",
@@ -33,7 +36,10 @@ const ClientTransaction = {
   NONE: "none",
   /** The client has sent `MULTI`, and no `EXEC`, `DISCARD` or `RESET` since. */
   OPEN: "open",
-  /** The relay has given up the beginning of the open transaction, so the rest must not run. The relay answers the rest itself. */
+  /**
+   * The relay has given up the beginning of the open transaction, so the rest must not run. The relay answers
+   * the rest itself.
+   */
   ABORTED: "aborted",
 };
 
@@ -42,7 +48,10 @@ const Watch = {
   NONE: "none",
   /** The server of this connection knows about the `WATCH`. */
   ACTIVE: "active",
-  /** The keys were watched on a connection that has ended, so they may have changed unnoticed. The next `SESSION USE` reports this with `WATCHED`. */
+  /**
+   * The keys were watched on a connection that has ended, so they may have changed unnoticed. The next
+   * `SESSION USE` reports this with `WATCHED`.
+   */
   LOST: "lost",
 };
 

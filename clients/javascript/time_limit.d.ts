@@ -1,4 +1,4 @@
-/** Decides when commands without an answer are given up. It is internal to the package. All times are milliseconds. */
+/** Decides when unanswered commands are given up. This class is internal. All times are milliseconds. */
 export class TimeLimit {
   constructor(limit: number);
   restart(): void;

@@ -1,9 +1,12 @@
 "use strict";
 
-/** A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer has accepted it. */
+/**
+ * A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer
+ * has accepted it.
+ */
 const ACCEPTED_AFTER_MS = 5_000;
 
-/** What is known about the server that should answer. */
+/** The latest knowledge about the server that should answer. */
 const Prospect = {
   /** There is no connection, or its server has failed the last health check. */
   FAILING: "failing",
@@ -14,10 +17,12 @@ const Prospect = {
 };
 
 /**
- * Decides when commands without an answer are given up. `crates/client/src/time_limit.rs` is the same in Rust. All times are milliseconds.
+ * Decides when unanswered commands are given up, like `crates/client/src/time_limit.rs`. All times are
+ * milliseconds.
  *
- * A command may take as long as it needs while its server is well, because it may wait for an element. So the limit is not the age of a
- * command. It is the time since the first failure that no answer has followed.
+ * A command may take any time while its server is healthy, because the command may block. So the limit does
+ * not apply to the age of a command. It applies to the time since the first failure that no answer has
+ * followed.
  */
 class TimeLimit {
   constructor(limit) {
@@ -27,7 +32,7 @@ class TimeLimit {
     this.prospect = Prospect.TRYING;
   }
 
-  /** A command has got its answer, or none is waiting. The next command gets the whole time. */
+  /** Restarts the limit, because a command has got its answer or no command is waiting. */
   restart() {
     this.failingSince = undefined;
   }
@@ -50,7 +55,8 @@ class TimeLimit {
 
   /** The server runs, but has answered with a temporary error or closed the connection. */
   serverRefused(now) {
-    // A server can pass every health check and still refuse every write. Its health must not extend the time again and again.
+    // A server can pass every health check and still refuse every write. Its health checks must not keep
+    // extending the deadline.
     if (now - this.connectedAt <= ACCEPTED_AFTER_MS) this.prospect = Prospect.FAILING;
     this.serverFailed(now);
   }

@@ -5,8 +5,8 @@
 //! cargo run -p quorate-client --example hello -- 10.0.0.1:6379 10.0.0.2:6379
 //! ```
 //!
-//! If you kill a server in the meantime, no number is missing or doubled. The example `payments` does the
-//! same with the interface of the crate `redis`.
+//! If you kill a server in the meantime, no number is missing or duplicated. The example `payments` shows the
+//! same guarantee with the interface of the crate `redis`.
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -1,17 +1,18 @@
-//! The sends of one request, and whether the request may have run. Knows nothing about its content.
+//! Tracks the sends of one request, and whether the request may have run. The request's content is unknown
+//! here.
 
 use crate::cause::Causes;
 use crate::event::AttemptId;
 
-/// What a request is waiting for.
+/// The phase of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Phase {
-    /// A session, or room in its window.
+    /// The request waits for a session, or for room in the session's window.
     #[default]
     Waiting,
-    /// The answer to a send, until `until_ms`.
+    /// The request waits for the answer to a send, until `until_ms`.
     Trying { attempt: AttemptId, until_ms: u64 },
-    /// The next attempt after a failed one.
+    /// The request waits for its next attempt after a failure.
     Pausing { until_ms: u64 },
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct Attempts {
     pub(crate) silences: u32,
     pub(crate) redirects: u32,
     pub(crate) causes: Causes,
-    /// The time in the Clerk's list of timers.
+    /// The time of this request's entry in the Clerk's list of timers.
     pub(crate) armed_ms: Option<u64>,
 }
 

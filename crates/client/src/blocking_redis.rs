@@ -46,7 +46,8 @@ impl Redis {
         Self::with_config(Config::new(servers))
     }
 
-    /// The same with encryption or a user. Of the other settings, only [`Config::calls_max`] counts.
+    /// Like [`Self::connect`], with TLS or a login. Of the other settings, only [`Config::calls_max`] and
+    /// [`Config::reply_bytes_max`] apply.
     ///
     /// # Errors
     /// If there is no server address, one is malformed, or the operating system has no more file descriptors.
@@ -59,7 +60,7 @@ impl Redis {
         Ok(Self { redis, runtime })
     }
 
-    /// For how long commands are sent again if no server answers.
+    /// Sets how long commands are retried if no server answers.
     #[must_use]
     pub fn retry_for(self, time: Duration) -> Self {
         Self { redis: self.redis.retry_for(time), runtime: self.runtime }
@@ -102,7 +103,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Receives what this subscription describes.
+    /// Wraps an async subscription, which names the servers and the channels.
     ///
     /// # Errors
     /// If the operating system has no more file descriptors.

@@ -1,4 +1,4 @@
-//! What can go wrong at one attempt, and which of several causes explains a timeout best.
+//! The causes of failed attempts, and the choice of the cause that explains a timeout best.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::message::{Class, Refusal};
 
-/// What went wrong at one attempt.
+/// Why one attempt failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
     /// No process listens at the address.
@@ -63,7 +63,8 @@ impl Cause {
         }
     }
 
-    /// How much this explains. A redirect explains least: what counts is how the other server answered.
+    /// How well this cause explains a timeout. A redirect explains least, because the answer of the
+    /// redirect's target matters more.
     fn weight(&self) -> u8 {
         match self {
             Self::Refused { refusal: Refusal { class: Class::Moved { .. }, .. }, .. } => 0,
@@ -110,11 +111,11 @@ impl fmt::Display for Cause {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Causes(Vec<Cause>);
 
-/// Causes kept for one call. A server may redirect to ever new addresses.
+/// The limit of causes for one call. A server may keep redirecting to new addresses.
 const CAUSES_MAX: usize = 8;
 
 impl Causes {
-    /// Adds a cause, unless an earlier one of the same server explains more.
+    /// Adds a cause, unless an earlier cause of the same server explains more.
     pub(crate) fn add(&mut self, cause: Cause) {
         if self.0.iter().any(|known| known.server() == cause.server() && known.weight() > cause.weight()) {
             return;
@@ -132,7 +133,7 @@ impl Causes {
         other.0.iter().for_each(|cause| self.add(cause.clone()));
     }
 
-    /// The cause that explains most, the latest of several.
+    /// The cause that explains most. Among equal causes, the latest wins.
     #[must_use]
     pub fn best(&self) -> Option<&Cause> {
         self.0.iter().max_by_key(|cause| cause.weight())

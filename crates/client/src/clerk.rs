@@ -13,7 +13,7 @@ use crate::pause::{Pauses, doubled};
 use crate::servers::Servers;
 use crate::session::Session;
 
-/// What a request was sent for.
+/// The purpose of a request: opening a session, or a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     /// Opening a session.
@@ -24,7 +24,7 @@ enum Owner {
 /// The session and the sequence of a write.
 #[derive(Debug, Clone, Copy)]
 struct WriteId {
-    /// Counts the sessions of this Clerk.
+    /// Which of this Clerk's sessions the write belongs to, counted from 1.
     generation: u64,
     sequence: u64,
 }
@@ -33,7 +33,7 @@ struct WriteId {
 struct Call {
     operation: Operation,
     deadline_ms: u64,
-    /// Of a write that was sent.
+    /// Set once a write is sent.
     write_id: Option<WriteId>,
     /// The session that a close ends.
     closes: Option<SessionId>,
@@ -52,12 +52,12 @@ struct Attempt {
 /// - A sequence belongs to one write and is never used again.
 /// - An error reply proves only that its own send did not run. So the Clerk reports `NotExecuted` only if a
 ///   write was never sent, or was sent once and that send was answered with such an error. After a second
-///   send, or a send without a clear answer, it repeats the write until the deadline and then reports
+///   send, or a send without a clear answer, it retries the write until the deadline and then reports
 ///   `InDoubt`.
 /// - Each send acknowledges all sequences below the oldest write in flight. So if no older write is in
 ///   flight, a write in doubt runs before the next write or never.
 ///
-/// Overlapping calls are sent in the order of the calls, but a repeated send may let a later write overtake
+/// Overlapping calls are sent in the order of the calls, but a retry may let a later write overtake
 /// an earlier one. To order two writes, wait for the first.
 #[derive(Debug)]
 pub struct Clerk {
@@ -86,7 +86,7 @@ pub struct Clerk {
 const REDIRECTS_MAX: u32 = 3;
 
 impl Clerk {
-    /// The same seed and the same events always give the same actions.
+    /// Creates a Clerk. Equal seeds and equal events always give equal actions.
     ///
     /// # Panics
     /// If the configuration has no server, or a limit is 0.
@@ -194,7 +194,7 @@ impl Clerk {
         self.fail(id, Why::Timeout { causes });
     }
 
-    /// What went wrong so far, including the attempt that has no answer yet.
+    /// The causes of all failed attempts, and of the attempt that has no answer yet.
     fn causes(&self, attempts: &Attempts) -> Causes {
         let mut causes = attempts.causes.clone();
         if let Phase::Trying { attempt, .. } = attempts.phase {
@@ -268,7 +268,7 @@ impl Clerk {
         }
     }
 
-    /// The servers have forgotten the session of a write, and whether the write ran.
+    /// Handles `SESSIONEXPIRED` for a write: the servers no longer know whether the write ran.
     fn on_expired_session(&mut self, id: CallId, server: Arc<str>, refusal: Refusal) {
         let call = self.calls.get_mut(&id).expect("an unfinished call");
         let write = call.write_id.expect("a write that was sent");
@@ -280,7 +280,7 @@ impl Clerk {
             // Every further attempt gets the same answer.
             return self.fail(id, Why::Refused { server, refusal });
         }
-        // Its only send did not run, so the write can start again in a new session.
+        // The only send of the write did not run, so the write can start again in a new session.
         let old = std::mem::take(&mut call.attempts);
         call.write_id = None;
         call.attempts.causes.add(Cause::Refused { server, refusal });
@@ -402,8 +402,8 @@ impl Clerk {
         self.on_failure(owner, is_current, Cause::Lost { server });
     }
 
-    /// Continues with the next server, after a pause. If the send was not the latest one, a newer one is in
-    /// flight.
+    /// Continues with the next server, after a pause. If the send was not the latest, a newer send is already
+    /// in flight.
     fn on_failure(&mut self, owner: Owner, is_current: bool, cause: Cause) {
         self.servers.avoid(cause.server());
         self.attempts_mut(owner).causes.add(cause);
@@ -424,7 +424,7 @@ impl Clerk {
             Class::OutOfMemory | Class::Rejected => {
                 self.give_up(owner, is_current, cause, Why::Refused { server, refusal });
             }
-            // Neither an opening nor a read has a session: there such an answer means nothing.
+            // Only a write has a session. For other requests, this error is an ordinary failure.
             Class::SessionExpired => match self.sent_write(owner) {
                 Some(id) => self.on_expired_session(id, server, refusal),
                 None => self.on_failure(owner, is_current, cause),
@@ -460,8 +460,8 @@ impl Clerk {
         }
     }
 
-    /// Ends the call, unless an earlier send of the write may have run: then only a recorded reply is
-    /// certain.
+    /// Ends the call, unless an earlier send of the write may have run. Such a write is retried, because only
+    /// a stored reply gives certainty.
     fn give_up(&mut self, owner: Owner, is_current: bool, cause: Cause, why: Why) {
         match owner {
             Owner::Session => {

@@ -1,4 +1,4 @@
-//! One connection to one server. It connects, sends requests, and reports how each send ended.
+//! One connection of the Clerk to one server. It connects, sends requests, and reports how each send ended.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +19,10 @@ use crate::message::{Refusal, Request, Response, Unsent};
 use crate::tls::Tls;
 use crate::wire::{self, Expected};
 
-/// Encoded bytes that may wait for the socket. Above this limit, requests stay in the queue: those are
-/// certainly not sent.
+/// The limit of encoded bytes that wait for the socket. Above this limit, requests stay in the queue, so they
+/// are known to be unsent.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
-/// Time without a packet before the kernel asks whether the server still exists, and between its questions.
+/// The time without a packet before the kernel sends a TCP keepalive probe, and between its probes.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -34,7 +34,7 @@ pub(crate) struct Target {
     pub(crate) login: Option<Login>,
 }
 
-/// An order to a connection.
+/// A request from the Clerk's driver to a connection.
 #[derive(Debug)]
 pub(crate) enum ConnectionRequest {
     /// Sends a request.
@@ -53,8 +53,8 @@ struct Pending {
     received_before: u64,
 }
 
-/// Connects to `server` and executes orders until the connection or the queue ends. Every send is reported
-/// exactly once, including those that are still in the queue at the end.
+/// Connects to the target and executes requests until the connection or the queue ends. Every send is
+/// reported exactly once, including the sends that are still in the queue at the end.
 pub(crate) async fn run(
     target: Target,
     connect_timeout: Duration,
@@ -113,10 +113,10 @@ pub(crate) async fn connect(
     Target { server, tls, login }: &Target,
 ) -> io::Result<(Stream, Result<(), Refusal>)> {
     let stream = TcpStream::connect(&**server).await?;
-    // Otherwise a request may wait for the acknowledgement of the previous one. If this fails, it is only
-    // slower.
+    // Without `TCP_NODELAY`, a request may wait for the acknowledgement of the previous request. If setting
+    // the option fails, the connection is only slower.
     let _ = stream.set_nodelay(true);
-    // Notices that the server has lost power while a command waits for an element.
+    // TCP keepalive detects a server that loses power during a blocking command.
     let _ = set_socket_keepalive(&stream, true);
     let _ = set_tcp_keepidle(&stream, KEEPALIVE);
     let _ = set_tcp_keepintvl(&stream, KEEPALIVE);
@@ -153,8 +153,8 @@ async fn log_in(
     }
 }
 
-/// Writes some of the output, and returns how many bytes. Without output, sends what the writer still holds,
-/// and returns 0.
+/// Writes some of the output, and returns the number of bytes. If the output is empty, flushes the writer and
+/// returns 0.
 pub(crate) async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &mut BytesMut) -> io::Result<usize> {
     if output.is_empty() {
         return writer.flush().await.map(|()| 0);
@@ -203,7 +203,7 @@ impl<'a> Pipe<'a> {
         mut writer: impl AsyncWrite + Unpin,
         orders: &mut UnboundedReceiver<ConnectionRequest>,
     ) {
-        // Encrypted bytes may wait after they were written.
+        // TLS can buffer bytes after they were written.
         let mut is_flushed = true;
         loop {
             self.input.reserve(READ_BYTES);
@@ -271,8 +271,8 @@ impl<'a> Pipe<'a> {
         }
     }
 
-    /// Reports all requests without an answer. `Unsent` is certain only if the operating system took no byte
-    /// of them.
+    /// Reports all unanswered requests. A request is `Unsent` only if the operating system took none of its
+    /// bytes.
     fn end(self) {
         for Pending { attempt, begins_at, .. } in self.pending {
             let event = if begins_at >= self.written {

@@ -1,5 +1,6 @@
-//! The commands of several callers on one connection that never ends. A [`Relay`] sends them again if
-//! necessary; this puts the answers together again for each caller. It uses no clock and no sockets.
+//! Multiplexes the commands of several callers over one [`Relay`]. Each caller adds a batch of commands, and
+//! gets all answers to the batch together, even if connections end in between. This module uses no clock and
+//! no sockets.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,12 +10,12 @@ use quorate_resp::Frame;
 
 use crate::relay::{Answer, Leave, Output, Relay};
 
-/// How long a server may need for an answer. It gives one within 4 seconds, if only an error.
+/// How long a server may take to answer. A server answers within 4 seconds, if only with an error.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// These describe the connection, which has other users.
+/// Commands that configure the connection, which other callers share.
 const PREPARING: [&[u8]; 4] = [b"auth", b"client", b"hello", b"select"];
-/// These have no single answer.
+/// Commands that get more than one reply.
 const LISTENING: [&[u8]; 4] = [b"subscribe", b"psubscribe", b"ssubscribe", b"monitor"];
 
 /// Why commands cannot be sent.
@@ -23,30 +24,32 @@ pub enum Unsendable {
     /// The bytes are not commands of the Redis protocol.
     #[error("these bytes are not commands of the Redis protocol")]
     Malformed,
-    /// The rest of a transaction would run without it if the connection ended.
+    /// The batch contains only a part of a transaction. If the connection ended, the rest of the transaction
+    /// would run without this part.
     #[error("send a transaction as one pipeline, from MULTI to EXEC")]
     PartOfTransaction,
-    /// The next connection could not know whether it has taken effect.
+    /// A transaction contains a command such as `SELECT`. After a lost connection, it would be unknown
+    /// whether that command has taken effect.
     #[error("AUTH, CLIENT, HELLO and SELECT concern the connection, so they cannot be part of a transaction")]
     PreparesInTransaction,
-    /// It would have more than one answer.
+    /// A command subscribes or monitors, so it would get more than one answer.
     #[error("SUBSCRIBE and MONITOR need a connection of their own: use a subscription")]
     Listens,
 }
 
-/// What an answer means.
+/// The result of handling a reply.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Received {
-    /// Others must follow.
+    /// No batch is complete yet.
     Nothing,
     /// All commands of a batch have their answers.
     Answers {
-        /// The batch.
+        /// The number of the batch.
         batch: u64,
-        /// One for each command.
+        /// One answer for each command.
         answers: Vec<Frame>,
     },
-    /// This server cannot answer. End the connection, and continue on another one.
+    /// This server cannot answer. The caller ends the connection, and continues on another server.
     Unavailable(Bytes),
     /// The cluster refuses the session, with this error. Nothing was sent.
     Refused(Bytes),
@@ -60,21 +63,21 @@ struct Batch {
     answers: Vec<Frame>,
 }
 
-/// See the module.
+/// The batches of several callers on one relay.
 #[derive(Debug, Default)]
 pub struct Conversation {
     relay: Relay,
     batches: VecDeque<Batch>,
     last_batch: u64,
-    /// Commands that the relay does not have yet.
+    /// Commands that were added, but not yet given to the relay.
     added: Vec<Bytes>,
 }
 
 impl Conversation {
-    /// Adds commands, and returns the number of their batch. They are sent by the next [`Self::send`].
+    /// Adds commands, and returns the number of their batch. The next [`Self::send`] sends the commands.
     ///
     /// # Errors
-    /// If they cannot be sent again as they are.
+    /// If the commands could not be retried unchanged.
     #[allow(clippy::needless_pass_by_value, reason = "programs call it so")]
     pub fn add(&mut self, bytes: Bytes) -> Result<u64, Unsendable> {
         let commands = split(&bytes)?;
@@ -97,18 +100,19 @@ impl Conversation {
         self.send(out);
     }
 
-    /// The connection has ended.
+    /// Reports that the connection has ended.
     pub fn disconnected(&mut self) {
         self.with_relay(&mut BytesMut::new(), |relay, output| relay.lost(false, output));
     }
 
-    /// The connection has ended because its server has crashed. See [`Relay::crashed`].
+    /// Reports that the connection has ended because its server has crashed. `is_soon` means that the
+    /// connection had just begun, as in [`Relay::crashed`].
     pub fn crashed(&mut self, is_soon: bool) {
         self.with_relay(&mut BytesMut::new(), |relay, output| relay.crashed(is_soon, output));
     }
 
-    /// Gives up all commands without an answer. Returns their batches, and whether they were sent: then they
-    /// may have run, or may still run.
+    /// Gives up all unanswered commands. Returns the number of each batch, and whether the batch was sent. A
+    /// batch that was sent may have run, or may still run.
     pub fn give_up(&mut self) -> Vec<(u64, bool)> {
         let mut output = Output::<Frame>::default();
         self.relay.give_up(&mut output);
@@ -122,27 +126,26 @@ impl Conversation {
         batches.collect()
     }
 
-    /// Sends what can be sent.
+    /// Gives the added commands to the relay, and appends the bytes for the server to `out`.
     pub fn send(&mut self, out: &mut BytesMut) {
         for command in std::mem::take(&mut self.added) {
             self.with_relay(out, |relay, output| relay.command(command, output));
         }
     }
 
-    /// How long the next answer may take, if no command waits for something. `None` if there is none to wait
-    /// for.
+    /// How long the next reply may take, unless its command blocks. `None` if no reply is expected.
     #[must_use]
     pub fn patience(&self) -> Option<Duration> {
         self.relay.is_waiting().then_some(ANSWER_TIMEOUT)
     }
 
-    /// Whether another server, or this one later, may answer instead of this error.
+    /// Whether this error is temporary: a retry can succeed, on another server or later.
     #[must_use]
     pub fn is_temporary(error: &[u8]) -> bool {
         Relay::is_temporary(error)
     }
 
-    /// An answer has come. What must follow is appended to `out`.
+    /// Handles a reply. Appends to `out` the bytes that must be sent next.
     pub fn received(&mut self, answer: Frame, out: &mut BytesMut) -> Received {
         let result = self.with_relay(out, |relay, output| relay.received(answer, output));
         match result {
@@ -151,7 +154,7 @@ impl Conversation {
         }
     }
 
-    /// Whether the oldest command without an answer waits for an element.
+    /// Whether the oldest unanswered command is a blocking command.
     pub(crate) fn is_blocked(&self) -> bool {
         self.relay.is_blocked()
     }
@@ -162,23 +165,23 @@ impl Conversation {
         self.relay.was_idle();
     }
 
-    /// Tells the time of a monotonic clock, so that a session is replaced before it can expire.
+    /// Tells the relay the time of a monotonic clock, so that a session is replaced before it can expire.
     pub(crate) fn set_time(&mut self, now_ms: u64) {
         self.relay.set_time(now_ms);
     }
 
-    /// Whether it uses a connection. `RESET` ends it.
+    /// Whether the relay uses a connection. `RESET` ends the connection.
     pub(crate) fn is_connected(&self) -> bool {
         self.relay.is_connected()
     }
 
-    /// The answers of the oldest batch, if it has all of them.
+    /// The answers of the oldest batch, if that batch is complete.
     pub(crate) fn next_answers(&mut self) -> Option<Received> {
         let batch = self.batches.pop_front_if(|batch| batch.answers.len() == batch.commands)?;
         Some(Received::Answers { batch: batch.id, answers: batch.answers })
     }
 
-    /// Lets the relay do something, and keeps the answers that it gives.
+    /// Calls the relay, and distributes its answers to the batches.
     fn with_relay<T>(
         &mut self,
         out: &mut BytesMut,
@@ -203,7 +206,7 @@ impl Conversation {
     }
 }
 
-/// Splits commands, and refuses those that cannot be sent again as they are.
+/// Splits a batch into commands. Refuses a batch that could not be retried unchanged.
 fn split(bytes: &Bytes) -> Result<Vec<Bytes>, Unsendable> {
     let (mut rest, mut is_collecting, mut commands) = (&bytes[..], false, Vec::new());
     while !rest.is_empty() {

@@ -14,7 +14,7 @@ use crate::tls::Tls;
 pub struct Config {
     /// Server addresses as `HOST:PORT`; at least one.
     pub servers: Vec<String>,
-    /// Lifetime of a session after its last write; `None` uses the server's default.
+    /// The TTL of a session after its last write; `None` uses the server's default.
     pub session_ttl_ms: Option<u64>,
     /// Time to wait for an answer before asking the next server. Doubles each time within a call, so that a
     /// large value arrives over a slow connection.
@@ -32,7 +32,7 @@ pub struct Config {
     /// If only one server is known and refuses connections: whether a call waits for it or fails at once.
     /// Waiting suits a long-running program, failing suits a command line tool.
     pub waits_for_lone_server: bool,
-    /// Encoded size of an answer in a [`Pipeline`](crate::pipeline::Pipeline).
+    /// The limit for the encoded size of a reply in a [`Pipeline`](crate::pipeline::Pipeline).
     pub reply_bytes_max: usize,
     /// Encrypts the connections; `None` leaves them plain.
     pub tls: Option<Tls>,
@@ -49,7 +49,7 @@ pub struct Login {
     pub password: String,
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
@@ -83,7 +83,7 @@ impl Config {
     /// If there is no server address, or one is malformed.
     pub(crate) fn check_servers(&self) -> io::Result<()> {
         let error = match self.servers.iter().find(|server| !is_address(server)) {
-            // What stands before an @ can be a password.
+            // The text before an @ can be a password.
             Some(server) => {
                 let host = server.rsplit('@').next().unwrap_or_default();
                 format!("{host:?} is not a server address: expected HOST:PORT")
@@ -108,9 +108,9 @@ pub struct AttemptId(pub u64);
 pub enum Event {
     /// The application calls.
     Call {
-        /// Higher than all earlier ones.
+        /// The id of the call, higher than all earlier ids.
         call: CallId,
-        /// What to do.
+        /// The operation.
         operation: Operation,
         /// When the call times out.
         deadline_ms: u64,
@@ -138,7 +138,7 @@ pub enum Event {
     Tick,
 }
 
-/// What the carrier must do.
+/// An action that the driver must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Send a request, and report exactly one of `Answered`, `Unsent` and `Lost` for it.
@@ -155,7 +155,7 @@ pub enum Action {
     Suspect {
         /// The unanswered send.
         attempt: AttemptId,
-        /// Its server.
+        /// The server of the send.
         server: Arc<str>,
     },
     /// Return a result to the application.

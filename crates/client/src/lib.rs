@@ -41,12 +41,12 @@
 //!
 //! # How a write runs exactly once
 //!
-//! 1. The first write opens a **session**. If the reply is lost, the Clerk opens another one, and the first
-//!    one expires.
-//! 2. Each write gets the next **sequence** of the session and is sent as
+//! 1. The first write opens a **session**. If the reply is lost, the Clerk opens another session, and the
+//!    first session expires.
+//! 2. Each write gets the next **sequence number** of the session and is sent as
 //!    `ONCE session sequence acknowledged …`. The servers keep its reply until a later send acknowledges it.
 //! 3. After a timeout, a broken connection or an unclear error, the Clerk sends the same sequence to the next
-//!    server. If the write has run already, the server answers with the recorded reply.
+//!    server. If the write has run already, the server answers with the stored reply.
 //! 4. The Clerk follows `MOVED` and remembers the leader. After `CLUSTERDOWN` and `TRYAGAIN` it tries again,
 //!    with growing, random pauses.
 //! 5. At the caller's deadline the Clerk gives up and reports what it knows.
@@ -67,10 +67,33 @@
 //! Calls that you make one after the other take effect in that order. Up to 1,024 writes may overlap; they
 //! may take effect in any order. A write in doubt runs before the next write or never, if no other write was
 //! in flight.
+//!
+//! # Map
+//!
+//! The crate has two independent ways to make writes exactly-once. The Clerk wraps each write in `ONCE`. The
+//! relay numbers all commands of a connection with `SESSION USE`; the `redis` interface and the proxy use it.
+//!
+//! | module | job |
+//! |---|---|
+//! | `message`, `event` | the Clerk's requests, replies and errors; its events, actions and configuration |
+//! | `clerk` | the pure Clerk: chooses the server, retries, and decides what an error may claim |
+//! | `session`, `attempts` | the sequence numbers of a session; the sends of one request |
+//! | `servers`, `pause` | the server to ask next; exponential backoff |
+//! | `cause` | the causes of failed attempts, for the text of a timeout |
+//! | `wire`, `connection`, `tls` | the Clerk's requests in the Redis protocol; its sockets; TLS |
+//! | [`tcp`], [`blocking`] | the Clerk's drivers, with and without tokio |
+//! | [`relay`] | the pure state machine that retries any Redis command on another server |
+//! | [`time_limit`] | decides when the caller of a relay gives up |
+//! | [`upstream`] | connections and health checks for the caller of a relay |
+//! | [`conversation`] | multiplexes the batches of several callers over one relay |
+//! | [`pipeline`] | drives a conversation on tokio |
+//! | `redis`, `blocking_redis` | the interface of the crate `redis` on top of a pipeline |
+//! | `subscription` | Pub/Sub that moves to another server |
+//! | `sabotage` | deliberate bugs for the simulator |
 
 #![forbid(unsafe_code)]
 
-/// Lets a deliberate bug replace the result of a function. Without the feature `sabotage`, it is nothing.
+/// Lets a deliberate bug replace the result of a function. Without the feature `sabotage`, it does nothing.
 macro_rules! sabotage {
     ($wrong:ident($($argument:expr),*)) => {
         #[cfg(feature = "sabotage")]

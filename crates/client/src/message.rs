@@ -46,12 +46,12 @@ pub enum Query {
     },
 }
 
-/// What a caller can ask for.
+/// An operation that a caller can request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// Runs at most once, however often it is sent.
+    /// A write, which runs at most once, however often it is sent.
     Write(Command),
-    /// Is repeated until a server answers.
+    /// A read, which is retried until a server answers.
     Read(Query),
     /// Closes the session, so that the cluster can forget it. Does nothing if no session is open, or if a
     /// write of the session is in flight or in doubt; such a session expires later.
@@ -63,7 +63,7 @@ pub enum Operation {
 pub enum Request {
     /// `SESSION OPEN`.
     OpenSession {
-        /// Lifetime after the last write; `None` uses the server's default.
+        /// The TTL after the last write; `None` uses the server's default.
         ttl_ms: Option<u64>,
     },
     /// `ONCE`: a write that runs at most once, however often it is sent.
@@ -111,7 +111,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Whether this can be the result of that operation.
+    /// Whether this reply can be the result of the operation.
     #[must_use]
     pub fn answers(&self, operation: &Operation) -> bool {
         matches!(
@@ -216,7 +216,7 @@ pub enum Unsent {
 pub enum Why {
     /// The call did not finish before the caller's deadline.
     Timeout {
-        /// What went wrong until then.
+        /// The causes of the failed attempts.
         causes: Causes,
     },
     /// An error that another attempt would not change.

@@ -1,7 +1,7 @@
-//! Random, growing pauses between attempts, so that many Clerks do not retry at the same moment.
+//! Exponential backoff with jitter, so that many Clerks do not retry at the same time.
 
-/// Pauses that double from `ms_min` to `ms_max`, minus up to half of their length. The same seed gives the
-/// same pauses.
+/// Pauses that double from `ms_min` to `ms_max`, each shortened at random by up to half. Equal seeds give
+/// equal pauses.
 #[derive(Debug)]
 pub(crate) struct Pauses {
     ms_min: u64,

@@ -1,4 +1,5 @@
-//! Commands in the protocol of Redis whose writes run exactly once.
+//! Sends encoded Redis commands so that each write runs exactly once. This module gives a [`Conversation`] a
+//! clock and sockets, checks the health of silent servers, and chooses the server.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,13 +25,13 @@ use crate::tcp::{now, seed};
 use crate::time_limit::{TimeLimit, milliseconds};
 use crate::upstream::{Condition, IDLE_AFTER, SILENCE, Socket, Upstream};
 
-/// For how long commands are sent again by default.
+/// How long commands are retried by default.
 pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE_MS: (u64, u64) = (20, 500);
-/// A command that makes a server crash does so soon.
+/// A command that crashes a server does so within this time.
 const CRASHED_SOON: Duration = Duration::from_secs(1);
-/// Encoded bytes that may wait for the socket. Above this limit, commands wait in the queue.
+/// The limit of encoded bytes that wait for the socket. Above this limit, commands wait in the queue.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -38,10 +39,10 @@ const READ_BYTES: usize = 16 << 10;
 /// Why commands have no answers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
-    /// So many requests have no answer yet. Nothing was sent.
+    /// The limit of unanswered requests, given here, is reached. Nothing was sent.
     #[error("{0} requests have no answer yet, the limit of this connection")]
     TooMany(usize),
-    /// Nothing was sent.
+    /// The commands could not be retried safely. Nothing was sent.
     #[error(transparent)]
     Unsendable(#[from] Unsendable),
     /// The cluster refuses the login or the session, with this error. Nothing was sent.
@@ -52,7 +53,7 @@ pub enum Unanswered {
         "no answer from {servers} in time. The command may have run, or may still run. The last attempt ended with: {cause}"
     )]
     Late {
-        /// All servers.
+        /// The addresses of all servers.
         servers: String,
         /// How the last attempt has ended.
         cause: String,
@@ -62,9 +63,9 @@ pub enum Unanswered {
     Closed,
 }
 
-/// A connection that never ends. Clones share it, and its session.
+/// A connection to the cluster that survives failovers. Clones share the connection and its session.
 ///
-/// A background task on the current runtime does the work. It ends with the last clone.
+/// A background task on the current runtime does the work. The task ends with the last clone.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
     orders: Sender<PipelineRequest>,
@@ -81,7 +82,8 @@ type Answers = Result<Vec<Frame>, Unanswered>;
 type Answer = oneshot::Sender<Answers>;
 
 impl Pipeline {
-    /// It connects when it is used. Of the settings, those of an attempt and of the window do not count.
+    /// A pipeline that connects at the first request. The Clerk's settings for attempts and for the window
+    /// have no effect here.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -95,27 +97,27 @@ impl Pipeline {
         Ok(Self { orders })
     }
 
-    /// For how long commands are sent again if no server answers.
+    /// Sets how long commands are retried if no server answers.
     #[must_use]
     pub fn retry_for(self, time: Duration) -> Self {
-        // If this fails, the next command does, too.
+        // If the background task cannot be reached, the next command fails, too.
         drop(self.orders.try_send(PipelineRequest::RetryFor(time)));
         self
     }
 
-    /// If its session has expired or was closed, all requests fail, and no other session is opened. So a
-    /// client that closes it knows that nothing of this connection runs any more.
+    /// Restricts the pipeline to one session. Once that session has expired or was closed, all requests fail.
+    /// So a client that closes the session knows that no command of this pipeline can run any more.
     #[must_use]
     pub fn in_one_session(self) -> Self {
-        // If this fails, the next command does, too.
+        // If the background task cannot be reached, the next command fails, too.
         drop(self.orders.try_send(PipelineRequest::InOneSession));
         self
     }
 
-    /// Sends commands in the protocol of Redis, and returns one answer for each.
+    /// Sends encoded Redis commands, and returns one answer for each command.
     ///
     /// # Errors
-    /// If there are no answers.
+    /// If the commands get no answers. The error says whether they may have run.
     pub async fn request(&self, commands: impl Into<Bytes>) -> Result<Vec<Frame>, Unanswered> {
         let (answer, answers) = oneshot::channel();
         let order = PipelineRequest::Send { commands: commands.into(), answer };
@@ -129,9 +131,9 @@ impl Pipeline {
 
 /// Why a connection has ended.
 enum Ended {
-    /// The server cannot be reached, has crashed, or is not well. Another one may answer.
+    /// The server cannot be reached, has crashed, or is unhealthy. Another server may answer.
     Failed(String),
-    /// The server runs, but has answered with a temporary error or closed the connection. Another one may
+    /// The server runs, but has answered with a temporary error or closed the connection. Another server may
     /// answer.
     Unavailable(String),
     /// Every server would refuse the commands.
@@ -141,7 +143,7 @@ enum Ended {
 }
 
 impl Ended {
-    /// The login or the session was refused.
+    /// Classifies an error that refuses the login or the session.
     fn refused(text: Bytes) -> Self {
         if Conversation::is_temporary(&text) {
             Self::Failed(String::from_utf8_lossy(&text).into_owned())
@@ -151,7 +153,7 @@ impl Ended {
     }
 }
 
-/// What the questions to a silent server and to the others have shown.
+/// The result of a health check of the silent server, or of the other servers.
 enum Finding {
     /// The condition of the silent server.
     Condition(Condition),
@@ -171,9 +173,9 @@ struct Driver {
     pauses: Pauses,
     limit: TimeLimit,
     started_at: Instant,
-    /// See [`Pipeline::in_one_session`], …
+    /// No second session may be opened ([`Pipeline::in_one_session`]).
     has_one_session: bool,
-    /// … and the error with which that one has ended.
+    /// The error that has ended the only session.
     expiry: Option<Bytes>,
     failures: u32,
 }
@@ -243,7 +245,7 @@ impl Driver {
         Unanswered::Late { servers: self.config.servers.join(", "), cause }
     }
 
-    /// Ends all commands: `refused` is the error of those that were never sent.
+    /// Fails all commands. Commands that were never sent get `refused`, and all others get `unknown`.
     fn give_up(&mut self, refused: &Unanswered, unknown: &Unanswered) {
         self.limit.restart();
         for (batch, was_sent) in self.conversation.give_up() {
@@ -251,7 +253,7 @@ impl Driver {
         }
     }
 
-    /// Passes on answers that are complete. Some commands are answered without a server.
+    /// Delivers the complete batches. The relay answers some commands without a server.
     fn hand_out(&mut self) {
         while let Some(Received::Answers { batch, answers }) = self.conversation.next_answers() {
             self.answer(batch, Ok(answers));
@@ -285,7 +287,7 @@ impl Driver {
         }
     }
 
-    /// Connects to a server and talks to it for as long as possible.
+    /// Connects to a server, and uses the connection until it ends.
     async fn visit(&mut self, server: &Arc<str>) -> Ended {
         let upstream = Upstream {
             servers: self.config.servers.iter().map(|server| server.as_str().into()).collect(),
@@ -307,11 +309,11 @@ impl Driver {
         let mut decoder = ReplyDecoder::new(limits);
         self.conversation.connected(&mut output);
         self.limit.connected(self.now_ms());
-        // Encrypted bytes may wait after they were written.
+        // TLS can buffer bytes after they were written.
         let mut is_flushed = true;
         let began_at = now();
         let mut heard_at = began_at;
-        // The health check of this server while it is silent, and then that of the others.
+        // The running health check: first of this server while it is silent, then of the other servers.
         let mut question = None;
         loop {
             self.hand_out();
@@ -357,7 +359,7 @@ impl Driver {
         }
     }
 
-    /// The server has closed the connection, or it has broken.
+    /// Finds out why the connection was closed or has broken, and reports a crash to the relay.
     async fn closed(
         &mut self,
         upstream: &Upstream,
@@ -374,7 +376,7 @@ impl Driver {
         Ended::Failed(reason)
     }
 
-    /// Decides whether to stay with a silent server. Returns the next question, if one follows.
+    /// Decides whether to stay with a silent server. Returns the next health check, if one follows.
     fn on_finding<'a>(
         &mut self,
         finding: Finding,
@@ -391,8 +393,8 @@ impl Driver {
             Finding::Better(None) if self.limit.is_over(self.now_ms()) => return Err(silent()),
             Finding::Better(None) => return Ok(None),
         };
-        // A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an
-        // error after its own limit.
+        // A blocking command may be waiting in a healthy group. If its group is down, the proxy answers with
+        // an error after the proxy's own time limit.
         if condition == Condition::Well
             || condition == Condition::LacksGroups && self.conversation.is_blocked()
         {
@@ -440,7 +442,7 @@ impl Driver {
     }
 }
 
-/// The answer, if there is a question.
+/// Waits for the running health check. Without a health check, never completes.
 async fn answer_to(question: &mut Option<Question<'_>>) -> Finding {
     match question {
         Some(question) => question.await,

@@ -31,7 +31,8 @@ use crate::pipeline::{Pipeline, Unanswered};
 /// `Redis` of its own.
 ///
 /// If no server answers for 30 seconds ([`Self::retry_for`]), a command fails, and [`RedisError::is_timeout`]
-/// is true. It may have run, or may still run. `SESSIONEXPIRED` means the same.
+/// is true. The command may have run, or may still run. After `SESSIONEXPIRED`, the command may have run,
+/// too.
 ///
 /// A background task on the current runtime does the work. It ends with the last clone.
 #[derive(Debug, Clone)]
@@ -51,7 +52,8 @@ impl Redis {
         Self::with_config(Config::new(servers))
     }
 
-    /// The same with encryption or a user. Of the other settings, only [`Config::calls_max`] counts.
+    /// Like [`Self::connect`], with TLS or a login. Of the other settings, only [`Config::calls_max`] and
+    /// [`Config::reply_bytes_max`] apply.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -62,16 +64,16 @@ impl Redis {
         Ok(Self { pipeline: Pipeline::new(config)? })
     }
 
-    /// For how long commands are sent again if no server answers.
+    /// Sets how long commands are retried if no server answers.
     #[must_use]
     pub fn retry_for(self, time: Duration) -> Self {
         Self { pipeline: self.pipeline.retry_for(time) }
     }
 
-    /// Sends commands in the protocol of Redis, and returns their answers without the first `skipped` ones.
+    /// Sends encoded commands, and returns their answers without the first `skipped` answers.
     pub(crate) async fn request(&self, commands: Vec<u8>, skipped: usize) -> RedisResult<Vec<Value>> {
         let mut answers = self.pipeline.request(commands).await?.into_iter();
-        // If a command of a transaction was refused, this is the reason.
+        // If a command of a transaction was refused, its answer holds the reason.
         for refused in answers.by_ref().take(skipped) {
             value(refused)?.extract_error()?;
         }
@@ -101,7 +103,7 @@ impl ConnectionLike for Redis {
     }
 }
 
-/// Translates an answer.
+/// Converts a frame to a value of the crate `redis`.
 pub(crate) fn value(answer: Frame) -> RedisResult<Value> {
     Ok(match answer {
         Frame::Simple(text) if text == "OK" => Value::Okay,
@@ -110,7 +112,7 @@ pub(crate) fn value(answer: Frame) -> RedisResult<Value> {
         Frame::Bulk(text) => Value::BulkString(text.into()),
         Frame::Null => Value::Nil,
         Frame::Array(items) => Value::Array(items.into_iter().map(value).collect::<RedisResult<_>>()?),
-        // The types behind these depend on the features of the crate.
+        // The types for these frames depend on the features of the crate `redis`, so its parser builds them.
         rare @ (Frame::Error(_)
         | Frame::Map(_)
         | Frame::Set(_)
@@ -141,7 +143,7 @@ impl From<Unanswered> for RedisError {
     }
 }
 
-/// The error of a server.
+/// Converts the text of a server's error.
 pub(crate) fn refused(text: Bytes) -> RedisError {
     let error = value(Frame::Error(text)).and_then(Value::extract_error);
     error.err().unwrap_or_else(|| (ErrorKind::Io, "a server has refused the connection").into())

@@ -1,16 +1,79 @@
-//! Stands between a client of Redis and the cluster. The client sees one server that is always there: when a
-//! connection ends, the relay continues on another one, and sends the commands that have no answer again, as
-//! they are. Each write runs once.
+//! The relay stands between a Redis client and the cluster, and makes each write run exactly once. The client
+//! sees one server that is always there. When a connection ends, the relay continues on another connection,
+//! and sends the unanswered commands again, unchanged.
 //!
-//! The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows
-//! which commands write. The relay uses no clock and no sockets. Its caller connects, decides when a server
-//! is silent, and how long to try. The scripts in `clients/rules` say what it does; the packages for other
-//! languages follow them, too.
+//! After `SESSION USE`, the server and the relay both count the commands on the connection. The count gives
+//! each command its sequence number, so the relay does not need to know which commands write. The server
+//! answers a duplicate with the stored reply.
+//!
+//! The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and decides
+//! how long to retry. The scripts in `clients/rules` specify the behaviour. The client libraries for Python
+//! and JavaScript have the same relay: change all three together, or the test `same_relays` fails.
 //!
 //! Invariants:
-//! - A number belongs to one command. It is sent again only with that command, and used for another one only
-//!   in another session.
-//! - Each command gets one answer, in the order in which the client has sent them.
+//! - A sequence number belongs to one command. Within a session, the number is never sent with another
+//!   command.
+//! - Each command gets one answer, in the order in which the client has sent the commands.
+//!
+//! # The queue
+//!
+//! A command stays in the queue for as long as it may have to be sent again:
+//!
+//! ```text
+//! 0                       answered                sent                    len
+//! ├───────────────────────┼───────────────────────┼───────────────────────┤
+//!   answered, but part of   in flight               not yet sent on this
+//!   an open transaction                             connection
+//! ```
+//!
+//! The *next command* is the one at `sent`. When a connection ends, `answered` and `sent` return to 0, so the
+//! next connection sends the whole queue.
+//!
+//! # Connection states
+//!
+//! The state names the reply that the relay expects next. `AwaitingReplies` is the normal state. The relay
+//! leaves it for a command of its own only when nothing is in flight, so no reply can be mistaken for
+//! another.
+//!
+//! ```text
+//! Disconnected ◄── from every state: lost(), crashed(), give_up(); also the client's RESET
+//!   │ connected()
+//!   ▼
+//! AwaitingSetup (skipped if there is no login and no setting)
+//!   │ last reply
+//!   ▼
+//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐
+//!   │ The next command …     The relay sends                                                │
+//!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
+//!   │                                                  ▼ reply                              │
+//!   ├─ finds no session ───── SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
+//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
+//!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
+//!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
+//!   └─ subscribes ─────────── the subscriptions ───► AwaitingMessages ───── refused ────────┤
+//!                            last subscription ends,   │        ▲ pong, but the client      │
+//!                            the relay sends PING      ▼        │ has subscribed again      │
+//!                                                    AwaitingPong ───────── pong ───────────┘
+//! ```
+//!
+//! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
+//!    idle period, and to let the server forget its stored replies.
+//! 2. Two servers have crashed during the command, so it is not sent to a third.
+//!
+//! # Files
+//!
+//! | file in `relay/` | job |
+//! |---|---|
+//! | `state.rs` | the enums for the connection, the client's transaction, watched keys and `CLIENT REPLY` |
+//! | `request.rs` | classifies a command by its role for the connection |
+//! | `sending.rs` | chooses the step for the next command: the arrows that leave `AwaitingReplies` |
+//! | `received.rs` | handles a reply in each state: the arrows that return to `AwaitingReplies` |
+//! | `settings.rs` | remembers the commands that set up each connection |
+//! | `session_age.rs` | replaces a session before it can expire |
+//! | `crashes.rs` | stops a command that crashes servers, and finds out whether it has run |
+//! | `listening.rs` | passes on the commands and messages of a subscriber |
+//! | `waiting.rs` | supports the caller's timers |
+//! | `reply.rs` | inspects replies, decoded or not |
 
 mod crashes;
 mod listening;
@@ -33,29 +96,32 @@ use request::{Request, Role};
 use settings::Setting;
 use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 
-/// An idle session ends after this time. The next command then opens another one, and nothing is lost.
+/// The TTL of a session. If an idle session expires, the next command opens another session, and nothing is
+/// lost.
 pub const SESSION_TTL_MS: u64 = 600_000;
-/// After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB.
+/// After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
+/// replies. The server stores at most 16 MiB of replies.
 pub const KEPT_ANSWERS_MAX: u64 = 1_000;
-/// So many living servers may close the connection instead of an answer. Then the command is the reason.
+/// If this many healthy servers close the connection instead of answering a command, the command is the
+/// cause, and the client is disconnected.
 const CLOSED_MAX: u32 = 3;
 
-/// The first words of errors after which commands are sent again.
+/// The error classes after which the relay retries on another connection.
 const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
 
-/// How a proxy begins the error for a command that it has given up before it was sent.
+/// The beginning of a proxy's error for a command that the proxy has given up without sending it.
 pub const UNSENT: &str = "ERR the command was not sent";
 
-/// What the client gets.
+/// An answer or a message for the client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer<R> {
-    /// What a server has sent.
+    /// A reply or a message from a server.
     Reply(R),
     /// The relay itself answers with this status.
     Status(&'static str),
     /// The relay itself refuses the command with this error.
     Refused(Bytes),
-    /// The client caches keys, and may have missed changes: it must forget all of them.
+    /// The client caches keys and may have missed invalidations, so it must empty its cache.
     Forget,
     /// No server has answered in time. The command may have run, or may still run.
     Unknown,
@@ -63,12 +129,12 @@ pub enum Answer<R> {
     Unsent,
 }
 
-/// What a relay wants to send.
+/// The output of a relay, which the caller sends.
 #[derive(Debug)]
 pub struct Output<R> {
-    /// To the server.
+    /// Bytes for the server.
     pub server: BytesMut,
-    /// To the client.
+    /// Answers and messages for the client.
     pub client: Vec<Answer<R>>,
 }
 
@@ -78,27 +144,28 @@ impl<R> Default for Output<R> {
     }
 }
 
-/// This server cannot go on, for this reason. The caller closes the connection, reports that
-/// ([`Relay::lost`]), and tries another server.
+/// The relay must leave this server, for the given reason. The caller closes the connection, calls
+/// [`Relay::lost`], and tries another server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Leave(pub Bytes);
 
-/// A command of the client.
+/// A command of the client in the queue.
 #[derive(Debug, Clone)]
 struct Command {
     request: Request,
-    /// Its number in the session; 0 if it has none.
+    /// The sequence number in the session; 0 if the command has none.
     number: u64,
-    /// How often it was sent in this session.
+    /// How often the command was sent in this session.
     sends: u32,
-    /// How many living servers have closed the connection instead of an answer.
+    /// How many healthy servers have closed the connection instead of answering.
     closed: u32,
-    /// How many servers have crashed instead of an answer.
+    /// How many servers have crashed instead of answering.
     crashes: u32,
-    /// The client has the answer, but the transaction may have to be sent again from its beginning.
+    /// The client has the answer. The command stays in the queue because its transaction may have to be
+    /// retried from `MULTI` on.
     is_answered: bool,
-    /// The client wants no answer.
+    /// The client has switched off the answer with `CLIENT REPLY`.
     is_silent: bool,
     /// The client gets this error instead of the server's.
     refusal: Option<Bytes>,
@@ -130,32 +197,34 @@ impl Command {
     }
 }
 
-/// See the module.
+/// The state machine that retries the commands of one client across servers, so that each write runs once.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Relay {
     state: ConnectionState,
     session: Option<Bytes>,
-    /// The caller's clock when the client sent its latest command.
+    /// The caller's monotonic clock when the client sent its latest command.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
     session_since_ms: u64,
-    /// The highest number that was sent in this session.
+    /// The highest sequence number that was sent in this session.
     latest: u64,
+    /// The value of `kept` at which the relay sends `SESSION USE` again.
     kept_max: u64,
-    /// Commands since the last `SESSION USE`.
+    /// The number of commands since the last `SESSION USE`. The server keeps their replies.
     kept: u64,
-    /// The server counts the commands on this connection.
+    /// The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay
+    /// does.
     is_counted: bool,
-    /// Those without an answer, and those of a transaction that has not ended.
+    /// The queue: unanswered commands, and the answered commands of an open transaction.
     commands: VecDeque<Command>,
-    /// How many of them were sent on this connection, …
+    /// How many commands of the queue were sent on this connection.
     sent: usize,
-    /// … and how many answered.
+    /// How many commands of the queue were answered on this connection.
     answered: usize,
-    /// The next command to send belongs to a transaction.
+    /// `MULTI` was sent on this connection, but not yet the end of its transaction.
     sends_transaction: bool,
-    /// `MULTI` was answered, and its transaction has not ended.
+    /// The server has accepted `MULTI`, and has not yet answered the end of the transaction.
     is_queueing: bool,
     settings: Vec<Setting>,
     watch: Watch,
@@ -164,7 +233,7 @@ pub struct Relay {
     client_transaction: ClientTransaction,
     reply_mode: ReplyMode,
     listener: Listener,
-    /// See [`Self::behind_router`].
+    /// The client is a router, which checks the answer to each setting.
     is_behind_router: bool,
     is_over: bool,
 }
@@ -176,7 +245,7 @@ impl Default for Relay {
 }
 
 impl Relay {
-    /// A relay that lets the servers forget their answers after this many commands.
+    /// A relay that lets the servers forget their stored replies after this many commands.
     #[must_use]
     pub fn new(kept_answers_max: u64) -> Self {
         Self {
@@ -204,27 +273,28 @@ impl Relay {
         }
     }
 
-    /// Says whether its client is the router of several groups. A router checks the answer to each setting,
-    /// so it is not disconnected when one is given up.
+    /// Declares whether the client is the router of a sharded cluster. A router checks the answer to each
+    /// setting, so the relay does not disconnect a router when it gives up a setting.
     #[must_use]
     pub fn behind_router(self, is_behind_router: bool) -> Self {
         Self { is_behind_router, ..self }
     }
 
-    /// Continues a session that another relay has left with [`Self::leave_session`], if it has none.
+    /// Continues a session that another relay has left with [`Self::leave_session`]. Does nothing if this
+    /// relay has a session.
     pub fn continue_session(&mut self, (session, latest): (Bytes, u64)) {
         if self.session.is_none() {
             (self.session, self.latest) = (Some(session), latest);
         }
     }
 
-    /// Whether it has never had a session.
+    /// Whether the relay has no session, and has lost no connection since it last used a session.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.session.is_none() && !self.has_lost_connection
     }
 
-    /// Whether everything was sent that the client wants.
+    /// Whether all commands of the client were sent on this connection.
     #[must_use]
     pub fn has_sent_all(&self) -> bool {
         match self.state {
@@ -241,9 +311,10 @@ impl Relay {
         }
     }
 
-    /// The session, if another client can continue it: every command has its answer.
+    /// Takes the session from the relay. Returns the session and its highest sequence number if another relay
+    /// can continue it: every command has its answer, no keys are watched, and the client has not logged in.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
-        // A message for a subscriber would be taken for an answer.
+        // In `AwaitingMessages`, a message for the subscriber would be taken for a reply.
         let is_clean = self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
             && self.watch == Watch::None
@@ -251,20 +322,20 @@ impl Relay {
         self.session.take().filter(|_| is_clean).map(|session| (session, self.latest))
     }
 
-    /// Whether nothing waits for an answer.
+    /// Whether every command has its answer.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.commands.iter().all(|command| command.is_answered)
     }
 
-    /// Whether it needs a connection and has none.
+    /// Whether the relay needs a connection and has none.
     #[must_use]
     pub fn needs_connection(&self) -> bool {
         self.state == ConnectionState::Disconnected && !self.is_over && (!self.is_idle() || self.caches())
     }
 
-    /// Whether an answer to something that was sent is missing. The server may need time for it, but must not
-    /// be silent.
+    /// Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
+    /// silent server.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         match self.state {
@@ -281,25 +352,25 @@ impl Relay {
         }
     }
 
-    /// Whether it uses a connection. If not, the caller closes the one that it may have.
+    /// Whether the relay uses a connection. If not, the caller closes any connection that is still open.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.state != ConnectionState::Disconnected
     }
 
-    /// Whether the client must be disconnected, after it has got its answers.
+    /// Whether the caller must disconnect the client, after delivering the remaining answers.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Whether another server, or this one later, may answer instead of this error.
+    /// Whether this error is temporary: a retry can succeed, on another server or later.
     #[must_use]
     pub fn is_temporary(error: &[u8]) -> bool {
         TEMPORARY.iter().any(|word| error.starts_with(word))
     }
 
-    /// Whether the client gets messages.
+    /// Whether the client has begun to receive messages.
     fn is_listening(&self) -> bool {
         matches!(
             self.state,
@@ -309,7 +380,7 @@ impl Relay {
 
     // ---- the client ---------------------------------------------------------------------------------------
 
-    /// The client has sent a command, encoded as an array of strings.
+    /// Accepts a command from the client, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
         self.add(Request::new(bytes), None, out);
     }
@@ -345,20 +416,22 @@ impl Relay {
         self.send(out);
     }
 
-    /// The client has sent a command that cannot be passed on, for this reason.
+    /// Accepts a command that cannot be passed on. The client gets `refusal` as the answer, in order.
     pub fn refuse<R: Reply>(&mut self, refusal: Bytes, out: &mut Output<R>) {
-        // The server must know, because the command may belong to a transaction. It refuses this one, too.
+        // If the command belongs to a transaction, the server must abort that transaction. So the relay sends
+        // a substitute that the server refuses, too.
         let invalid = Bytes::from_static(b"*1\r\n$4\r\nECHO\r\n");
         self.add(Request::new(invalid), Some(refusal), out);
     }
 
-    /// Gives up all commands without an answer, and the connection if there is one.
+    /// Gives up all unanswered commands, and the connection if there is one.
     pub fn give_up<R>(&mut self, out: &mut Output<R>) {
         self.lost(false, out);
-        // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in
-        // another database, or as another user.
+        // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the
+        // next commands would run in another database, or as another user.
         self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
-        // For the client, nothing is watched after these, whatever has become of them.
+        // After `EXEC`, `DISCARD` or `UNWATCH`, the client assumes that nothing is watched, whatever the
+        // answer.
         let is_end =
             |command: &Command| command.request.ends_transaction() || command.request.role == Role::Unwatch;
         if self.commands.iter().any(is_end) {
@@ -367,7 +440,7 @@ impl Relay {
         for command in self.commands.drain(..).filter(|command| !command.is_answered && !command.is_silent) {
             out.client.push(if command.sends > 0 { Answer::Unknown } else { Answer::Unsent });
         }
-        // Their numbers must not be used again.
+        // The sequence numbers of these commands must not be used for other commands.
         self.forget_session();
         // The rest of a transaction must not run without its beginning.
         if self.client_transaction == ClientTransaction::Open {
@@ -377,7 +450,8 @@ impl Relay {
 
     // ---- the connection -----------------------------------------------------------------------------------
 
-    /// A new connection. It begins with these commands: each of them gets an answer.
+    /// Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
+    /// client's settings. Each of these commands must get exactly one reply.
     pub fn connected<R: Reply>(&mut self, first: &[Bytes], out: &mut Output<R>) {
         let settings = self.settings.iter().map(|setting| &setting.bytes);
         first.iter().chain(settings).for_each(|bytes| out.server.extend_from_slice(bytes));
@@ -387,15 +461,15 @@ impl Relay {
         self.send(out);
     }
 
-    /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a
-    /// reason.
+    /// Reports that the connection has ended. `is_alive` means that the server is healthy, so it has closed
+    /// the connection on purpose.
     pub fn lost<R>(&mut self, is_alive: bool, out: &mut Output<R>) {
         if is_alive && self.state == ConnectionState::AwaitingReplies && self.answered < self.sent {
             let command = &mut self.commands[self.answered];
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
-        // The client may have missed messages, and subscribes again by itself.
+        // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
         self.is_over |= self.is_listening();
         if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);

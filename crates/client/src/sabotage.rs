@@ -4,12 +4,12 @@ use quorate_raft::sabotage::is_on;
 
 use crate::relay::Reply;
 
-/// The relay takes the end of one kind of subscriptions for the end of all, …
+/// The relay takes the end of one kind of subscriptions for the end of all subscriptions.
 pub(crate) fn is_subscribed() -> Option<bool> {
     is_on("subscription-kinds-mixed").then_some(false)
 }
 
-/// … so it does not expect the list with which a server answers the `PING` of a subscriber.
+/// The relay does not recognise the array with which a server answers the `PING` of a subscriber.
 pub(crate) fn is_answer_to_mark(reply: &impl Reply) -> Option<bool> {
     (is_on("subscription-kinds-mixed") && reply.length().is_some()).then_some(false)
 }

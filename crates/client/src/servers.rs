@@ -5,7 +5,7 @@ use std::sync::Arc;
 /// Limit of known servers, configured and learned ones together.
 const SERVERS_MAX: usize = 64;
 
-/// A ring of servers. The preferred one answered last, or is the target of the last redirect.
+/// A ring of servers. The preferred server is the one that answered last, or the target of the last redirect.
 ///
 /// Invariant: the ring is never empty. The configured servers come first and are never removed.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl Servers {
         Self { configured: ring.len(), ring, preferred: 0 }
     }
 
-    /// The same, but the first one to ask depends on the seed, so that many clients share the servers.
+    /// Like `new`, but the seed chooses the first server to ask, so that clients spread over the servers.
     pub(crate) fn from_any(names: &[String], seed: u64) -> Self {
         let mut servers = Self::new(names);
         servers.preferred = usize::try_from(seed % names.len() as u64).unwrap_or_default();
@@ -41,7 +41,7 @@ impl Servers {
         self.ring.len() == 1
     }
 
-    /// Prefers a server. An unknown one is added, because the cluster redirected to it.
+    /// Prefers a server. An unknown server is added, because the cluster redirected to it.
     pub(crate) fn prefer(&mut self, server: &str) {
         if let Some(known) = self.position(server) {
             self.preferred = known;

@@ -1,4 +1,4 @@
-//! The sequences of one session. Knows nothing about the writes they belong to.
+//! The sequence numbers of one session. The writes that they belong to are unknown here.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ pub(crate) struct Session {
     id: SessionId,
     next: u64,
     in_flight: BTreeSet<u64>,
-    /// Whether a write ended in doubt. It may still run until a later send acknowledges it.
+    /// Whether a write ended in doubt. That write may still run until a later send acknowledges it.
     has_doubt: bool,
 }
 

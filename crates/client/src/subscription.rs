@@ -1,4 +1,4 @@
-//! Messages of channels, from any server.
+//! A Pub/Sub subscription that moves to another server when its server fails.
 
 use std::io;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::servers::Servers;
 use crate::tcp::{now, seed};
 use crate::upstream::Socket;
 
-/// After this time without a message, the server is asked whether it is still there, and after the same time
-/// again, it is given up.
+/// After this time without a message, the subscriber sends `PING`. After the same time again, it leaves the
+/// server.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What a subscriber hears.
+/// An event of a subscription.
 #[derive(Debug)]
 pub enum Notice {
     /// A message.
@@ -57,7 +57,7 @@ pub struct Subscription {
     channels: Vec<Bytes>,
     patterns: Vec<Bytes>,
     link: Option<SubscriberConnection>,
-    /// It was subscribed on an earlier connection.
+    /// An earlier connection was subscribed, so messages may be missing.
     had_link: bool,
 }
 
@@ -65,7 +65,7 @@ struct SubscriberConnection {
     socket: Box<dyn Socket>,
     decoder: ReplyDecoder,
     input: BytesMut,
-    /// Subscriptions that are not confirmed.
+    /// How many subscriptions the server has not yet confirmed.
     missing: usize,
     heard_at: Instant,
     has_asked: bool,
@@ -78,8 +78,7 @@ impl std::fmt::Debug for SubscriberConnection {
 }
 
 impl Subscription {
-    /// A subscription to nothing yet. Only the servers, the encryption and the user of the configuration
-    /// count.
+    /// A subscription without channels. Only the servers, the TLS settings and the login of `config` apply.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -129,7 +128,7 @@ impl Subscription {
         }
     }
 
-    /// An error means that another server may answer.
+    /// Waits for the next notice. An outer error means that another server may answer.
     async fn hear(&mut self) -> io::Result<RedisResult<Notice>> {
         if self.link.is_none() {
             match self.subscribe().await? {
@@ -196,7 +195,7 @@ impl Subscription {
     }
 }
 
-/// Whether another server may answer instead of this error.
+/// Turns a temporary error into an outer error, after which another server is tried.
 fn refusal(text: Bytes) -> io::Result<RedisResult<Notice>> {
     if Conversation::is_temporary(&text) {
         return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));

@@ -232,7 +232,7 @@ impl Driver {
         }
     }
 
-    /// Sends an order to the server's connection; opens a new connection if there is none.
+    /// Gives a request to the server's connection; opens a new connection if there is none.
     fn order(&mut self, server: Arc<str>, order: ConnectionRequest) {
         let order = match self.connections.get(&server) {
             None => order,
@@ -258,7 +258,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The seed only varies the pauses. Without entropy, several Clerks may retry at the same moment.
+/// The seed only spreads the pauses and the first server. Without entropy, several Clerks may retry at the
+/// same time.
 #[expect(clippy::disallowed_methods, reason = "the driver seeds the pure Clerk")]
 pub(crate) fn seed() -> u64 {
     getrandom::u64().unwrap_or_default()

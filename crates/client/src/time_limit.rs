@@ -1,10 +1,10 @@
-//! Decides when commands without an answer are given up: `--wait` of the proxy, and `retry_for` of the Rust
-//! client. It uses no clock and no sockets, so the simulator runs it, too. The packages for Python and
-//! JavaScript follow the same rule.
+//! Decides when unanswered commands are given up: `--wait` of the proxy, and `retry_for` of the Rust client.
+//! This module uses no clock and no sockets, so the simulator runs it, too. The client libraries for Python
+//! and JavaScript follow the same rule.
 //!
-//! A command may take as long as it needs while its server is well, because it may wait for an element. So
-//! the limit is not the age of a command. It is the time since the first failure that no answer has followed.
-//! A server that fails its health check is such a failure, even if the connection to it stays open.
+//! A command may take any time while its server is healthy, because the command may block. So the limit does
+//! not apply to the age of a command. It applies to the time since the first failure that no answer has
+//! followed. A failed health check counts as such a failure, even if the connection stays open.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use std::time::Duration;
 /// has accepted it.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
-/// A duration in the unit of [`TimeLimit`]. One that is too long for it never ends.
+/// Converts a duration to the unit of [`TimeLimit`]. A duration that overflows becomes a limit that never
+/// ends.
 #[must_use]
 pub fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -29,11 +30,10 @@ enum Prospect {
     Well,
 }
 
-/// The time limit of the commands of one connection. All times are milliseconds of any clock that does not go
-/// back.
+/// The time limit for the commands of one connection. All times are milliseconds of a monotonic clock.
 ///
-/// The caller reports what happens while a command waits. When [`Self::is_over`] is true, it closes the
-/// connection, gives up the commands ([`Relay::give_up`](crate::relay::Relay::give_up)) and calls
+/// The caller reports what happens while a command waits. When [`Self::is_over`] is true, the caller closes
+/// the connection, gives up the commands ([`Relay::give_up`](crate::relay::Relay::give_up)) and calls
 /// [`Self::restart`].
 #[derive(Debug, Clone)]
 pub struct TimeLimit {
@@ -55,12 +55,12 @@ impl TimeLimit {
         self.limit_ms = limit_ms;
     }
 
-    /// A command has got its answer, or none is waiting. The next command gets the whole time.
+    /// Restarts the limit, because a command has got its answer or no command is waiting.
     pub fn restart(&mut self) {
         self.failing_since_ms = None;
     }
 
-    /// A connection to a server has begun.
+    /// Reports that a connection to a server has begun.
     pub fn connected(&mut self, now_ms: u64) {
         (self.connected_at_ms, self.prospect) = (now_ms, Prospect::Trying);
     }
@@ -81,15 +81,15 @@ impl TimeLimit {
 
     /// The server runs, but has answered with a temporary error or closed the connection.
     pub fn server_refused(&mut self, now_ms: u64) {
-        // A server can pass every health check and still refuse every write. Its health must not extend the
-        // time again and again.
+        // A server can pass every health check and still refuse every write. Its health checks must not keep
+        // extending the deadline.
         if now_ms.saturating_sub(self.connected_at_ms) <= ACCEPTED_AFTER_MS {
             self.prospect = Prospect::Failing;
         }
         self.server_failed(now_ms);
     }
 
-    /// When the time is over if nothing else happens. `None` as long as the commands may wait.
+    /// The deadline if nothing else happens. `None` while the commands may wait without a limit.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let since_ms = self.failing_since_ms.filter(|_| self.prospect == Prospect::Failing)?;
@@ -142,7 +142,7 @@ mod tests {
             limit.server_refused(began_ms + 4_000);
             assert_eq!(limit.deadline_ms(), Some(14_000));
         }
-        // This one has accepted the command, and loses its majority an hour later.
+        // This server has accepted the command, and loses its majority an hour later.
         limit.connected(12_000);
         limit.server_is_well();
         limit.server_refused(3_600_000);

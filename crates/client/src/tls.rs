@@ -77,7 +77,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Equal if they are copies of each other.
+/// Two values are equal if one is a clone of the other.
 impl PartialEq for Tls {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

@@ -1,9 +1,8 @@
-//! Connections to a server for those that speak the protocol of Redis themselves, and the question whether a
-//! server is well.
+//! Connections and health checks for callers that speak the Redis protocol themselves, such as the proxy.
 //!
-//! A command may take as long as it needs: it may wait for an element. So a server is given up not because a
-//! command has no answer, but because the server does not answer an easy question on a connection of its own,
-//! while another server does.
+//! A command may take any time, because it may block. So a missing reply is no reason to leave a server. A
+//! client leaves a server that fails a health check on a separate connection, if another server passes the
+//! check.
 
 use std::io;
 use std::sync::Arc;
@@ -22,8 +21,7 @@ use crate::message::Refusal;
 use crate::relay::Relay;
 use crate::tls::Tls;
 
-/// How long a server may be silent before it is asked whether it is well, and how long it may take to answer
-/// that.
+/// How long a server may be silent before it gets a health check, and how long the check may take.
 pub const SILENCE: Duration = Duration::from_secs(1);
 
 /// After this time without a command, a connection may have ended unnoticed ([`Relay::was_idle`]).
@@ -33,7 +31,7 @@ pub const IDLE_AFTER: Duration = Duration::from_secs(5);
 const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
 /// How a server without a majority begins its answer to `GROUP VERDICT`.
 const NOT_SERVING: &str = "Not serving";
-/// The pause before such a server is asked again. An election may be about to end.
+/// The pause before a server without a majority is asked again. An election may be about to end.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// The result of a health check, from the worst to the best.
@@ -41,7 +39,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 pub(crate) enum Condition {
     /// The server hangs, cannot be reached, or has no majority.
     Unwell,
-    /// It is a proxy that works, but cannot reach all of its groups.
+    /// The server is a proxy that works, but cannot reach all of its groups.
     LacksGroups,
     Well,
 }
@@ -53,7 +51,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 /// The servers, and how to connect to them.
 #[derive(Debug, Clone)]
 pub struct Upstream {
-    /// Each as `HOST:PORT`.
+    /// The addresses, each as `HOST:PORT`.
     pub servers: Vec<Arc<str>>,
     /// Encrypts the connections; `None` leaves them plain.
     pub tls: Option<Tls>,
@@ -62,10 +60,10 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    /// Connects to a server and logs in. The second result is the refusal of the login.
+    /// Connects to a server and logs in. The inner error is the server's refusal of the login.
     ///
     /// # Errors
-    /// If there is no connection.
+    /// If no connection can be established.
     pub async fn connect(&self, server: &Arc<str>) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
         let target = Target { server: server.clone(), tls: self.tls.clone(), login: self.login.clone() };
         let (stream, login) = connect(&target).await?;
@@ -75,25 +73,26 @@ impl Upstream {
         }))
     }
 
-    /// Whether the process of this server has ended, although its machine answers. After a crash, this is so
-    /// at once, before it starts again.
+    /// Whether the server's process has ended: its machine refuses connections. This holds from a crash until
+    /// the restart.
     pub async fn has_ended(&self, server: &Arc<str>) -> bool {
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         matches!(timeout(SILENCE, TcpStream::connect(&**server)).await, Ok(Err(error)) if refused(&error))
     }
 
-    /// Whether this server can answer within this time, or why not.
+    /// Checks that the server can serve, and answers within `patience`.
     ///
     /// # Errors
-    /// If it cannot.
+    /// If the server fails the check. The error gives the reason.
     pub async fn check(&self, server: &Arc<str>, patience: Duration) -> io::Result<()> {
         self.check_login(server, patience).await.map(|_| ())
     }
 
-    /// The same. Without the right login, a server is well all the same: then the result is its refusal.
+    /// Like [`Self::check`], but also returns the server's refusal of the login, if any. A server that only
+    /// refuses the login counts as healthy.
     ///
     /// # Errors
-    /// If it cannot answer.
+    /// If the server fails the check.
     pub async fn check_login(&self, server: &Arc<str>, patience: Duration) -> io::Result<Option<String>> {
         let Ok(answer) = timeout(patience, self.ask(server)).await else {
             return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {patience:?}")));
@@ -109,7 +108,7 @@ impl Upstream {
         Ok(refusal)
     }
 
-    /// Whether to leave a server that is silent: it is not well, and another one is.
+    /// Whether to leave a silent server, because another server is in a better condition.
     pub async fn is_worse(&self, server: &Arc<str>) -> bool {
         self.better_than(server, self.condition(server).await).await.is_some()
     }
@@ -124,8 +123,8 @@ impl Upstream {
         }
     }
 
-    /// Asks the other servers at once, and returns the first one whose condition is better than that of this
-    /// server.
+    /// Checks the other servers in parallel, and returns the first server whose condition is better than
+    /// `condition`.
     pub(crate) async fn better_than(&self, server: &Arc<str>, condition: Condition) -> Option<Arc<str>> {
         if condition == Condition::Well {
             return None;
@@ -143,8 +142,8 @@ impl Upstream {
         None
     }
 
-    /// Reads something, for which a server needs a majority. The question names no key, because a proxy would
-    /// only ask the group of that key.
+    /// Sends a read, for which a server needs a majority. The read names no key, because a proxy would ask
+    /// only the group of that key.
     async fn ask(&self, server: &Arc<str>) -> io::Result<Result<Frame, Refusal>> {
         let mut socket = match self.connect(server).await? {
             Ok(socket) => socket,
@@ -154,9 +153,9 @@ impl Upstream {
         if !matches!(&answer, Frame::Error(text) if !Relay::is_temporary(text)) {
             return Ok(Ok(answer));
         }
-        // The user has no permission for it, and a server says that with or without a majority. The next
-        // question needs no permission. An old server does not know it, and then counts as well because it
-        // answers.
+        // The user may not run `DBSIZE`, and a server reports that even without a majority. `GROUP VERDICT`
+        // needs no permission. A server of an older version does not know that command, and counts as healthy
+        // because it answers.
         loop {
             let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
             if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {

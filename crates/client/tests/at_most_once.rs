@@ -1,5 +1,5 @@
-//! A Clerk with a model of the cluster and a network that loses, delays, repeats and reorders messages. What
-//! the Clerk reports about a call must be true.
+//! A Clerk with a model of the cluster, and a network that loses, delays, duplicates and reorders messages.
+//! The outcome that the Clerk reports for a call must be true.
 
 use std::collections::BTreeMap;
 
@@ -291,9 +291,9 @@ impl World {
         }
     }
 
-    /// Whether `fate` must have run before the later call, if it ran at all. A call with a result must. A
-    /// call in doubt must if no older call was in flight when the later one began, because the later one
-    /// acknowledges it.
+    /// Whether `fate` must have run before the later call, if it ran at all. This holds for a call with a
+    /// result. It holds for a call in doubt if no older call was in flight when the later call began, because
+    /// the later call then acknowledges it.
     fn must_run_before(&self, fate: &Fate, later_fate: &Fate, later: u64) -> bool {
         let has_ended = |fate: &Fate| fate.ended_at.is_some_and(|ended_at| ended_at < later_fate.begun_at);
         let older_have_ended = || self.fates.range(..later).all(|(_, older)| has_ended(older));
@@ -328,7 +328,7 @@ proptest! {
     }
 }
 
-/// Without this, the test above could pass because all calls fail.
+/// Without this test, the property test could pass because all calls fail.
 #[test]
 fn the_model_produces_every_kind_of_outcome() {
     let mut seen = [0; 3];

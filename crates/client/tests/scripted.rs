@@ -120,7 +120,7 @@ impl Stage {
         self.step(Event::Unsent { attempt, reason });
     }
 
-    /// Advances the clock to the next moment that the Clerk waits for.
+    /// Advances the clock to the Clerk's next timer.
     fn sleep(&mut self) {
         self.now_ms = self.wake_at_ms.expect("something to wait for");
         self.step(Event::Tick);
@@ -523,7 +523,7 @@ fn a_call_can_fail_at_once_if_the_only_server_refuses_connections() {
         assert_eq!(stage.last_outcome(), &Err(Failure::NotExecuted { why }));
         assert_eq!(stage.now_ms, 0);
     }
-    // A write that may have run is still repeated.
+    // A write that may have run is still retried.
     let mut stage = Stage::new(config());
     stage.put("k", "v", 10_000);
     stage.session(1, "s");
@@ -555,7 +555,7 @@ fn a_reply_that_does_not_fit_the_request_leaves_the_write_in_doubt() {
     assert!(is_in_doubt(stage.last_outcome()));
 }
 
-/// The story of a call that ends at its deadline while the last server is silent.
+/// The error text of a call that ends at its deadline while the last server is silent.
 fn timeout_after(failures: impl Fn(&mut Stage)) -> String {
     let mut stage = Stage::three();
     stage.get("k", 1_500);

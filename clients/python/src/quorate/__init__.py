@@ -1,11 +1,11 @@
-"""Redis commands for Quorate. Each write runs exactly once, also if connections break and servers die.
+"""Redis commands for Quorate. Each write runs exactly once, even if connections or servers fail.
 
     from quorate import Redis
 
     db = Redis("10.0.0.1:6379, 10.0.0.2:6379, 10.0.0.3:6379", password="…")
     db.incr("orders")
 
-Everything else is as in redis-py. For asyncio, see `quorate.asyncio`.
+Everything else is as in redis-py. `quorate.asyncio` has the client for asyncio.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Opener(Connection):
 
 
 class EncryptedOpener(Opener, SSLConnection):
-    """The same with TLS."""
+    """Opens TLS sockets, and explains a failed handshake."""
 
     def open(self, host: str, port: int, timeout: float | None) -> socket.socket:
         try:
@@ -83,15 +83,17 @@ class Relayed(Connection):
         try:
             super().connect()
         except BaseException:
-            # A signal can stop the handshake. Then the connection would use the wrong database.
+            # A signal can interrupt the handshake. The connection would then use the wrong
+            # database.
             self.disconnect()
             raise
 
     def can_read(self, timeout: float = 0) -> bool:
         parser: Any = self._parser
         reader = getattr(parser, "_reader", None)
-        # With hiredis, redis-py 8 would wait for the socket itself. The relay could then not leave a silent server, and its own answers
-        # would look like messages. Older versions keep the next answer in the parser, and read as the parser in Python does.
+        # With hiredis, redis-py 8 would wait for the socket itself. The relay could then not leave
+        # a silent server, and the relay's own replies would look like messages. Older versions of
+        # redis-py keep the next reply in the parser, and read like the pure Python parser.
         if reader is None or hasattr(parser, "_next_response"):
             return super().can_read(timeout)
         return bool(reader.has_data() or parser.read_from_socket(timeout, raise_on_timeout=False))
@@ -112,20 +114,22 @@ class Relayed(Connection):
         assert self._channel is not None
         self._channel.continue_session(self._state)
         if not self._channel.relay.is_saved:
-            # This raises the reason.
+            # The server has refused the session. Reading its reply raises the error.
             self.read_response()
 
     def state(self) -> str:
         return self._channel.relay.saved_state() if self._channel is not None else ""
 
     def end_interrupted(self) -> None:
-        """A signal can stop a command before its answer is read. The next command must not get that."""
+        """Disconnects if a signal has interrupted a command, so that the next command does not get
+        that command's reply.
+        """
         if self._channel is not None and not self._channel.is_clean:
             self.disconnect()
 
 
 class Encrypted(Relayed, SSLConnection):
-    """The same with TLS."""
+    """A connection to the relay, which connects to the servers with TLS."""
 
     opener = EncryptedOpener
 
@@ -139,10 +143,10 @@ class LentConnection(Lent):
 
 
 class Steps(Pipeline):
-    """Several commands of a client from `continued()`."""
+    """A pipeline of a client from `continued()`."""
 
     def watch(self, *names: Any) -> None:
-        # After a restart, they have changed, perhaps by the transaction itself.
+        # After a restart, the watched keys would have changed, perhaps by the transaction itself.
         raise ValueError("a client from continued() cannot watch keys: use a script")
 
 
@@ -150,7 +154,9 @@ KINDS = {Connection: Relayed, SSLConnection: Encrypted}
 
 
 class ConnectionPool(redis.ConnectionPool):
-    """For libraries that create their own client of redis-py, and let you choose the class of its pool."""
+    """A pool for libraries that create their own redis-py client, but let you choose its pool
+    class.
+    """
 
     @classmethod
     def of(
@@ -162,18 +168,19 @@ class ConnectionPool(redis.ConnectionPool):
 
     @classmethod
     def from_url(cls, url: str, **options: Any) -> ConnectionPool:
-        """The same URLs as for `Redis`."""
+        """Creates a pool from a URL, in the form that `Redis.from_url` accepts."""
         servers, others = split_url(url)
         known = {**options, **others}
         return cls.of(servers, 6379, known.pop("ssl"), known)
 
 
 class Redis(redis.Redis):
-    """A client of redis-py whose writes run exactly once.
+    """A redis-py client whose writes run exactly once.
 
-    `servers` are the addresses of all servers, such as `"10.0.0.1:6379, 10.0.0.2:6379"`. `port` is for those that name none,
-    and `host` is another name for `servers`, as in redis-py. If no server answers for `retry_for` seconds, a command raises
-    `NoAnswer`. All other options are those of redis-py.
+    `servers` are the addresses of all servers, such as `"10.0.0.1:6379, 10.0.0.2:6379"`. `port`
+    applies to addresses without a port. `host` is another name for `servers`, as in redis-py. If no
+    server answers for `retry_for` seconds, a command raises `NoAnswer`. All other options are those
+    of redis-py.
     """
 
     _is_continued = False
@@ -202,7 +209,9 @@ class Redis(redis.Redis):
 
     @classmethod
     def from_url(cls, url: str, **options: Any) -> Redis:
-        """For `redis://user:password@host:port,host:port/0`; `rediss` means TLS."""
+        """Creates a client from `redis://user:password@host:port,host:port/0`; `rediss` means
+        TLS.
+        """
         servers, others = split_url(url)
         return cls(servers, **{**options, **others})
 
@@ -221,10 +230,11 @@ class Redis(redis.Redis):
         return Steps(pool, self.response_callbacks, transaction, shard_hint)
 
     def continued(self, saved: str = "") -> Redis:
-        """A client with one connection whose state can be saved, so that a restarted program can continue.
+        """A client with one connection whose state can be saved, so that a restarted application
+        can continue.
 
-        Save `state()` before you send commands. With that state, another process sends the same commands in the same order:
-        those that have run already return their first answers.
+        Save `state()` before you send commands. With that state, another process sends the same
+        commands in the same order. Commands that have already run return their first replies.
         """
         pool = self.connection_pool
         own = ConnectionPool(connection_class=pool.connection_class, **pool.connection_kwargs)

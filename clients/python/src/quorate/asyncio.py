@@ -1,9 +1,9 @@
-"""The same client for asyncio.
+"""The Quorate client for asyncio. Each write runs exactly once.
 
-from quorate.asyncio import Redis
+    from quorate.asyncio import Redis
 
-db = Redis("10.0.0.1:6379, 10.0.0.2:6379, 10.0.0.3:6379", password="…")
-await db.incr("orders")
+    db = Redis("10.0.0.1:6379, 10.0.0.2:6379, 10.0.0.3:6379", password="…")
+    await db.incr("orders")
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Opener(Connection):
 
 
 class EncryptedOpener(Opener, SSLConnection):
-    """The same with TLS."""
+    """Opens TLS streams, and explains a failed handshake."""
 
     async def open(self, host: str, port: int, timeout: float | None) -> Streams:
         try:
@@ -78,7 +78,8 @@ class Relayed(Connection):
         super().__init__(**options)
         self._servers = servers or [(self.host, self.port)]
         self._retry_for = retry_for
-        # These know the pool, which would then never be forgotten, nor its sessions.
+        # These options refer to the pool. That reference would keep the pool and its sessions
+        # alive.
         known = {
             name: value for name, value in options.items() if "maint_notifications" not in name
         }
@@ -102,7 +103,7 @@ class Relayed(Connection):
         assert self._channel is not None
         await self._channel.continue_session(self._state)
         if not self._channel.relay.is_saved:
-            # This raises the reason.
+            # The server has refused the session. Reading its reply raises the error.
             await self.read_response()
 
     def state(self) -> str:
@@ -110,7 +111,7 @@ class Relayed(Connection):
 
 
 class Encrypted(Relayed, SSLConnection):
-    """The same with TLS."""
+    """A connection to the relay, which connects to the servers with TLS."""
 
     opener = EncryptedOpener
 
@@ -124,10 +125,10 @@ class LentConnection(Lent):
 
 
 class Steps(Pipeline):
-    """Several commands of a client from `continued()`."""
+    """A pipeline of a client from `continued()`."""
 
     async def watch(self, *names: Any) -> None:  # type: ignore[override]
-        # After a restart, they have changed, perhaps by the transaction itself.
+        # After a restart, the watched keys would have changed, perhaps by the transaction itself.
         raise ValueError("a client from continued() cannot watch keys: use a script")
 
 
@@ -135,7 +136,9 @@ KINDS = {Connection: Relayed, SSLConnection: Encrypted}
 
 
 class Redis(redis.Redis):
-    """A client of redis-py whose writes run exactly once. See `quorate.Redis`."""
+    """An asyncio client of redis-py whose writes run exactly once. It takes the arguments of
+    `quorate.Redis`.
+    """
 
     _is_continued = False
 
@@ -168,7 +171,9 @@ class Redis(redis.Redis):
 
     @classmethod
     def from_url(cls, url: str, **options: Any) -> Redis:  # type: ignore[override]
-        """For `redis://user:password@host:port,host:port/0`; `rediss` means TLS."""
+        """Creates a client from `redis://user:password@host:port,host:port/0`; `rediss` means
+        TLS.
+        """
         servers, others = split_url(url)
         return cls(servers, **{**options, **others})
 
@@ -179,7 +184,7 @@ class Redis(redis.Redis):
         return Steps(pool, self.response_callbacks, transaction, shard_hint)
 
     async def continued(self, saved: str = "") -> Redis:
-        """A client with one connection whose state can be saved. See `quorate.Redis.continued`."""
+        """A client with one connection whose state can be saved, like `quorate.Redis.continued`."""
         pool = self.connection_pool
         own = ConnectionPool(connection_class=pool.connection_class, **pool.connection_kwargs)
         client = type(self)(connection_pool=own, single_connection_client=True)

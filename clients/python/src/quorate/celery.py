@@ -4,8 +4,10 @@
     app = Celery("shop", broker=servers, backend=f"quorate.celery:Backend+{servers}")
     app.conf.broker_transport = "quorate.celery:Transport"
 
-A queue is a stream, and the workers are a group of consumers. So one command takes a job and notes who has it, and nothing is lost in between.
-A worker renews its claims. If it does not, it is dead, and others get its jobs. Jobs in the lists of Celery's transport for Redis are moved.
+A queue is a stream, and the workers are a consumer group. So a single command takes a job and
+records its worker, and no job is lost in between. A worker renews the claims on its jobs. A worker
+that stops renewing counts as dead, and other workers get its jobs. Jobs in the lists of Celery's
+Redis transport are moved into the streams.
 """
 
 from __future__ import annotations
@@ -34,23 +36,24 @@ __all__ = ["Backend", "Transport"]
 logger = logging.getLogger(__name__)
 
 GROUP = "workers"
-# Other workers get the jobs of a worker that has not renewed its claims for this time, in seconds. So do queues that end with their process.
+# Other workers get the jobs of a worker that has not renewed its claims for this many seconds.
+# Temporary queues expire after the same time.
 VISIBILITY_TIMEOUT = 60.0
-# How often it renews them in that time, and how often the others look.
+# How often per visibility timeout a worker renews its claims, and checks for overdue claims.
 RENEWALS = 3
 LOOKS = 2
-# How many late jobs of a queue a worker sees at once.
+# How many overdue jobs of a queue one check finds at most.
 LOOK_MAX = 100
-# A reading command waits at most this long, in seconds.
+# A blocking read waits at most this many seconds.
 WAIT_MAX = 5.0
-# While a worker has enough jobs, it looks after this time whether it wants more, in seconds.
+# A worker that has enough jobs checks after this many seconds whether it can take more.
 PAUSE = 0.02
-# How often to look for a result if the cluster cannot tell the client about changes, in seconds.
+# The polling interval for results, in seconds, if the change feed is not available.
 POLL = 0.5
-# Between the names of a binding.
+# Separates the names in a binding.
 SEPARATOR = "\x06\x16"
 
-# The job goes to the end of its queue, unless another worker has it.
+# Moves a job to the end of its queue, unless the job is no longer pending.
 RELEASE = """
 if redis.call('xack', KEYS[1], ARGV[1], ARGV[2]) == 0 then return 0 end
 redis.call('xdel', KEYS[1], ARGV[2])
@@ -58,7 +61,8 @@ redis.call('xadd', KEYS[1], '*', 'message', ARGV[3])
 return 1
 """
 
-# Moves the oldest jobs from the lists of the usual transport, if they are lists, and returns how many.
+# Moves the oldest jobs from the lists of Celery's Redis transport into the stream, and returns
+# their number. Keys that are no lists are skipped.
 MOVE = """
 local moved = 0
 for place = 2, #KEYS do
@@ -69,7 +73,8 @@ for place = 2, #KEYS do
 end
 return moved
 """
-# The usual transport has a list for each of these priorities. The first one has the name of the queue.
+# Celery's Redis transport has a list for each of these priorities. The first list has the name of
+# the queue.
 PRIORITIES = ("", f"{SEPARATOR}3", f"{SEPARATOR}6", f"{SEPARATOR}9")
 
 Job = tuple[str, str, dict[str, str]]
@@ -90,7 +95,7 @@ def binding(*names: str | None) -> str:
 
 
 class QoS(virtual.QoS):
-    """Which jobs this worker has."""
+    """Tracks the jobs that this worker holds."""
 
     def ack(self, delivery_tag: str) -> None:
         self.channel.connection.finish(delivery_tag)
@@ -166,7 +171,9 @@ class Channel(virtual.Channel):
 
 
 class Transport(virtual.Transport):
-    """See the module. Options are `visibility_timeout` and `global_keyprefix`, as for Redis."""
+    """The broker transport. Its options are `visibility_timeout` and `global_keyprefix`, as for
+    Redis.
+    """
 
     Channel = Channel
     can_parse_url = True
@@ -181,14 +188,15 @@ class Transport(virtual.Transport):
         self.prefix = client.transport_options.get("global_keyprefix", "")
         self.timeout = client.transport_options.get("visibility_timeout", VISIBILITY_TIMEOUT)
         self.consumer = uuid.uuid4().hex
-        # The keys and numbers of the jobs that this process has, by their tags.
+        # The stream key and entry id of each job that this process holds, by delivery tag.
         self.jobs: dict[str, tuple[str, str]] = {}
         # Queues that end with this process, and their bindings.
         self.temporary: set[str] = set()
         self.bindings: dict[str, set[tuple[str, str]]] = defaultdict(set)
         # Consumers of these queues acknowledge nothing.
         self.careless: set[str] = set()
-        # Jobs whose claims are late, those that were late before, and when to look again.
+        # Jobs that were overdue at the last check, jobs that were overdue at the last two checks,
+        # and the time of the next check.
         self.late: set[tuple[str, str]] = set()
         self.dead: set[tuple[str, str]] = set()
         self.look_at = 0.0
@@ -209,7 +217,7 @@ class Transport(virtual.Transport):
         self.is_closed.set()
         self.db.close()
 
-    # ---- queues -----------------------------------------------------------------------------------------------------
+    # ---- queues ----------------------------------------------------------------------------------
 
     def declare(self, queue: str, is_temporary: bool = False) -> None:
         try:
@@ -237,7 +245,7 @@ class Transport(virtual.Transport):
             pipeline.execute()
 
     def _keep(self, queue: str) -> None:
-        """The queue lives on for a while."""
+        """Renews the TTL of a temporary queue and its bindings."""
         lifetime = int(1000 * self.timeout)
         with self.db.pipeline() as pipeline:
             pipeline.pexpire(self.key(queue), lifetime)
@@ -247,7 +255,7 @@ class Transport(virtual.Transport):
             pipeline.execute()
         self._renew_from_now_on()
 
-    # ---- jobs -------------------------------------------------------------------------------------------------------
+    # ---- jobs ------------------------------------------------------------------------------------
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         deadline = None if timeout is None else time.monotonic() + timeout
@@ -278,7 +286,7 @@ class Transport(virtual.Transport):
         return has_found
 
     def take(self, queues: list[str], seconds: float | None) -> Iterator[tuple[str, Any]]:
-        """A job from each of these queues, if they have any. Waits for the first one."""
+        """Takes one job from each of these queues that has one. Waits for the first job."""
         names = {self.key(queue): queue for queue in queues}
         for key, number, fields in self._orphans(names) or self._read(names, seconds):
             job = json.loads(fields["message"])
@@ -302,7 +310,11 @@ class Transport(virtual.Transport):
         return [(key, number, fields) for key, jobs in found for number, fields in jobs]
 
     def _orphans(self, names: dict[str, str]) -> list[Job]:
-        """A job of a dead worker. It was not renewed at two looks, because after an outage the living workers need a moment, too."""
+        """Claims a job of a dead worker.
+
+        The job must be overdue at two checks in a row, because after an outage, live workers also
+        need time to renew their claims.
+        """
         idle = int(1000 * self.timeout)
         if time.monotonic() >= self.look_at:
             self.look_at = time.monotonic() + self.timeout / LOOKS
@@ -322,17 +334,19 @@ class Transport(virtual.Transport):
         return []
 
     def _move_old(self, key: str, queue: str) -> None:
-        """Other programs may still use the usual transport, so this is done again and again."""
+        """Moves jobs from the lists. This is repeated, because other applications may still use
+        Celery's Redis transport.
+        """
         lists = [f"{self.prefix}{queue}{priority}" for priority in PRIORITIES]
         try:
             while moved := self.db.eval(MOVE, 1 + len(lists), key, *lists):
                 logger.info("moved %s jobs from the list %s", moved, lists[0])
         except NoPermissionError:
-            # The user can use only the new queues.
+            # The user has permissions only for the streams.
             pass
 
     def finish(self, tag: str) -> None:
-        """The job is done, or its worker has promised to do it."""
+        """Deletes a job that is done, or that its worker has promised to do."""
         key, number = self.jobs.pop(tag, None) or tag.split(" ", 1)[::-1]
         try:
             with self.db.pipeline() as pipeline:
@@ -343,20 +357,20 @@ class Transport(virtual.Transport):
             raise ConnectionError(str(error)) from error
 
     def release(self, tag: str, message: str) -> None:
-        """Another worker can have the job."""
+        """Returns a job to its queue, so that another worker can take it."""
         key, number = self.jobs.pop(tag, None) or tag.split(" ", 1)[::-1]
         self.db.eval(RELEASE, 1, key, GROUP, number, message)
 
-    # ---- signs of life ----------------------------------------------------------------------------------------------
+    # ---- renewing claims -------------------------------------------------------------------------
 
     def _renew_from_now_on(self) -> None:
-        # It does not survive a fork.
+        # Starts the renewal thread if it is not running. A thread does not survive a fork.
         if self.renewal is None or not self.renewal.is_alive():
             self.renewal = threading.Thread(target=self._renew, daemon=True)
             self.renewal.start()
 
     def _renew(self) -> None:
-        """A thread of its own, because a job can keep the worker busy for hours."""
+        """Runs in its own thread, because a job can keep the worker busy for hours."""
         while not self.is_closed.wait(self.timeout / RENEWALS):
             try:
                 for queue in list(self.temporary):
@@ -370,7 +384,7 @@ class Transport(virtual.Transport):
                 logger.warning("cannot renew the claims of this worker: %s", error)
 
     def _claim(self, key: str, numbers: list[str]) -> None:
-        # Those that another worker has got meanwhile are not taken back.
+        # Renews the claims on these jobs, except for jobs that another worker has taken meanwhile.
         own = self.db.xpending_range(key, GROUP, "-", "+", len(numbers) + 1000, self.consumer)
         kept = {job["message_id"] for job in own}.intersection(numbers)
         if kept:
@@ -378,7 +392,9 @@ class Transport(virtual.Transport):
 
 
 class Changes:
-    """Waits until one of these keys changes, beginning with the creation of this object."""
+    """Waits until one of these keys changes. All changes since the creation of this object
+    count.
+    """
 
     def __init__(self, db: Redis, keys: Iterable[bytes], timeout: float | None) -> None:
         self.db = db
@@ -388,7 +404,7 @@ class Changes:
         self.position = self._position()
 
     def _position(self) -> str | None:
-        """`None` if the cluster cannot tell the client about changes."""
+        """The current position of the change feed; `None` if the feed is not available."""
         try:
             found: Any = self.db.xread({self.feeds[0]: "+"}, count=1) if self.feeds else None
         except ResponseError:
@@ -396,7 +412,7 @@ class Changes:
         return found[0][1][-1][0] if found else None
 
     def wait(self, seconds: float) -> None:
-        """Waits no longer than this, and not beyond the time-out."""
+        """Waits for a change, for at most `seconds`, and not beyond the timeout."""
         if self.deadline is not None:
             seconds = min(seconds, self.deadline - time.monotonic())
             if seconds <= 0:
@@ -408,19 +424,19 @@ class Changes:
         try:
             found: Any = self.db.xread(places, block=max(int(1000 * seconds), 1))
         except ResponseError:
-            # Too much has changed meanwhile.
+            # The position is too old, because too much has changed meanwhile.
             self.position = self._position()
             return
         if found:
             ids = [entry[0] for _, entries in found for entry in entries]
             self.position = max(ids, key=lambda id: tuple(map(int, id.split("-"))))
             if len(self.feeds) > 1:
-                # The other results of a group often come with it.
+                # The other results of a Celery group often follow at once.
                 time.sleep(PAUSE)
 
 
 class Backend(KeyValueStoreBackend):
-    """Keeps the results of jobs. The cluster tells those who wait for one that it has come."""
+    """Stores the results of jobs. A waiting client learns of a result through the change feed."""
 
     implements_incr = True
 
@@ -465,7 +481,9 @@ class Backend(KeyValueStoreBackend):
         interval: float,
         on_interval: Callable[[], None] | None,
     ) -> Callable[[], None]:
-        """What Celery calls between two looks at the results. It would sleep after that."""
+        """The function that Celery calls between two checks of the results. It replaces Celery's
+        sleep.
+        """
         changes = Changes(self.db, map(self.get_key_for_task, task_ids), timeout)
 
         def wait() -> None:

@@ -1,4 +1,6 @@
-"""What redis-py gets instead of a socket: a connection that never breaks, to the relay in the same thread."""
+"""The substitute for a socket that redis-py gets: an unbreakable connection to a relay in the same
+thread.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +22,16 @@ from .reply import FORGET
 from .servers import IDLE_AFTER, SILENCE, Attempts, has_ended, missing_file
 
 READ_BYTES = 1 << 16
-# After a pause of this many seconds, a command first looks whether the server has closed the connection. A busy client saves the system call.
+# After a pause of this many seconds, a command first checks whether the server has closed the
+# connection. A busy client skips that system call.
 LOOK_AFTER = 0.005
 WOULD_BLOCK = (BlockingIOError, SSLWantReadError, SSLWantWriteError)
 
 
 def wait_for(source: socket.socket, is_sending: bool, seconds: float | None) -> bool:
-    """Waits until it can be read, or written."""
+    """Waits until the socket is readable or, with `is_sending`, writable. `False` after a
+    timeout.
+    """
     if hasattr(select, "poll"):
         poll = select.poll()
         poll.register(source, select.POLLIN | select.POLLOUT if is_sending else select.POLLIN)
@@ -36,11 +41,13 @@ def wait_for(source: socket.socket, is_sending: bool, seconds: float | None) -> 
 
 
 def read(source: socket.socket) -> bytes | None:
-    """What has come. `None` if that is nothing, and no bytes if the connection has ended."""
+    """The bytes that have arrived. `None` if there are none yet, and `b""` if the connection has
+    ended.
+    """
     try:
         data = source.recv(READ_BYTES)
         while isinstance(source, SSLSocket) and source.pending():
-            # Waiting for the socket would not show what is decrypted already.
+            # Polling the socket would not show bytes that are already decrypted.
             data += source.recv(READ_BYTES)
         return data
     except WOULD_BLOCK:
@@ -62,7 +69,9 @@ def last_answer(connection: socket.socket, commands: list[bytes], deadline: floa
 
 
 class Channel:
-    """Looks like a connected socket. `recv` does the work, in the thread that waits for an answer."""
+    """Looks like a connected socket. `recv` does the work, in the thread that waits for an
+    answer.
+    """
 
     def __init__(
         self,
@@ -83,18 +92,18 @@ class Channel:
         self._commands, self._replies = Commands(), Replies()
         self._socket: socket.socket | None = None
         self._unsent: bytes | memoryview = b""
-        # For the library: bytes, or an exception. And how much of the first bytes it has.
+        # Bytes and exceptions for redis-py. `_taken` is how much of the first element it has read.
         self._inbox: deque[bytes | RedisError] = deque()
         self._taken = 0
-        # Since when the server owes an answer without a sign.
+        # Since when the server has been silent while a reply is missing.
         self._silent_since = 0.0
-        # A second connection, which shows whether a server is well, and the place of that server.
+        # The connection for health checks, with the place of its server in the list.
         self._second: tuple[int, socket.socket] | None = None
-        # The library waits for messages, not for answers.
+        # redis-py waits for messages, not for replies.
         self._is_subscriber = False
         self._is_closed = False
 
-    # ---- what the library calls -----------------------------------------------------------------
+    # ---- called by redis-py ----------------------------------------------------------------------
 
     def sendall(self, data: bytes, flags: int = 0) -> None:
         if self._pid != os.getpid():
@@ -120,7 +129,8 @@ class Channel:
         except (socket.timeout, RedisError):
             raise
         except BaseException:
-            # A signal can stop a command before its answer is read. The next command must not get that.
+            # A signal can interrupt a command before its reply is read. The next command must not
+            # get that reply.
             self.close()
             raise
 
@@ -130,7 +140,9 @@ class Channel:
         return len(data)
 
     def settimeout(self, seconds: float | None) -> None:
-        """How long `recv` waits for a message. It is `None` for answers: they take as long as they need."""
+        """Sets how long `recv` waits for a message. For replies it is `None`: they may take any
+        time.
+        """
         self._timeout = seconds
 
     def gettimeout(self) -> float | None:
@@ -162,7 +174,7 @@ class Channel:
     def getsockname(self) -> Any:
         return ("", 0) if self._socket is None else self._socket.getsockname()
 
-    # ---- what the package calls -----------------------------------------------------------------
+    # ---- called by this library ------------------------------------------------------------------
 
     @property
     def is_clean(self) -> bool:
@@ -170,7 +182,9 @@ class Channel:
         return not self._is_closed and self.relay.is_idle and not self._inbox
 
     def continue_session(self, state: str) -> None:
-        """See `Relay.continue_session`. Returns when the server knows the session, or refuses it."""
+        """Calls `Relay.continue_session`, and waits until the server accepts or refuses the
+        session.
+        """
         with self._lock:
             self.relay.continue_session(state)
             self._pass_on()
@@ -180,7 +194,10 @@ class Channel:
     # ---- the work -------------------------------------------------------------------------------
 
     def _end_pause(self) -> None:
-        """A command follows. If it went to a connection that has ended, it would count as one that may have run."""
+        """Checks the connection before a command that follows a pause.
+
+        A command that is sent on a dead connection would count as a command that may have run.
+        """
         now = time.monotonic()
         pause, self._silent_since = now - self._silent_since, now
         if pause < LOOK_AFTER or not self.relay.is_idle:
@@ -194,7 +211,7 @@ class Channel:
     def _receive(self, size: int, is_peek: bool) -> bytes:
         is_quiet = not (self._inbox or self.relay.commands or self.relay.caches or self.relay.is_over)
         if self._timeout == 0 and is_quiet and not (self._is_subscriber or self._is_closed):
-            # The usual case: the pool looks whether something was left over.
+            # The usual case: the pool checks whether a reply was left unread.
             raise socket.timeout("timed out")
         deadline = None if self._timeout is None else time.monotonic() + self._timeout
         while True:
@@ -202,7 +219,7 @@ class Channel:
                 is_owed = not self.relay.is_idle
                 is_left = is_owed or self._inbox and not self._has_message
                 if self._timeout == 0 and is_left and not self._is_subscriber:
-                    # It was, because a command was interrupted.
+                    # A reply was left unread, because a command was interrupted.
                     return b""
                 if self._inbox:
                     return self._take(size, is_peek)
@@ -211,13 +228,15 @@ class Channel:
                         raise self._attempts.closed_error()
                     return b""
                 if not is_owed and not self._is_subscriber and deadline is None:
-                    # The library waits for an answer to nothing. It sends its command after this.
+                    # redis-py reads although no reply is due. It sends its command after this.
                     return b""
             if not self._step(deadline):
                 raise socket.timeout("timed out")
 
     def _step(self, deadline: float | None) -> bool:
-        """Does what comes next, or waits for the server. `False` if the time is over."""
+        """Takes the next step, or waits for the server. Returns `False` if the deadline has
+        passed.
+        """
         with self._lock:
             if self.relay.needs_connection:
                 self._connect()
@@ -242,7 +261,10 @@ class Channel:
 
     @property
     def _is_watched(self) -> bool:
-        """Whether the server must not be silent. A client that caches depends on its messages, also without a command."""
+        """Whether a silent server needs a health check.
+
+        A client that caches keys depends on invalidations, even without a command.
+        """
         return self.relay.is_waiting or self.relay.caches and self._socket is not None
 
     @property
@@ -267,7 +289,7 @@ class Channel:
         return data
 
     def _pass_on(self) -> None:
-        """Sends what the relay wants to send."""
+        """Delivers the output of the relay to the server and to redis-py."""
         relay = self.relay
         if relay.to_server:
             data = b"".join(relay.to_server)
@@ -291,7 +313,7 @@ class Channel:
         except WOULD_BLOCK:
             pass
         except OSError:
-            # The end of the connection is read next.
+            # The next read notices that the connection has ended.
             self._unsent = b""
 
     def _read(self) -> None:
@@ -348,7 +370,9 @@ class Channel:
         self._pass_on()
 
     def _end_session(self) -> None:
-        """The cluster holds a limited number of sessions. This one ends with the connection."""
+        """Closes the session together with the connection, because the cluster limits the number of
+        sessions.
+        """
         session = self.relay.last_session
         is_usable = self._socket is not None and not self._unsent and not self._is_closed
         if session is not None and is_usable and self._pid == os.getpid():
@@ -367,13 +391,13 @@ class Channel:
         self._pass_on()
 
     def _leave(self, reason: object) -> None:
-        """This server cannot go on."""
+        """Leaves a server that cannot serve this client."""
         self._attempts.refused(reason)
         self._attempts.use_next()
         self._disconnect()
 
     def _lose(self, reason: object) -> None:
-        """The connection has ended."""
+        """Handles the end of the connection, and finds out whether the server has crashed."""
         if self.relay.is_idle:
             self._disconnect()
             return
@@ -388,7 +412,7 @@ class Channel:
         self._disconnect(is_alive, has_crashed)
 
     def _look_after_the_server(self) -> None:
-        """The server is silent although it owes an answer. Another one is used only if that is better."""
+        """Checks a silent server, and moves to another server only if its condition is better."""
         attempts = self._attempts
         condition = self._check(attempts.at)
         attempts.checked(condition, self.relay)
@@ -399,13 +423,14 @@ class Channel:
                 attempts.at = place
                 self._disconnect()
                 return
-        # The other servers may go on without this client, which would not hear of their changes.
+        # The other servers may go on without this server, and a client that caches keys would miss
+        # their invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
         self._silent_since = time.monotonic()
 
     def _check(self, place: int) -> Condition:
-        """Asks on a second connection."""
+        """Runs a health check on a second connection."""
         deadline = time.monotonic() + SILENCE
         is_new = self._second is None or self._second[0] != place
         try:
@@ -432,7 +457,7 @@ class Channel:
             self._second = None
 
     def _continue_after_fork(self) -> None:
-        """The connection belongs to the other process."""
+        """Starts again in the child process, because the connection belongs to the parent."""
         old = self.relay
         self.close()
         self._begin()

@@ -1,7 +1,9 @@
-"""A command that ends a server would end all of them if it was sent to one after the other.
+"""Stops a command that crashes servers, like `crates/client/src/relay/crashes.rs`.
 
-So a command during which two servers have crashed is not sent to a third. Its number shows whether it has run: if so, the client gets
-its answer. If not, it never will. `crates/client/src/relay/crashes.rs` is the same in Rust.
+Such a command would crash the whole cluster if it was retried on one server after another. So a
+command during which two servers have crashed is not sent to a third. The relay then probes the
+command's sequence number. If the command has run, the client gets the stored reply. If not, the
+probe uses up the number, so the command never runs.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from .reply import length_of
 from .request import FOR_RELAY, Command, Role
 from .state import ClientTransaction, ConnectionState, Probe, RelayState, Watch
 
-# This many servers may crash during a command. One crash has another reason almost always.
+# A command is stopped after this many crashes. A single crash almost always has another cause.
 CRASHES_MAX = 2
 STOPPED = (
     b"-ERR not executed: two servers have crashed during this command, so it was not sent to another one. "
@@ -24,22 +26,25 @@ IN_DOUBT = (
     b"-INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. "
     b"Their logs say why\r\n"
 )
-# The end of the error for a number that another command has.
+# The end of the error for a sequence number that another command has used.
 TAKEN = b"used for another command"
 STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, *FOR_RELAY)
-# Each connection begins with these, so that stopping them would not protect a server. And the rest would run in another database.
+# Settings are never stopped. Every connection begins with them, so that would not protect a server,
+# and later commands would run in another database.
 SETTINGS = (Role.SETTING, Role.LOGIN)
 
 
 def waits(command: bytes) -> bool:
-    """Whether it can wait for hours, so that servers crash meanwhile for other reasons."""
+    """Whether the command can block for hours, so that servers may crash meanwhile for other
+    reasons.
+    """
     name, *words = [word[:32].lower() for word in texts(command)]
     takes = name.startswith(b"b") and (b"pop" in name or b"move" in name)
     return takes or b"wait" in name or b"block" in words
 
 
 def count_crash(commands: list[Command], is_soon: bool) -> None:
-    """A server has crashed instead of answering these."""
+    """Counts a crash for each command that the server has not answered."""
     for command in commands:
         if command.role in SETTINGS:
             continue
@@ -48,7 +53,8 @@ def count_crash(commands: list[Command], is_soon: bool) -> None:
 
 
 def stop(relay: RelayState) -> bool:
-    """Stops the commands during which too many servers have crashed, and returns whether there are any.
+    """Stops the commands during which too many servers have crashed, and returns whether there are
+    any.
 
     A transaction is sent as a whole, so it is stopped as a whole.
     """
@@ -81,7 +87,7 @@ def stop(relay: RelayState) -> bool:
 
 
 def _stop_one(command: Command) -> None:
-    """Only a write can have run, and it has a number."""
+    """Stops a command outside a transaction. Only a write with a sequence number needs a probe."""
     if command.number and command.role is Role.ORDINARY and not command.only_reads:
         _stop_write(command, Role.STOPPED)
     else:
@@ -89,7 +95,9 @@ def _stop_one(command: Command) -> None:
 
 
 def _stop_write(command: Command, role: Role) -> None:
-    """It may have run. `ONCE` has a number of the client, which only the client may ask about."""
+    """Stops a write that may have run. Only the client may probe the sequence number of a
+    `ONCE`.
+    """
     if command.is_once:
         refuse(command, IN_DOUBT)
     else:
@@ -109,7 +117,7 @@ def _stop_transaction(relay: RelayState, commands: list[Command]) -> None:
     for command in commands[:-1]:
         refuse(command, b"+OK\r\n" if command.role is Role.MULTI else b"+QUEUED\r\n")
     if end.has_run:
-        # Its reply is lost, but its settings hold.
+        # The reply of the transaction is lost, but its settings are in effect.
         refuse(end, IN_DOUBT)
         for command in transaction:
             relay.remember(command, True)
@@ -119,11 +127,12 @@ def _stop_transaction(relay: RelayState, commands: list[Command]) -> None:
 
 
 def _repeat_transaction(relay: RelayState) -> None:
-    """The next command is the `EXEC` of a transaction that has run.
+    """Completes the reply of a transaction that has run. Its `EXEC` is the next command.
 
-    The cluster has stored only the replies to its commands on keys, and none for commands such as `SELECT` or `PING`. So the transaction
-    is sent again after `SESSION USE … WATCHED`. Then the server runs no command on keys, adds the missing replies to the stored ones, and
-    changes the settings of the connection.
+    The cluster stores only the replies to commands on keys, and none for commands such as `SELECT`
+    or `PING`. So the relay sends the transaction again after `SESSION USE … WATCHED`. The server
+    then runs no command on keys, adds the missing replies to the stored ones, and applies the
+    settings to the connection.
     """
     end = relay.commands[relay.sent]
     for command in reversed(end.transaction):
@@ -135,7 +144,10 @@ def _repeat_transaction(relay: RelayState) -> None:
 
 
 def refuse_transaction(relay: RelayState, error: bytes, has_begun: bool) -> None:
-    """`MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those commands would run one by one."""
+    """Refuses the rest of a transaction whose `MULTI` could not be sent.
+
+    Otherwise, those commands would run one by one.
+    """
     end = relay.end_of_transaction(0)
     commands = list(relay.commands)[: None if end is None else end + 1]
     for command in commands:
@@ -151,29 +163,30 @@ def refuse_transaction(relay: RelayState, error: bytes, has_begun: bool) -> None
 
 
 def refuse(command: Command, answer: bytes) -> None:
-    """The relay answers itself."""
+    """Makes the relay answer the command without a server."""
     command.role, command.answer = Role.ANSWERED, answer * command.count
 
 
 def ask_for_outcome(relay: RelayState, probe: Probe | None = None) -> None:
-    """Asks whether the next command has run."""
+    """Sends a probe, by default the first one, to find out whether the next command has run."""
     command = relay.commands[relay.sent]
     if probe is None:
         is_exec = command.role is Role.STOPPED_EXEC
         probe = Probe.ANSWER_OF_EXEC if is_exec else Probe.IS_FREE
     words = [b"DISCARD"]
     if probe is Probe.IS_FREE:
-        # The client has a permission for its own key.
+        # The probe names the key of the command, because the client has the permission for that
+        # key.
         words = [b"EXISTS", [*texts(command.data), b"quorate"][1]]
     session = relay.session or b""
     relay.to_server.append(encoded(b"ONCE", session, b"%d" % command.number, b"0", *words))
     relay.probe, relay.state = probe, ConnectionState.AWAITING_OUTCOME
-    # If the server counts the commands on this connection, it counts the question, too.
+    # The server counts the probe like any command, so its count no longer matches the relay's.
     relay.is_counted = False
 
 
 def on_outcome(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | None:
-    """The answer for the client, if this reply decides it."""
+    """Handles the reply to a probe. Returns the answer for the client, if the reply decides it."""
     probe = relay.probe
     if probe is Probe.IS_FREE:
         if error is None:
@@ -190,5 +203,5 @@ def on_outcome(relay: RelayState, reply: bytes, error: bytes | None) -> bytes | 
     if length is not None and length + 1 < sum(command.count for command in transaction):
         _repeat_transaction(relay)
         return None
-    # Without memory, nothing can note that it never runs.
+    # After `OOM`, the cluster has not recorded that the command must never run.
     return IN_DOUBT if error is not None and error.startswith(b"OOM") else reply

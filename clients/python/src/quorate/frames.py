@@ -1,6 +1,7 @@
-"""Splits the protocol of Redis into commands and replies, without decoding them.
+"""Splits the Redis protocol into commands and replies, without decoding them.
 
-Short ones that follow each other stay together, because they only have to be counted. That makes pipelines fast.
+Short frames that follow each other stay together as a *run*, because the relay only needs their
+number. That makes pipelines fast.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from collections.abc import Iterator
 
 
 def _short_text() -> bytes:
-    """Matches a text of up to 99 bytes. An expression cannot calculate, so it names each length."""
+    """Matches a bulk string of up to 99 bytes. A regular expression cannot count, so it lists each
+    length.
+    """
     tens = []
     for ten in range(1, 10):
         ones = b"|".join(b"%d\\r\\n.{%d}" % (one, 10 * ten + one) for one in range(10))
@@ -20,21 +23,21 @@ def _short_text() -> bytes:
 
 TEXT = _short_text()
 _command = re.compile(rb"\*\d+\r\n(?:" + TEXT + b")+", re.DOTALL)
-# The first bytes of all replies, and none.
+# The first bytes of all kinds of replies. The empty byte string is `in` this constant, too.
 KINDS = b"$=!*~>%|+-:_,#("
-# Neither an error, nor a message, nor a list.
+# A simple value: neither an error, nor a push message, nor an array.
 VALUE = rb"(?:[:+_#,(][^\r]*\r\n|\$-1\r\n|" + TEXT + b")"
 _value = re.compile(VALUE, re.DOTALL)
 _values = re.compile(VALUE + b"+", re.DOTALL)
-# Short texts, and the length of the long one behind them.
+# Short strings, and the length of the long string that follows them.
 _texts = re.compile(rb"(?:\*\d+\r\n)?(?:" + TEXT + rb")*(?:\$(\d+)\r\n)?", re.DOTALL)
 _long = re.compile(rb"\$(\d+)\r\n")
-# Commands that concern more than keys: `relay.Role` says what they mean.
+# Commands that affect the connection. `request.Role` says how.
 _special = re.compile(
     rb"\*\d+\r\n\$\d+\r\n(?i:multi|exec|discard|watch|unwatch|auth|hello|select|client|reset|quit|xread|session"
     rb"|once|monitor|[ps]?subscribe|[ps]?unsubscribe)\r\n"
 )
-# Commands that change nothing, and are often the only ones of a client.
+# Common read-only commands. A client that sends only these needs no session.
 _read = re.compile(
     rb"\*\d+\r\n\$\d+\r\n(?i:ping|echo|time|info|dbsize|exists|type|ttl|pttl|scan|get|mget|strlen|getrange|hget|hmget|hgetall"
     rb"|hexists|hlen|lrange|llen|smembers|sismember|scard|zrange|zscore|zcard|xrange|xlen|group)\r\n"
@@ -42,16 +45,16 @@ _read = re.compile(
 
 
 class NotRedis(ValueError):
-    """These bytes are not the protocol of Redis."""
+    """These bytes are not in the Redis protocol."""
 
 
 def encoded(*words: bytes) -> bytes:
-    """A command as it is sent."""
+    """Encodes a command."""
     return b"*%d\r\n%s" % (len(words), b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
 
 
 def texts(frame: bytes) -> Iterator[bytes]:
-    """All texts in a command or a reply, in their order."""
+    """All strings in a command or a reply, in order."""
     at = 0
     while at < len(frame):
         end = frame.index(b"\r\n", at)
@@ -65,7 +68,7 @@ def texts(frame: bytes) -> Iterator[bytes]:
 
 
 def is_special(command: bytes) -> bool:
-    """Whether a command concerns more than keys."""
+    """Whether a command can affect the connection."""
     return _special.match(command) is not None
 
 
@@ -79,25 +82,25 @@ def leading_reads(commands: bytes) -> int:
 
 
 def each_command(run: bytes) -> list[bytes]:
-    """Divides commands into single ones."""
+    """Splits a run into single commands."""
     ends = _command_ends(run)
     return [run[begin:end] for begin, end in zip([0, *ends], ends)]
 
 
 def split_commands(run: bytes, count: int) -> tuple[bytes, bytes]:
-    """Divides commands behind the first ones."""
+    """Splits a run after its first `count` commands."""
     end = _command_ends(run)[count - 1] if count else 0
     return run[:end], run[end:]
 
 
 def split_replies(run: bytes, count: int) -> tuple[bytes, bytes]:
-    """Divides values behind the first ones."""
+    """Splits a run after its first `count` replies."""
     end = _value_ends(run, 0, count)[-1] if count else 0
     return run[:end], run[end:]
 
 
 def _command_ends(source: bytes | bytearray) -> list[int]:
-    """Where each command ends. The last one can be incomplete."""
+    """The offset at which each command ends. The last command can be incomplete."""
     ends: list[int] = []
     at = 0
     while at < len(source):
@@ -118,7 +121,9 @@ def _command_ends(source: bytes | bytearray) -> list[int]:
 
 
 def _value_ends(source: bytes | bytearray, at: int, count: int) -> list[int]:
-    """Where the values end that are neither errors, nor messages, nor lists."""
+    """The offsets at which the next `count` values end. Stops at an error, a push message or an
+    array.
+    """
     ends: list[int] = []
     while len(ends) < count:
         value = _value.match(source, at)
@@ -134,20 +139,20 @@ def _value_ends(source: bytes | bytearray, at: int, count: int) -> list[int]:
 
 
 class Frames:
-    """Collects bytes until they are complete."""
+    """Collects bytes until they form complete frames."""
 
     def __init__(self) -> None:
         self._rest = bytearray()
-        # How many bytes of the first frame are complete, and how many values are missing behind them.
+        # How many bytes of the first frame are scanned, and how many values the frame still lacks.
         self._at = 0
         self._missing = 1
 
     def _runs(self, source: bytes | bytearray, at: int) -> list[tuple[bytes, int]]:
-        """The simple frames that begin here."""
+        """The runs of simple frames that begin at this offset."""
         raise NotImplementedError
 
     def feed(self, data: bytes) -> list[tuple[bytes, int]]:
-        """Everything that is complete, and how many frames each part contains."""
+        """Adds bytes, and returns the complete frames and runs, each with its number of frames."""
         source: bytes | bytearray = data
         if self._rest:
             self._rest += data
@@ -175,7 +180,7 @@ class Frames:
         return found
 
     def _skip(self, source: bytes | bytearray, at: int) -> int:
-        """Skips the values that are missing, as far as they are complete."""
+        """Skips the remaining values of the current frame, as far as they have arrived."""
         while self._missing:
             run = _values.match(source, at)
             if run is not None:
@@ -204,7 +209,7 @@ def _size(kind: int, line: bytes) -> tuple[int, int]:
         if kind in b"*~>":
             return 0, max(int(line), 0)
         if kind in b"%|":
-            # An attribute belongs to the value behind it.
+            # An attribute belongs to the value that follows it.
             return 0, 2 * int(line) + (kind == ord("|"))
         if kind in b"+-:_,#(":
             return 0, 0
@@ -214,7 +219,7 @@ def _size(kind: int, line: bytes) -> tuple[int, int]:
 
 
 class Replies(Frames):
-    """What a server sends. Errors, messages and lists are always alone."""
+    """Splits what a server sends. Errors, push messages and arrays are never part of a run."""
 
     def _runs(self, source: bytes | bytearray, at: int) -> list[tuple[bytes, int]]:
         if at == 0 and isinstance(source, bytes):
@@ -226,7 +231,9 @@ class Replies(Frames):
 
 
 class Commands(Frames):
-    """What a client sends. Commands that concern more than keys are always alone."""
+    """Splits what a client sends. Commands that can affect the connection are never part of a
+    run.
+    """
 
     def _runs(self, source: bytes | bytearray, at: int) -> list[tuple[bytes, int]]:
         if at > 0:

@@ -1,4 +1,4 @@
-"""The questions that show on a second connection whether a server is well. `crates/client/src/upstream.rs` is the same in Rust."""
+"""The health check of a server on a second connection, like `crates/client/src/upstream.rs`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from .frames import encoded, split_commands, texts
 from .relay import Relay
 from .reply import TEMPORARY, error_of
 
-# A server needs a majority for this read. It names no key, because a proxy would only ask the group of that key.
+# A server needs a majority for this read. The read names no key, because a proxy would ask only the
+# group of that key.
 READ = encoded(b"DBSIZE")
-# A server refuses a user without the permission for `READ` with or without a majority. This question needs no permission.
+# If the user may not run `READ`, a server reports that even without a majority. This command needs
+# no permission.
 VERDICT = encoded(b"GROUP", b"VERDICT")
 # How a proxy begins its answer to `READ` while one of its groups is down.
 NEEDS_ALL_GROUPS = b"CLUSTERDOWN this command needs all groups"
@@ -24,28 +26,32 @@ class Condition(IntEnum):
 
     # The server hangs, cannot be reached, or has no majority.
     UNWELL = 0
-    # It is a proxy that works, but cannot reach all of its groups.
+    # The server is a proxy that works, but cannot reach all of its groups.
     LACKS_GROUPS = 1
     WELL = 2
 
 
 def logins(relay: Relay) -> list[bytes]:
-    """The commands that a second connection begins with. Each gets one answer."""
+    """The commands that a health check's connection begins with. Each command gets one reply."""
     return [data for data, is_login in relay.settings.values() if is_login]
 
 
 def is_blocked(relay: Relay) -> bool:
-    """Whether the client is waiting for an element or a message, so that a long silence says nothing about the server."""
+    """Whether the client waits in a blocking command or for messages, so that a long silence is no
+    sign of a failed server.
+    """
     oldest = next((command for command in relay.commands if not command.is_answered), None)
     if oldest is None:
         return True
-    # It can consist of several commands of a pipeline, and the first ones can have their answers.
+    # `oldest` can be a run of pipelined commands, some of which have their replies.
     _, unanswered = split_commands(oldest.data, relay.partial_replies)
     return waits(split_commands(unanswered, 1)[0])
 
 
 def condition_after_read(reply: bytes) -> Condition | None:
-    """`None` if the user may not read. Then `VERDICT` decides."""
+    """The condition that the reply to `READ` shows. `None` if the user may not read: `VERDICT`
+    decides.
+    """
     if reply[:1] not in (b"-", b"!"):
         return Condition.WELL
     error = error_of(reply)
@@ -55,7 +61,11 @@ def condition_after_read(reply: bytes) -> Condition | None:
 
 
 def condition_after_verdict(reply: bytes) -> Condition:
-    """An old server does not know the question, and counts as well because it answers."""
+    """The condition that the reply to `VERDICT` shows.
+
+    A server of an older version does not know the command, and counts as healthy because it
+    answers.
+    """
     if next(texts(reply), None) == NOT_SERVING or condition_after_read(reply) is Condition.UNWELL:
         return Condition.UNWELL
     return Condition.WELL

@@ -1,7 +1,7 @@
-"""While a client listens to messages, its commands and the server's replies pass unchanged.
+"""Handles subscribers, like `crates/client/src/relay/listening.rs`.
 
-The relay only looks for the moment at which the last subscription has ended, because it numbers the commands again from then on.
-`crates/client/src/relay/listening.rs` is the same in Rust.
+While a client is subscribed, its commands and the server's replies pass unchanged. The relay only
+watches for the end of the last subscription, because from then on it numbers the commands again.
 """
 
 from __future__ import annotations
@@ -13,11 +13,13 @@ from .reply import NOT_SENT, TEMPORARY, subscriptions_in
 from .request import Command, Role, ends_subscription
 from .state import ConnectionState, RelayState
 
-# The relay sends this text with `PING` after the last subscription has ended. No message can follow the answer.
+# The relay sends this text with `PING` after the last subscription has ended. No message can follow
+# the reply.
 MARK = b"no more messages"
-# These errors can answer that `PING` or a command of the client, so later replies could go to the wrong commands.
+# These errors can answer either the `PING` or a command of the client, so later replies could be
+# matched to the wrong commands.
 UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
-# These commands change the connection.
+# These commands change the connection, and so pin a subscriber to it.
 BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.CLIENT_REPLY)
 
 
@@ -28,14 +30,16 @@ def subscriptions(relay: RelayState) -> int:
 
 
 def pass_on(relay: RelayState, command: Command) -> None:
-    """Sends a command without a number."""
+    """Sends a command without a sequence number."""
     relay.to_server.append(command.data)
     relay.is_pinned |= command.role in BINDING
     relay.is_unsubscribing = ends_subscription(command)
 
 
 def note(relay: RelayState, reply: bytes) -> int | None:
-    """If this reply confirms that a subscription begins or ends, returns how many of its kind the client has."""
+    """If the reply confirms that a subscription begins or ends, returns how many subscriptions of
+    that kind the client has.
+    """
     found = subscriptions_in(reply)
     if found is None:
         return None
@@ -48,7 +52,10 @@ def note(relay: RelayState, reply: bytes) -> int | None:
 
 
 def send_subscriptions(relay: RelayState) -> None:
-    """Sends the subscriptions at the beginning of the queue. They stay there until the first reply, so that they can be sent again."""
+    """Sends the subscriptions at the beginning of the queue.
+
+    They stay in the queue until the first reply, so that they can be retried.
+    """
     relay.has_channels = relay.has_shards = relay.is_pinned = False
     for command in islice(relay.commands, subscriptions(relay)):
         pass_on(relay, command)
@@ -56,7 +63,7 @@ def send_subscriptions(relay: RelayState) -> None:
 
 
 def _keep_listening(relay: RelayState) -> None:
-    """Sends the commands that have waited, and goes on listening."""
+    """Sends the rest of the queue without sequence numbers, and waits for messages."""
     while relay.commands:
         pass_on(relay, relay.commands.popleft())
     relay.state = ConnectionState.AWAITING_MESSAGES
@@ -68,7 +75,7 @@ def _stop_listening(relay: RelayState) -> None:
 
 
 def on_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
-    """A reply or a message for a client that listens."""
+    """Handles a reply or a message for a subscriber."""
     left, is_refused = note(relay, reply), False
     if not relay.has_first_reply:
         count = subscriptions(relay)
@@ -80,7 +87,8 @@ def on_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
     if is_refused:
         _stop_listening(relay)
     elif relay.is_unsubscribing and is_free and left == 0:
-        # More than one command may have ended subscriptions, and each gets messages.
+        # Several commands may have unsubscribed, and each gets confirmations. The reply to `PING`
+        # marks their end.
         relay.to_server.append(encoded(b"PING", MARK))
         relay.state, relay.is_unsubscribing = ConnectionState.AWAITING_PONG, False
     else:
@@ -89,13 +97,13 @@ def on_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
 
 
 def on_pong_or_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
-    """A reply that comes while the relay waits for the answer to its `PING`."""
+    """Handles what arrives while the relay waits for the reply to its `PING`."""
     if not _is_answer_to_mark(reply, error):
         note(relay, reply)
         relay.is_over |= error is not None and error.startswith(UNCLEAR)
         relay.to_client.append(reply)
     elif relay.has_channels or relay.has_shards:
-        # A command that was already on its way has subscribed again.
+        # A command that was already in flight has subscribed again.
         _keep_listening(relay)
     else:
         _stop_listening(relay)

@@ -32,7 +32,8 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
     if relay.state is ConnectionState.AWAITING_REPLIES:
         reason = _on_reply(relay, reply, count, error)
     elif relay.state is ConnectionState.AWAITING_SETUP:
-        # Its own login, or that of the client, which was accepted before.
+        # The caller's login was refused, or a login of the client that an earlier connection has
+        # accepted.
         if error is not None and error.startswith(REFUSED_LOGIN):
             return error
         relay.setup_replies_missing -= 1
@@ -65,7 +66,7 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
 
 
 def _tries_again(relay: RelayState, error: bytes) -> bool:
-    """Whether the command that gets this error is sent again."""
+    """Whether the relay retries the command that gets this error."""
     if relay.gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
         return False
     if (
@@ -75,8 +76,9 @@ def _tries_again(relay: RelayState, error: bytes) -> bool:
     ):
         command = _next_to_answer(relay)
         if relay.answered + 1 < relay.sent:
-            # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
-            # proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
+            # A proxy of version 0.2 still runs the later commands, so a retry of a write would
+            # change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more. A
+            # transaction is always retried as a whole.
             is_transaction = relay.is_queueing or command.role is Role.MULTI
             return is_transaction or command.only_reads or command.changes_settings
         if relay.is_counted:
@@ -86,7 +88,7 @@ def _tries_again(relay: RelayState, error: bytes) -> bool:
 
 
 def _next_to_answer(relay: RelayState) -> Command:
-    """The command that gets the next answer, as a command of its own."""
+    """Splits the command that gets the next reply off its run, and returns that command."""
     divide(relay)
     command = relay.commands[relay.answered]
     if command.count > 1:
@@ -98,13 +100,13 @@ def _next_to_answer(relay: RelayState) -> Command:
 def _on_session_open(relay: RelayState, reply: bytes, error: bytes | None) -> None:
     relay.state = ConnectionState.AWAITING_REPLIES
     if error is not None:
-        # Without a session, the command is not sent. It gets this error.
+        # Without a session, the command is not sent. The client gets this error as the answer.
         _answer_next_with(relay, reply)
         return
     session = next(texts(reply))
     if relay.is_saved and b"" in session.split(b","):
-        # The id has no part for a group that is down. A write for that group would need a second session, which is not in the state
-        # that the program has saved.
+        # The session id has no part for a group that is down. A write for that group would need a
+        # second session, which the saved state would not contain.
         relay.to_server.append(encoded(b"SESSION", b"CLOSE", session))
         relay.state = ConnectionState.AWAITING_PARTIAL_SESSION_CLOSE
     else:
@@ -129,7 +131,9 @@ def may_have_run(relay: RelayState, command: Command) -> bool:
 
 
 def _has_perhaps_run(relay: RelayState, place: int) -> bool:
-    """Whether the command at this place was sent before. Those of a transaction run with its end."""
+    """Whether the command at this place was sent before. For `MULTI`, the transaction's end
+    decides.
+    """
     if place == len(relay.commands):
         return relay.latest_elsewhere > 0
     command = relay.commands[place]
@@ -140,9 +144,11 @@ def _has_perhaps_run(relay: RelayState, place: int) -> bool:
 
 
 def _answer_next_with(relay: RelayState, reply: bytes) -> None:
-    """The next command gets this answer instead of being sent."""
+    """Removes the next command from the queue unsent, and gives this reply to the client as its
+    answer.
+    """
     if relay.sent == len(relay.commands):
-        # The client has asked for a session that it can save.
+        # No command waits: the error answers the request for a session that can be saved.
         forget_session(relay)
         relay.is_saved = relay.is_beginning = False
         relay.to_client.append(reply)
@@ -158,7 +164,7 @@ def _answer_next_with(relay: RelayState, reply: bytes) -> None:
 
 
 def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) -> bytes | None:
-    """Answers to commands."""
+    """Handles the replies to the oldest `count` commands in flight."""
     while count and relay.answered < relay.sent:
         command = relay.commands[relay.answered]
         if error is not None and error.startswith(b"SESSIONEXPIRED"):
@@ -167,7 +173,8 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
             is_first &= command.number > relay.latest_elsewhere
             has_not_run = is_first or relay.is_queueing and command.role is not Role.EXEC
             if has_not_run and not command.names_session:
-                # The session had ended before this command was sent, or nothing of its transaction has run.
+                # The session had expired before this command was sent, or nothing of its
+                # transaction has run. A retry in a new session is safe.
                 forget_session(relay)
                 return error
         taken, others = min(count, command.count - relay.partial_replies), b""
@@ -189,7 +196,7 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
 
 
 def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> None:
-    """A command is answered."""
+    """Updates the transaction and the watched keys after a command has got its reply."""
     if role is not Role.ORDINARY:
         if role is Role.MULTI:
             relay.is_queueing |= not is_failed
@@ -198,17 +205,19 @@ def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> N
         elif role is Role.UNWATCH and not relay.is_queueing:
             relay.watch = Watch.NONE
         elif role in (Role.EXEC, Role.DISCARD) and relay.is_queueing:
-            # Without `MULTI`, a server refuses both, and goes on watching its keys.
+            # Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
             relay.watch, relay.is_queueing = Watch.NONE, False
     if not relay.is_queueing:
         _retire_answered(relay, not is_failed and not is_nil and role is not Role.DISCARD)
         if role is Role.MULTI and all(other.role is not Role.MULTI for other in relay.commands):
-            # The server has refused it, so no transaction has begun.
+            # The server has refused `MULTI`, so no transaction has begun.
             relay.client_transaction, relay.sends_transaction = ClientTransaction.NONE, False
 
 
 def _retire_answered(relay: RelayState, has_run: bool) -> None:
-    """Forgets the commands that never have to be sent again, and remembers what they have set."""
+    """Removes the answered commands from the queue. If they have run, remembers the settings among
+    them.
+    """
     relay.sent -= relay.answered
     is_transaction = relay.answered > 1
     while relay.answered:
@@ -219,7 +228,7 @@ def _retire_answered(relay: RelayState, has_run: bool) -> None:
 
 
 def divide(relay: RelayState) -> None:
-    """If only some of several commands are answered, the others become a command of their own."""
+    """Splits a partly answered run of commands into its answered and its unanswered part."""
     if relay.partial_replies:
         command = relay.commands[relay.answered]
         rest = command.split(relay.partial_replies)

@@ -1,13 +1,18 @@
-"""Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends,
-the relay continues on another one, and sends the commands that have no answer again, as they are. Each write runs once.
+"""The relay stands between a Redis library and the cluster, and makes each write run exactly once.
 
-The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows which commands write.
-The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and how long to try. The scripts in
-`clients/rules` say what it does. `crates/client/src/relay.rs` is the same in Rust.
+The library sees one server that is always there. When a connection ends, the relay continues on
+another connection, and sends the unanswered commands again, unchanged. After `SESSION USE`, the
+server and the relay both count the commands on the connection. The count gives each command its
+sequence number, so the relay does not need to know which commands write.
+
+The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and
+decides how long to retry. The scripts in `clients/rules` specify the behaviour. The Rust relay,
+`crates/client/src/relay.rs`, has the same states and a diagram of them.
 
 Invariants:
-- A number belongs to one command. It is sent again only with that command, and used for another one only in another session.
-- Each command gets one answer, in the order in which the client has sent them.
+- A sequence number belongs to one command. Within a session, the number is never sent with another
+  command.
+- Each command gets one answer, in the order in which the client has sent the commands.
 """
 
 from __future__ import annotations
@@ -25,17 +30,18 @@ from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Wa
 
 # Another process may have sent this many commands after it has saved the state of the session.
 SAVED_AHEAD_MAX = 1_000_000
-# If this many living servers close the connection instead of an answer, the command is the reason.
+# If this many healthy servers close the connection instead of answering a command, the command is
+# the cause, and the client is disconnected.
 CLOSED_MAX = 3
 
 
 class Relay(RelayState):
-    """See the module. What it wants to send is in `to_server` and `to_client`: the caller takes it out."""
+    """The relay of one client. The caller takes its output from `to_server` and `to_client`."""
 
-    # ---- the client -----------------------------------------------------------------------------------------------
+    # ---- the client ------------------------------------------------------------------------------
 
     def command(self, data: bytes, count: int = 1) -> None:
-        """The client has sent a command, or several ordinary ones."""
+        """Accepts one command from the client, or a run of `count` ordinary commands."""
         if count == 1 and is_special(data):
             self._special(data)
             return
@@ -61,7 +67,7 @@ class Relay(RelayState):
         ):
             self._add(Command((data, count), Role.ORDINARY, False))
         elif self.sent < len(self.commands) and last.number == last.crashes == 0:
-            # Both wait until they can be sent.
+            # Neither `last` nor these commands were sent, so they can be merged.
             last.parts.append((data, count))
             last.count += count
         elif (
@@ -82,7 +88,9 @@ class Relay(RelayState):
             self._add(Command((data, count), Role.ORDINARY, False))
 
     def _send_reads(self, data: bytes, count: int) -> tuple[bytes, int]:
-        """A client that only reads has no session. Sends the reads at the beginning if nothing waits, and returns the rest."""
+        """Sends the leading reads without a session if no other command waits, and returns the
+        rest.
+        """
         has_sent_all = self.sent == len(self.commands)
         is_ready = self.state is ConnectionState.AWAITING_REPLIES and has_sent_all
         reads = leading_reads(data) if is_ready and not self.is_saved else 0
@@ -97,7 +105,8 @@ class Relay(RelayState):
         words = [word.lower() for word in texts(data)]
         command = Command((data, 1), role_of(words), False)
         if command.role is Role.WATCH and self.is_saved:
-            # After a restart, the keys would have changed, perhaps by the transaction itself.
+            # After a restart, the watched keys would have changed, perhaps by the transaction
+            # itself.
             command.role = Role.ANSWERED
             command.answer = (
                 b"-ERR a client that continues a session cannot watch keys: use a script\r\n"
@@ -138,14 +147,15 @@ class Relay(RelayState):
         send(self)
 
     def give_up(self) -> None:
-        """Gives up all commands without an answer, and the connection if there is one."""
+        """Gives up all unanswered commands, and the connection if there is one."""
         self.lost()
         for command in self.commands:
-            # Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or
-            # as another user.
+            # Redis libraries send `SELECT` or a login without checking the answer. Without that
+            # setting, the next commands would run in another database, or as another user.
             self.is_over |= command.changes_settings
             if command.role in (Role.EXEC, Role.DISCARD, Role.UNWATCH):
-                # For the program, nothing is watched after these, whatever has become of them.
+                # After these commands, the client assumes that nothing is watched, whatever the
+                # answer.
                 self.watch = Watch.NONE
             if not command.is_answered and not command.is_silent:
                 answer = NoReply.UNKNOWN if may_have_run(self, command) else NoReply.UNSENT
@@ -154,11 +164,11 @@ class Relay(RelayState):
             self.to_client.append(NoReply.UNSENT)
             self.is_saved = self.is_beginning = False
         if self.is_saved:
-            # The program sends the same commands again.
+            # The application sends the same commands again, with the same sequence numbers.
             self.latest_elsewhere = max(self.latest_elsewhere, self.latest)
             self.latest = self._next_number() - 1
         else:
-            # Their numbers must not be used again.
+            # The sequence numbers of these commands must not be used for other commands.
             forget_session(self)
         self.commands.clear()
         self.is_subscribing = False
@@ -167,9 +177,11 @@ class Relay(RelayState):
             self.client_transaction = ClientTransaction.ABORTED
 
     def continue_session(self, state: str) -> None:
-        """Continues the session from this state, or begins one that can be saved.
+        """Continues the session from a saved state. With an empty state, opens a session that can
+        be saved.
 
-        From here on, every command has a number, so that the other process counts in the same way.
+        From here on, every command has a sequence number, so that another process counts in the
+        same way.
         """
         self.is_saved = self.is_beginning = True
         self.is_counted = False
@@ -183,23 +195,26 @@ class Relay(RelayState):
         send(self)
 
     def saved_state(self) -> str:
-        """From here on, another process can continue, beginning with the first command without an answer."""
+        """The state from which another process can continue, at the first unanswered command."""
         if self.session is None:
             return ""
         if 2 * self.kept >= self.kept_max:
-            # So that no answer to the next commands is forgotten before the next state is saved.
+            # Sends `SESSION USE` early, so that the server forgets no reply to the next commands
+            # before the next state is saved.
             self.kept = self.kept_max
         return f"{self.session.decode()}:{self._next_number()}"
 
     def _next_number(self) -> int:
-        """The number of the first command without an answer, or of the next one."""
+        """The sequence number of the first unanswered command, or else of the next command."""
         first = self.commands[0].number if self.commands else 0
         return first + self.partial_replies if first else self.latest + 1
 
-    # ---- the connection -------------------------------------------------------------------------------------------
+    # ---- the connection --------------------------------------------------------------------------
 
     def connected(self, *first: bytes) -> None:
-        """A new connection. It begins with these commands: each of them gets an answer."""
+        """Begins on a new connection. The relay sends the commands in `first`, such as a login, and
+        then the client's settings. Each of these commands must get exactly one reply.
+        """
         commands = [*first, *(data for data, _ in self.settings.values())]
         self.to_server += commands
         self.setup_replies_missing = len(commands)
@@ -209,7 +224,10 @@ class Relay(RelayState):
         send(self)
 
     def lost(self, is_alive: bool = False) -> None:
-        """The connection has ended. `is_alive` says that the server is well: it has closed the connection for a reason."""
+        """Reports that the connection has ended.
+
+        `is_alive` means that the server is healthy, so it has closed the connection on purpose.
+        """
         divide(self)
         if (
             is_alive
@@ -219,7 +237,7 @@ class Relay(RelayState):
             command = self.commands[self.answered]
             command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
-        # The client may have missed messages, and subscribes again by itself.
+        # A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
         self.is_over |= self.gets_messages
         if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)
@@ -230,14 +248,15 @@ class Relay(RelayState):
             self.watch = Watch.LOST
 
     def crashed(self, is_soon: bool) -> None:
-        """The connection has ended because its server has crashed.
+        """Reports that the connection has ended because its server has crashed.
 
-        `is_soon` says that it had just begun, so that the commands that were repeated on it can be the reason.
+        `is_soon` means that the connection had just begun, so that even a blocking command that was
+        retried on it can be the cause.
         """
         divide(self)
         commands, in_progress = list(self.commands), []
         if self.state is ConnectionState.AWAITING_REPLIES:
-            # Each of them has its own fate.
+            # Runs are split, because each command is stopped or retried by itself.
             sent = commands[self.answered : self.sent]
             in_progress = [one for command in sent for one in command.singles()]
             self.commands = deque(commands[: self.answered] + in_progress + commands[self.sent :])
@@ -249,9 +268,9 @@ class Relay(RelayState):
             send(self)
 
     def received(self, reply: bytes, count: int = 1) -> bytes | None:
-        """The server has sent this reply, or several short ones.
+        """Handles one reply from the server, or a run of `count` short replies.
 
-        Returns the reason if this server cannot go on. Then the caller closes the connection, reports that (`lost`), and tries
-        another server.
+        Returns the reason if the relay must leave this server. The caller then closes the
+        connection, calls `lost`, and tries another server.
         """
         return receive(self, reply, count)

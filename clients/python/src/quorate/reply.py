@@ -1,4 +1,4 @@
-"""What a relay must know about a reply, and what the client gets without one."""
+"""The properties of a reply that a relay inspects, and the answers for commands without a reply."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from typing import Union
 
 from .frames import texts
 
-# The first words of errors after which commands are sent again.
+# The error classes after which the relay retries on another connection.
 TEMPORARY = (b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT")
-# A proxy has given up a command before it was sent.
+# The beginning of a proxy's error for a command that the proxy has given up without sending it.
 NOT_SENT = b"ERR the command was not sent"
-# A proxy knows that no attempt has run, because the session has no part in the group of the command.
+# A proxy's error if the session has no part in the command's group, so that no attempt can have
+# run.
 NEVER_RUN = b"SESSIONEXPIRED nothing has run from this command on"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")
-# The client caches keys, and may have missed changes: it must forget all of them.
+# The client caches keys and may have missed invalidations, so it must empty its cache.
 FORGET = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
-# The answer to a command that begins or ends a subscription: its name, the channel, and the number of subscriptions.
+# The reply to a command that begins or ends a subscription: the command's name, the channel, and
+# the number of subscriptions.
 _confirmation = re.compile(rb"[*>]3\r\n\$\d+\r\n([ps]?)(?:un)?subscribe\r\n(?:_|\$-1|\$(\d+))\r\n")
 
 
@@ -26,7 +28,7 @@ class NoReply(Enum):
 
     # The command may have run, or may still run.
     UNKNOWN = auto()
-    # It never runs.
+    # The command has not run, and never will.
     UNSENT = auto()
 
 
@@ -39,13 +41,15 @@ def error_of(reply: bytes) -> bytes:
 
 
 def length_of(reply: bytes) -> int | None:
-    """The number of its items, if it is a list."""
+    """The number of items, if the reply is an array."""
     length = int(reply[1 : reply.index(b"\r")]) if reply[:1] == b"*" else -1
     return length if length >= 0 else None
 
 
 def subscriptions_in(reply: bytes) -> tuple[bool, int] | None:
-    """If it confirms that a subscription begins or ends: whether the channel is sharded, and how many subscriptions the client has."""
+    """For a confirmation that a subscription begins or ends: whether the channel is sharded, and
+    how many subscriptions the client has.
+    """
     found = _confirmation.match(reply)
     if found is None:
         return None

@@ -1,4 +1,4 @@
-"""What matters about a command, besides its bytes."""
+"""Classifies the commands of the client by their role for the connection."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from .frames import each_command, encoded, leading_reads, split_commands, texts
 
 
 class Role(Enum):
-    """What a command means for the connection."""
+    """How a command affects the connection."""
 
     # Nothing.
     ORDINARY = auto()
@@ -18,21 +18,22 @@ class Role(Enum):
     DISCARD = auto()
     WATCH = auto()
     UNWATCH = auto()
-    # It describes the connection, so each new one begins with it.
+    # The command configures the connection, so every new connection begins with it.
     SETTING = auto()
     LOGIN = auto()
-    # More than one answer follows, or the client numbers its commands itself.
+    # Commands pass without sequence numbers from here on: the client subscribes, monitors, or
+    # numbers its commands itself with `SESSION USE`.
     LISTEN = auto()
-    # It waits for entries that are newer than now.
+    # `XREAD BLOCK`, which can wait for entries that are added after the call.
     READ_NEW = auto()
     # `CLIENT REPLY`
     CLIENT_REPLY = auto()
     RESET = auto()
     QUIT = auto()
-    # Servers have crashed during it, so it is not sent again. It may have run.
+    # Servers have crashed during the command, so it is not retried. It may have run.
     STOPPED = auto()
     STOPPED_EXEC = auto()
-    # The relay answers itself.
+    # The relay answers without a server.
     ANSWERED = auto()
 
 
@@ -48,31 +49,32 @@ ROLES = {
     b"reset": Role.RESET,
     b"quit": Role.QUIT,
 }
-# Subcommands of `CLIENT` that describe the connection. The others run once.
+# The subcommands of `CLIENT` that are settings. All other subcommands run once.
 CLIENT_SETTINGS = (b"setname", b"setinfo", b"tracking", b"no-evict", b"no-touch")
-# Otherwise, a server that stops would send the client away from the relay.
+# With these notifications, a server that shuts down would send the client away from the relay.
 NO_NOTIFICATIONS = (
     b"-ERR this connection goes to another server by itself, "
     b"so it needs no CLIENT MAINT_NOTIFICATIONS\r\n"
 )
-# Otherwise, the server would count in another way than the relay.
+# After `SESSION AT`, the server would count differently than the relay.
 OWN_NUMBERS = b"-ERR SESSION AT must follow SESSION USE\r\n"
 REFUSALS = {(b"client", b"maint_notifications"): NO_NOTIFICATIONS, (b"session", b"at"): OWN_NUMBERS}
 # The relay answers these commands itself.
 FOR_RELAY = (Role.RESET, Role.QUIT, Role.CLIENT_REPLY, Role.ANSWERED)
 # The databases of a server.
 DATABASES = [b"%d" % number for number in range(16)]
-# The changes of keys are a stream. Its positions are not those of entries.
+# The prefix of the change feed. The feed is read like a stream, but its positions are not entry
+# ids.
 FEED = b"__changes@"
 
 
 def role_of(words: list[bytes]) -> Role:
-    """`words` are in lower case."""
+    """The role of a command. `words` are in lower case."""
     name, first = words[0], words[1] if len(words) > 1 else b""
     if name.endswith(b"subscribe") or name == b"session" and first == b"use":
         return Role.LISTEN
     if name == b"multi" and len(words) > 1:
-        # It is refused, and begins no transaction.
+        # The server refuses `MULTI` with arguments, so no transaction begins.
         return Role.ORDINARY
     if name == b"hello":
         return Role.LOGIN if b"auth" in words else Role.SETTING
@@ -90,26 +92,26 @@ def role_of(words: list[bytes]) -> Role:
 
 
 def setting_name(words: list[bytes]) -> bytes:
-    """The name under which a setting is kept. `words` are in lower case."""
+    """The name under which a later setting replaces this one. `words` are in lower case."""
     length = 1
     if words[0] == b"hello" and b"auth" in words:
-        # Another protocol does not replace the login.
+        # A later `HELLO` without `AUTH` must not replace this login.
         return b"hello auth"
     if words[0] == b"client":
-        # Several of the last kind can hold at once.
+        # Several `CLIENT TRACKING` commands can be in effect at once.
         length = {b"setinfo": 3, b"tracking": len(words)}.get(words[1], 2)
     return b" ".join(words[:length])
 
 
 class Settings(dict[bytes, tuple[bytes, bool]]):
-    """The commands that each connection begins with, by their names, and whether they are a login."""
+    """The commands that every new connection begins with: name → (bytes, whether it is a login)."""
 
     has_cache = False
 
     def remember(self, command: Command) -> None:
         words = [word.lower() for word in texts(command.data)]
         if len(words) == 1:
-            # Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+            # `HELLO` without arguments changes nothing, so it must not replace the chosen protocol.
             return
         name = setting_name(words)
         if name == b"client tracking off":
@@ -119,14 +121,14 @@ class Settings(dict[bytes, tuple[bytes, bool]]):
             return
         self.has_cache |= name.startswith(b"client tracking")
         if name == b"hello auth":
-            # It replaces both.
+            # `HELLO … AUTH` replaces both the protocol and the login.
             self.pop(b"hello", None)
             self.pop(b"auth", None)
         self[name] = (command.data, command.role is Role.LOGIN)
 
 
 class Command:
-    """A command of the client, or several ordinary ones that were sent one after the other."""
+    """A command of the client, or a *run*: several ordinary commands that were sent in a row."""
 
     __slots__ = (
         "answer",
@@ -147,19 +149,20 @@ class Command:
         self.parts = [part]
         self.count = part[1]
         self.role = role
-        # The client wants no answer.
+        # The client has switched off the answer with `CLIENT REPLY`.
         self.is_silent = is_silent
-        # What the relay answers itself.
+        # The answer, if the relay answers without a server.
         self.answer = b""
-        # The number of the first one in the session; 0 if it has none.
+        # The sequence number of the first command of the run; 0 if it has none.
         self.number = 0
-        # How often it was sent in this session.
+        # How often the command was sent in this session.
         self.sends = 0
-        # How many living servers have closed the connection instead of an answer.
+        # How many healthy servers have closed the connection instead of answering.
         self.closed = 0
-        # How many servers have crashed instead of an answer.
+        # How many servers have crashed instead of answering.
         self.crashes = 0
-        # The client has the answer, but the transaction may have to be sent again from its beginning.
+        # The client has the answer. The command stays in the queue because its transaction may have
+        # to be retried from `MULTI` on.
         self.is_answered = False
         # For an `EXEC` that was stopped after crashes: the commands before it, from `MULTI` on.
         self.transaction: Sequence[Command] = ()
@@ -172,40 +175,46 @@ class Command:
 
     @property
     def only_reads(self) -> bool:
-        """Whether it certainly changes nothing."""
+        """Whether the command certainly changes nothing."""
         return self.role is Role.ORDINARY and leading_reads(self.data) == self.count
 
     @property
     def changes_settings(self) -> bool:
-        """Whether it changes how the commands after it run."""
+        """Whether the command changes how later commands run."""
         own = self.role in (Role.SETTING, Role.LOGIN, Role.RESET)
         return own or any(command.changes_settings for command in self.transaction)
 
     @property
     def selects_no_database(self) -> bool:
-        """Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other commands run."""
+        """Whether the command is a `SELECT` of a database that does not exist. In a transaction,
+        the server still queues such a `SELECT`, and the other commands run.
+        """
         words = [*texts(self.data), b""]
         return words[0].lower() == b"select" and words[1] not in DATABASES
 
     @property
     def is_once(self) -> bool:
-        """Whether it runs in a session that the client has opened, and not in that of the relay."""
+        """Whether the command is `ONCE`, which runs in a session of the client instead of the
+        relay's session.
+        """
         return next(texts(self.parts[0][0])).lower() == b"once"
 
     @property
     def names_session(self) -> bool:
-        """Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the relay."""
+        """Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of
+        the relay's session.
+        """
         return next(texts(self.parts[0][0])).lower() in (b"once", b"session")
 
     def singles(self) -> list[Command]:
-        """A command of its own for each one that it consists of."""
+        """Splits the run into single commands."""
         if self.count == 1:
             return [self]
         parts = enumerate(each_command(self.data))
         return [self._copy([(data, 1)], 1, at) for at, data in parts]
 
     def _copy(self, parts: list[tuple[bytes, int]], count: int, at: int) -> Command:
-        """These parts of it, which begin with its command at this place."""
+        """A run of these parts, which begin at command number `at` of this run."""
         other = Command(parts[0], self.role, self.is_silent)
         other.parts, other.count = parts, count
         other.sends, other.crashes, other.is_answered = self.sends, self.crashes, self.is_answered
@@ -214,7 +223,7 @@ class Command:
         return other
 
     def abort(self) -> None:
-        """The transaction of this command was given up."""
+        """Makes the relay answer this command itself, because its transaction was given up."""
         if self.role is Role.EXEC:
             self.answer = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
         elif self.role is Role.DISCARD:
@@ -226,7 +235,7 @@ class Command:
         self.role = Role.ANSWERED
 
     def split(self, count: int) -> Command:
-        """Keeps the first ones, and returns the others."""
+        """Keeps the first `count` commands of the run, and returns the rest."""
         first, missing = [], count
         for at, (data, length) in enumerate(self.parts):
             if length > missing:
@@ -242,9 +251,10 @@ class Command:
         return rest
 
     def unknown_start(self) -> tuple[bytes, int, list[bytes]] | None:
-        """A stream that is read from `$` on, the place of that word, and all words.
+        """The key of the first stream that `XREAD` reads from `$`, the place of that `$`, and all
+        words.
 
-        A repeated command would miss what has come meanwhile.
+        A retry with `$` would miss the entries that were added since the first attempt.
         """
         words = list(texts(self.data))
         names = [word.lower() for word in words]
@@ -259,10 +269,12 @@ class Command:
         return None
 
     def start_after(self, reply: bytes) -> None:
-        """Replaces that word by the id of the last entry, which is in this answer to `XREAD … +`."""
+        """Replaces the first `$` by the id of the stream's last entry, taken from this reply to
+        `XREAD … +`.
+        """
         start = self.unknown_start()
         if start is None or reply[:1] in (b"-", b"!"):
-            # The command gets the same error.
+            # The command is sent unchanged, and the server answers it with the same error.
             self.role = Role.ORDINARY
             return
         _, place, words = start
@@ -272,5 +284,5 @@ class Command:
 
 
 def ends_subscription(command: Command) -> bool:
-    """Whether the client ends a subscription."""
+    """Whether the command ends a subscription."""
     return next(texts(command.data)).lower() in (b"unsubscribe", b"punsubscribe", b"sunsubscribe")

@@ -10,12 +10,14 @@ from .listening import send_subscriptions
 from .request import FOR_RELAY, Command, Role, Settings
 from .state import ConnectionState, RelayState, Watch
 
-# A session that another process may continue lives longer: a day.
+# The TTL of a session that another process may continue: one day.
 SAVED_TTL_MS = 86_400_000
 
 
 def send(relay: RelayState) -> None:
-    """Sends what can be sent."""
+    """Sends commands until the queue is sent, or the relay must wait for a reply or a
+    connection.
+    """
     while (
         relay.state is ConnectionState.AWAITING_REPLIES
         or relay.state is ConnectionState.DISCONNECTED
@@ -80,7 +82,11 @@ def send(relay: RelayState) -> None:
 
 
 def _needs_session(relay: RelayState, command: Command) -> bool:
-    """Settings come before it, because it may need the login. A client that only reads has none."""
+    """Whether the command must wait for a session.
+
+    Settings go first, because opening a session may need the login. A client that only reads has no
+    session.
+    """
     if command.role in (Role.SETTING, Role.LOGIN):
         return relay.is_saved
     is_alone = relay.session is None and relay.sent + 1 == len(relay.commands)
@@ -88,7 +94,7 @@ def _needs_session(relay: RelayState, command: Command) -> bool:
 
 
 def _may_replace_session(relay: RelayState, command: Command) -> bool:
-    """A retry must stay in its session, and a transaction in the session in which its keys were watched."""
+    """A retry stays in its session, and a transaction stays in the session of its `WATCH`."""
     is_setup = command.role in (Role.SETTING, Role.LOGIN) and not relay.is_counted
     if (
         is_setup
@@ -102,7 +108,7 @@ def _may_replace_session(relay: RelayState, command: Command) -> bool:
 
 
 def _replace_session(relay: RelayState) -> None:
-    """Closes the session, all of whose commands are answered, and asks for another one."""
+    """Closes the session, all of whose commands are answered, and opens another session."""
     relay.to_server.append(encoded(b"SESSION", b"CLOSE", relay.session or b""))
     forget_session(relay)
     _ask_for_session(relay)
@@ -152,10 +158,11 @@ def forget_session(relay: RelayState) -> None:
 
 
 def _answer_locally(relay: RelayState) -> None:
-    """Answers the next command itself."""
+    """Answers the next command without sending it."""
     command = relay.commands[relay.sent]
     del relay.commands[relay.sent]
-    # The server would give the number of this command to the next one.
+    # If this command has a sequence number, the server would give that number to the following
+    # command. Another `SESSION USE` corrects the count.
     relay.is_counted &= command.number == 0
     answer = b"+OK\r\n"
     if command.role is Role.ANSWERED:

@@ -1,4 +1,6 @@
-"""What the clients for threads and for asyncio share, besides the relay: the servers, how long to try, and the options."""
+"""The choice of servers, time limits and options, shared by the clients for threads and for
+asyncio.
+"""
 
 from __future__ import annotations
 
@@ -21,24 +23,26 @@ from .relay import Relay
 from .reply import Answer, NoReply
 from .time_limit import TimeLimit
 
-# A command may take as long as it wants, but after this time without a sign, the client asks on another connection whether the
-# server is well. That answer may take as long.
+# A command may take any time. But after this many seconds of silence, the client runs a health
+# check on another connection. The check may take the same time.
 SILENCE = 1.0
 CONNECT_TIMEOUT = 3.0
-# After this time without a command, in seconds, a connection may have ended unnoticed (`Relay.was_idle`).
+# After this time without a command, in seconds, a connection may have ended unnoticed
+# (`Relay.was_idle`).
 IDLE_AFTER = 5.0
-# A command that makes a server close the connection, or crash, does so within this time, in seconds.
+# A command that makes a server close the connection, or crash, does so within this many seconds.
 CLOSED_SOON = 1.0
-# A session lives for this much longer than commands are repeated, in seconds. So those of killed processes end soon.
+# The TTL of a session exceeds `retry_for` by this many seconds. The TTL is short, so that the
+# sessions of killed processes expire soon.
 SESSION_RESERVE = 90.0
-# The server admits no longer lives.
+# The longest TTL that a server accepts.
 SESSION_TTL_MAX = 86_400.0
-# What OpenSSL says when the other side does not use TLS.
+# The reasons that OpenSSL gives if the other side does not use TLS.
 NOT_ENCRYPTED = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
 # Pauses between attempts, in seconds.
 PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
-# Each library has its own time-outs and checks. They would only disturb: the relay looks after the servers.
+# Switches off the timeouts and health checks of redis-py, which would interfere with the relay's.
 NOT_FOR_THE_LIBRARY = {"socket_timeout": None, "health_check_interval": 0}
 # Options of redis-py's clients that its connections do not know.
 OF_CLIENTS = ("unix_socket_path", "auto_close_connection_pool")
@@ -56,7 +60,8 @@ IPV6 = re.compile(r"[\da-fA-F]*(:[\da-fA-F.]*){2,}(%\w+)?")
 class NoAnswer(RedisError):
     """No server has answered before the deadline. The commands may have run, or may still run.
 
-    It is no `ConnectionError`, because programs send their commands again after one.
+    This is not a `ConnectionError`, because applications retry their commands after a
+    `ConnectionError`.
     """
 
 
@@ -67,19 +72,20 @@ class SessionExpired(ResponseError):
         super().__init__(text if text.startswith(EXPIRED) else f"{EXPIRED} {text}")
 
 
-# The library reads this error as all others: if it was raised instead, the other commands of a pipeline would lose their answers.
+# redis-py parses this error like all others. If the channel raised it instead, the other commands
+# of a pipeline would lose their replies.
 DefaultParser.EXCEPTION_CLASSES[EXPIRED] = SessionExpired
 
 
 class Servers(list[tuple[str, int]]):
     """The addresses that all connections of a client use."""
 
-    # Before that, errors that no server can repair end the first command at once.
+    # Until a server has answered, an error from wrong settings fails the first command at once.
     have_answered = False
 
 
 def shown(text: str) -> str:
-    """An address or a URL for an error: without what can be a password."""
+    """An address or a URL for an error message, without the parts that can be a password."""
     _, login_ends, rest = text.rpartition("@")
     return repr(("…@" if login_ends else "") + rest.partition("?")[0])
 
@@ -105,7 +111,9 @@ def addresses(servers: str | Sequence[str], usual_port: int) -> Servers:
 
 
 def split_url(url: str) -> tuple[str, dict[str, Any]]:
-    """Splits `redis://user:password@host:port,host:port/0` into the addresses and the options of redis-py."""
+    """Splits `redis://user:password@host:port,host:port/0` into the addresses and the options of
+    redis-py.
+    """
     try:
         parts = urlsplit(url)
         if parts.scheme not in ("redis", "rediss"):
@@ -116,7 +124,7 @@ def split_url(url: str) -> tuple[str, dict[str, Any]]:
         one = parts._replace(netloc=login + at + servers.partition(",")[0])
         options = dict(parse_url(one.geturl()))
     except ValueError as error:
-        # The error of Python can contain a part of the password.
+        # Python's own error message can contain a part of the password.
         reason = "it has no valid host or port" if PART_OF_URL.search(str(error)) else error
         raise ValueError(f"the URL {shown(url)} cannot be used: {reason}") from None
     options["ssl"] = options.pop("connection_class", None) is not None
@@ -132,7 +140,7 @@ def pool_options(
     named = addresses(servers, port)
     if options.get("unix_socket_path") is not None:
         raise ValueError("unix_socket_path names no server: give their addresses, such as 10.0.0.1:6379")
-    # As in redis-py, settings for TLS have no effect without it.
+    # As in redis-py, the TLS settings have no effect without `ssl`.
     known = {
         name: value
         for name, value in options.items()
@@ -144,7 +152,7 @@ def pool_options(
 
 
 def seconds(retry_for: Any) -> float:
-    """A URL and the environment contain texts."""
+    """Converts `retry_for`, which is a string if it comes from a URL or the environment."""
     try:
         return float(retry_for)
     except (TypeError, ValueError):
@@ -154,7 +162,8 @@ def seconds(retry_for: Any) -> float:
 def connection_options(options: dict[str, Any], retry: type) -> dict[str, Any]:
     """The options of a connection to the relay.
 
-    It is closed only after an interrupted command, and if a subscriber may have missed messages. Then the library connects again.
+    That connection is closed only after an interrupted command, or if a subscriber may have missed
+    messages. redis-py then connects again.
     """
     retried = [*(options.get("retry_on_error") or ()), ConnectionError]
     return {
@@ -166,7 +175,7 @@ def connection_options(options: dict[str, Any], retry: type) -> dict[str, Any]:
 
 
 def missing_file(error: FileNotFoundError) -> FileNotFoundError:
-    """The error of Python does not say which file."""
+    """Names the options to check, because Python's error does not say which file is missing."""
     text = "ssl_ca_certs, ssl_certfile or ssl_keyfile names a file that does not exist"
     return FileNotFoundError(error.errno, text)
 
@@ -176,7 +185,11 @@ class NotEncrypted(OSError):
 
 
 def explained(error: Exception, host: str, port: int) -> Exception:
-    """Why there is no TLS. A Redis server waits in silence for the rest of what it takes for a command."""
+    """Explains a failed TLS handshake if the server does not use TLS.
+
+    A plain Redis server takes the handshake for an incomplete command, and silently waits for the
+    rest.
+    """
     if isinstance(error, (socket.timeout, ssl.SSLEOFError)):
         try:
             with socket.create_connection((host, port), SILENCE) as plain:
@@ -189,7 +202,9 @@ def explained(error: Exception, host: str, port: int) -> Exception:
 
 
 def has_ended(host: str, port: int) -> bool:
-    """Whether the process of a server has ended, although its machine answers. After a crash, this is so at once."""
+    """Whether the server's process has ended: its machine refuses connections, as right after a
+    crash.
+    """
     try:
         socket.create_connection((host, port), SILENCE).close()
     except ConnectionRefusedError:
@@ -200,7 +215,9 @@ def has_ended(host: str, port: int) -> bool:
 
 
 def advice(error: object) -> str | None:
-    """What to correct, if a wrong setting is the reason. The other errors can end without the user."""
+    """The setting to correct, if a wrong setting is the cause. Other errors can go away by
+    themselves.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         return "Check ssl_ca_certs, and that the certificate names this address"
     if isinstance(error, (ssl.SSLEOFError, ssl.SSLZeroReturnError)):
@@ -217,7 +234,7 @@ def advice(error: object) -> str | None:
 
 
 def relayed(pool: Any, kinds: dict[Any, Any]) -> Any:
-    """A pool of redis-py gets the connections of this package instead of the usual ones."""
+    """Makes a redis-py pool use the connections of this library."""
     if pool.connection_class in kinds:
         pool.connection_class = kinds[pool.connection_class]
         pool.reset()
@@ -230,7 +247,10 @@ def relayed(pool: Any, kinds: dict[Any, Any]) -> Any:
 
 
 class Lent:
-    """The pool for pipelines of a client from `continued()`: they use its connection, because that has the numbers."""
+    """The pool for the pipelines of a client from `continued()`.
+
+    The pool lends the client's own connection, because that connection has the sequence numbers.
+    """
 
     def __init__(self, pool: Any, connection: Any) -> None:
         self._pool = pool
@@ -241,7 +261,7 @@ class Lent:
 
 
 class Attempts:
-    """Which server is used, and how long to try."""
+    """Chooses the server, and decides how long to retry."""
 
     def __init__(self, servers: Sequence[tuple[str, int]], retry_for: float) -> None:
         self.servers = servers if isinstance(servers, Servers) else Servers(servers)
@@ -264,7 +284,7 @@ class Attempts:
         return self.servers[self.at]
 
     def others(self) -> list[int]:
-        """The places of the other servers, beginning with the next one."""
+        """The places of the other servers in the list, beginning with the next server."""
         count = len(self.servers)
         return [(self.at + step) % count for step in range(1, count)]
 
@@ -279,14 +299,15 @@ class Attempts:
         self._explain(reason)
 
     def checked(self, condition: Condition, relay: Relay) -> None:
-        """The server is silent, and a health check has found this."""
+        """Records the result of the health check of a silent server."""
         host, port = self.address
         if condition is Condition.UNWELL:
             self.failed(f"{host}:{port} does not answer")
         elif condition is Condition.LACKS_GROUPS and not is_blocked(relay):
             self.failed(f"{host}:{port} cannot reach all groups")
         else:
-            # A blocking command may be waiting in a group that is well. If it is not, the proxy answers with an error after its own limit.
+            # A blocking command may be waiting in a healthy group. If its group is down, the proxy
+            # answers with an error after the proxy's own time limit.
             self.limit.server_is_well()
             self.pause, self.unusable, self.servers.have_answered = 0.0, 0, True
 
@@ -304,7 +325,7 @@ class Attempts:
 
     @property
     def is_soon(self) -> bool:
-        """Whether the connection is so new that a command can be the reason for its end."""
+        """Whether the connection is so new that a command can be the cause of its end."""
         return time.monotonic() - self.connected_at < CLOSED_SOON
 
     def use_next(self) -> None:
@@ -320,7 +341,7 @@ class Attempts:
         self.servers.have_answered = True
 
     def begin(self) -> None:
-        """The next command has its own time."""
+        """Restarts the time limit for the next command."""
         self.limit.restart()
         self.pause, self.unusable = 0.0, 0
 
@@ -334,7 +355,7 @@ class Attempts:
         return self.is_hopeless or self.limit.is_over(time.monotonic())
 
     def error(self, answer: Answer) -> RedisError | None:
-        """The exception for an answer that the library cannot read."""
+        """The exception for an answer that redis-py cannot parse; `None` for other answers."""
         if isinstance(answer, bytes):
             if answer.startswith(b"-ERR unknown command 'SESSION'"):
                 host, port = self.address

@@ -1,4 +1,6 @@
-"""What a relay remembers."""
+"""The state of a relay, on which the modules for sending, receiving, crashes and subscribers
+work.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +11,11 @@ from itertools import islice
 from .reply import Answer
 from .request import Command, Role, Settings
 
-# An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost.
+# The default TTL of a session. If an idle session expires, the next command opens another session,
+# and nothing is lost.
 SESSION_TTL_MS = 600_000
-# After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB.
+# After this many commands, the relay sends `SESSION USE` again, so that the server can forget their
+# stored replies. The server stores at most 16 MiB of replies.
 KEPT_ANSWERS_MAX = 1_000
 
 
@@ -22,11 +26,13 @@ class ConnectionState(Enum):
     DISCONNECTED = auto()
     # The replies to the setup of the connection: the caller's commands and the client's settings.
     AWAITING_SETUP = auto()
-    # The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already sent.
+    # The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already
+    # sent.
     AWAITING_SESSION_CLOSE = auto()
     # The reply to `SESSION OPEN`.
     AWAITING_SESSION_OPEN = auto()
-    # The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The relay then leaves the server.
+    # The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The
+    # relay then leaves the server.
     AWAITING_PARTIAL_SESSION_CLOSE = auto()
     # The reply to `SESSION USE`.
     AWAITING_SESSION_USE = auto()
@@ -38,7 +44,8 @@ class ConnectionState(Enum):
     AWAITING_REPLIES = auto()
     # Messages for a subscriber. Commands and replies pass unchanged, without sequence numbers.
     AWAITING_MESSAGES = auto()
-    # The reply to the relay's own `PING` after the last subscription has ended. Messages can precede it.
+    # The reply to the relay's own `PING` after the last subscription has ended. Messages can
+    # precede it.
     AWAITING_PONG = auto()
 
 
@@ -48,7 +55,8 @@ class ClientTransaction(Enum):
     NONE = auto()
     # The client has sent `MULTI`, and no `EXEC`, `DISCARD` or `RESET` since.
     OPEN = auto()
-    # The relay has given up the beginning of the open transaction, so the rest must not run. The relay answers the rest itself.
+    # The relay has given up the beginning of the open transaction, so the rest must not run. The
+    # relay answers the rest itself.
     ABORTED = auto()
 
 
@@ -58,12 +66,15 @@ class Watch(Enum):
     NONE = auto()
     # The server of this connection knows about the `WATCH`.
     ACTIVE = auto()
-    # The keys were watched on a connection that has ended, so they may have changed unnoticed. The next `SESSION USE` reports this with `WATCHED`.
+    # The keys were watched on a connection that has ended, so they may have changed unnoticed. The
+    # next `SESSION USE` reports this with `WATCHED`.
     LOST = auto()
 
 
 class ReplyMode(Enum):
-    """The modes of `CLIENT REPLY`. The relay implements this command itself, because it needs every reply."""
+    """The modes of `CLIENT REPLY`. The relay implements this command itself, because it needs every
+    reply.
+    """
 
     ON = b"on"
     OFF = b"off"
@@ -72,64 +83,76 @@ class ReplyMode(Enum):
 
 
 class Probe(Enum):
-    """A question about a stopped command. Each takes its number, so that it never runs if it has not run yet."""
+    """A harmless command that is sent with the sequence number of a stopped command.
 
-    # `EXISTS` gets its usual answer only if the number was free.
+    A probe uses up the number, so the stopped command never runs if it has not run yet. All probes
+    but the first are `DISCARD`, which gets the stored reply if the command has run, and otherwise
+    `OK`.
+    """
+
+    # `EXISTS` gets a normal reply only if the sequence number was unused.
     IS_FREE = auto()
-    # `DISCARD` gets the answer of what has run, and else `OK`. So `OK` says that the command has run, …
+    # `DISCARD` after `EXISTS` has shown that the command has run. `OK` is the stored reply.
     ANSWER_OF_RUN = auto()
-    # … or has not run, because a transaction has another answer, …
+    # `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that it has not run.
     ANSWER_OF_EXEC = auto()
-    # … or one of both: the client may not use `EXISTS`.
+    # `DISCARD` after `EXISTS` was refused, for example without the permission. `OK` proves nothing.
     ANSWER = auto()
 
 
 class RelayState:
-    """See the module."""
+    """The fields of a relay, and the properties that its caller reads."""
 
     def __init__(self, kept_answers_max: int = KEPT_ANSWERS_MAX) -> None:
         self.to_server: list[bytes] = []
         self.to_client: list[Answer] = []
         self.ttl_ms = SESSION_TTL_MS
         self.state = ConnectionState.DISCONNECTED
-        # Commands that describe the connection and have no answer yet.
+        # In `AWAITING_SETUP`: how many replies are missing.
         self.setup_replies_missing = 0
-        # What it has asked about a command that must not be sent again.
+        # In `AWAITING_OUTCOME`: the probe that was sent.
         self.probe: Probe | None = None
-        # A command that asks for messages has no answer yet.
+        # The client has sent a command that subscribes, and has not stopped listening since.
         self.is_subscribing = False
-        # Of a client that listens: whether the first message has come, and whether the last command ends a subscription.
+        # In `AWAITING_MESSAGES`: whether the first reply has come, and whether the command that was
+        # sent last ends a subscription.
         self.has_first_reply = self.is_unsubscribing = False
-        # Whether it has channels or patterns, and whether it has sharded channels, which a server counts separately.
+        # Whether the client is subscribed to channels or patterns, and whether to sharded channels,
+        # which a server counts separately.
         self.has_channels = self.has_shards = False
-        # It has changed the connection, for example with `SELECT`. The relay does not know whether the server has accepted that, so it
-        # cannot continue on another connection, even after the last subscription.
+        # The subscriber has changed the connection, for example with `SELECT`. The relay does not
+        # know whether the server has accepted the change. So the client cannot move to another
+        # connection, even after the last subscription.
         self.is_pinned = False
         self.session: bytes | None = None
-        # The caller's monotonic clock when the client sent its latest command, and when the session was requested.
+        # The caller's monotonic clock when the client sent its latest command, and when the session
+        # was requested.
         self.now_ms = self.session_since_ms = 0.0
-        # The highest number that was sent in this session, …
+        # The highest sequence number that was sent in this session.
         self.latest = 0
-        # … and the highest one that another process may have sent.
+        # The highest sequence number that another process may have sent in this session.
         self.latest_elsewhere = 0
         # Another process may continue the session.
         self.is_saved = False
-        # It waits for the session that the client wants to save.
+        # The relay waits for the session that the client wants to save.
         self.is_beginning = False
         self.kept_max = kept_answers_max
-        # Commands since the last `SESSION USE`.
+        # The number of commands since the last `SESSION USE`. The server keeps their replies.
         self.kept = 0
-        # The server counts the commands on this connection.
+        # The server has accepted `SESSION USE`, so it numbers the commands on this connection as
+        # the relay does.
         self.is_counted = False
-        # Those without an answer, and those of a transaction that has not ended.
+        # The queue: unanswered commands, and the answered commands of an open transaction.
         self.commands: deque[Command] = deque()
-        # How many of them were sent on this connection, …
+        # How many elements of the queue were sent on this connection. An element is a command, or a
+        # run of ordinary commands.
         self.sent = 0
-        # … how many answered, and how many answers the next one has, if it consists of several.
+        # How many elements of the queue were answered on this connection, and how many replies the
+        # following run has so far.
         self.answered = self.partial_replies = 0
-        # What is sent next belongs to a transaction.
+        # `MULTI` was sent on this connection, but not yet the end of its transaction.
         self.sends_transaction = False
-        # `MULTI` was answered, and its transaction has not ended.
+        # The server has accepted `MULTI`, and has not yet answered the end of the transaction.
         self.is_queueing = False
         self.settings = Settings()
         self.watch = Watch.NONE
@@ -139,17 +162,17 @@ class RelayState:
 
     @property
     def caches(self) -> bool:
-        """The client caches keys, so that it must hear of every change."""
+        """Whether the client caches keys, so that it must receive every invalidation."""
         return self.settings.has_cache
 
     @property
     def last_session(self) -> bytes | None:
-        """The session that ends with the client."""
+        """The session to close when the client disconnects."""
         return self.session if self.is_counted and not self.is_saved else None
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing waits for an answer."""
+        """Whether every command has its answer."""
         return not self.commands or all(command.is_answered for command in self.commands)
 
     @property
@@ -161,11 +184,14 @@ class RelayState:
         )
 
     def was_idle(self) -> None:
-        """The connection was idle for a while, so it may have ended unnoticed, and the session may have expired.
+        """Reports that the connection was idle for a while.
 
-        The next command is sent only after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
+        The connection may have ended unnoticed, and the session may have expired. The relay sends
+        the next command only after the server has confirmed the session. Otherwise, nothing would
+        show that the command has not run.
         """
-        # A saved session lives for a day, and the server must keep its answers until the next state is saved.
+        # A saved session lives for a day, and the server must keep its answers until the next state
+        # is saved.
         if (
             self.state is ConnectionState.AWAITING_REPLIES
             and not self.commands
@@ -177,7 +203,8 @@ class RelayState:
     def has_old_session(self) -> bool:
         """Whether half of the session's TTL has passed, so that no write may begin in this session.
 
-        If a retry found the session expired, nothing would show whether the first attempt has run. A saved session cannot be replaced.
+        If a retry found the session expired, nothing would show whether the first attempt has run.
+        A saved session cannot be replaced.
         """
         is_old = self.now_ms - self.session_since_ms > self.ttl_ms / 2
         return is_old and self.session is not None and not self.is_saved
@@ -192,30 +219,34 @@ class RelayState:
 
     @property
     def needs_connection(self) -> bool:
-        """Whether it needs a connection and has none."""
+        """Whether the relay needs a connection and has none."""
         if self.state is not ConnectionState.DISCONNECTED or self.is_over:
             return False
         return not self.is_idle or self.caches or self.is_beginning
 
     @property
     def is_waiting(self) -> bool:
-        """Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent."""
+        """Whether the relay expects a reply. The reply may take long, but the caller must check the
+        health of a silent server.
+        """
         if self.state is ConnectionState.AWAITING_REPLIES:
             return self.answered < self.sent
         return self.state is not ConnectionState.DISCONNECTED
 
     def end_of_transaction(self, place: int) -> int | None:
-        """The place of the first command from this place on that ends a transaction."""
+        """The place in the queue of the first command that ends a transaction, from `place` on."""
         ends = (Role.EXEC, Role.DISCARD, Role.RESET)
         rest = enumerate(islice(self.commands, place, None), place)
         return next((at for at, command in rest if command.role in ends), None)
 
     def remember(self, command: Command, is_in_transaction: bool) -> None:
-        """This command has run. If it is a setting, each connection begins with it from now on."""
+        """Notes that this command has run. If the command is a setting, every later connection
+        begins with it.
+        """
         if command.role not in (Role.SETTING, Role.LOGIN):
             return
         if not (is_in_transaction and command.selects_no_database):
             self.settings.remember(command)
         if command.role is Role.LOGIN:
-            # A session belongs to one user.
+            # A session belongs to one user, so the commands after a login wait for its reply.
             self.session, self.latest, self.is_counted = None, 0, False

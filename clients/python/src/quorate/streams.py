@@ -1,4 +1,6 @@
-"""What redis-py gets for asyncio instead of the streams of a socket: a connection that never breaks, to the relay."""
+"""The substitute for a socket's streams that redis-py gets under asyncio: an unbreakable connection
+to a relay.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,7 @@ class Link(asyncio.Protocol):
 
     def __init__(self, channel: Channel, writer: asyncio.StreamWriter) -> None:
         self._channel = channel
-        # It closes the connection when it is forgotten.
+        # The writer must be kept, because it closes the connection when it is garbage-collected.
         self._writer = writer
         self.transport: Any = writer.transport
         self.transport.set_protocol(self)
@@ -69,18 +71,18 @@ class Channel:
         self.link: Link | None = None
         # Why the connection has ended.
         self._loss: object = None
-        # Since when the server owes an answer without a sign.
+        # Since when the server has been silent while a reply is missing.
         self._silent_since = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        # Connects, and looks after a silent server.
+        # The task that connects, and checks a silent server.
         self._task: asyncio.Task[None] | None = None
-        # A second connection, which shows whether a server is well, and the place of that server.
+        # The connection for health checks, with the place of its server in the list.
         self._second: tuple[int, Streams] | None = None
-        # Waits for the session of a program that saves its state.
+        # Completes when the session for `continue_session` is accepted or refused.
         self._beginning: asyncio.Future[None] | None = None
         self._is_closed = False
 
-    # ---- what the library calls -----------------------------------------------------------------
+    # ---- called by redis-py ----------------------------------------------------------------------
 
     def write(self, data: bytes) -> None:
         self.writelines([data])
@@ -97,7 +99,9 @@ class Channel:
         self._pass_on()
 
     async def drain(self) -> None:
-        """The relay keeps everything until it is answered, so nothing is gained by waiting."""
+        """Returns at once: the relay keeps every command until it is answered, so waiting saves
+        nothing.
+        """
 
     def close(self) -> None:
         self._is_closed = True
@@ -108,7 +112,7 @@ class Channel:
         if self.link is not None:
             session = self.relay.last_session
             if session is not None:
-                # The cluster holds a limited number of them.
+                # The cluster limits the number of sessions.
                 self.link.transport.write(encoded(b"SESSION", b"CLOSE", session))
             self.link.transport.close()
 
@@ -125,7 +129,7 @@ class Channel:
     def transport(self) -> Channel:
         return self
 
-    # ---- what the reader calls ------------------------------------------------------------------
+    # ---- called by the reader --------------------------------------------------------------------
 
     def pause_reading(self) -> None:
         if self.link is not None:
@@ -135,10 +139,12 @@ class Channel:
         if self.link is not None:
             self.link.transport.resume_reading()
 
-    # ---- what the package calls -----------------------------------------------------------------
+    # ---- called by this library ------------------------------------------------------------------
 
     async def continue_session(self, state: str) -> None:
-        """See `Relay.continue_session`. Returns when the server knows the session, or refuses it."""
+        """Calls `Relay.continue_session`, and waits until the server accepts or refuses the
+        session.
+        """
         self._beginning = self._loop.create_future()
         self.relay.continue_session(state)
         self._pass_on()
@@ -147,7 +153,10 @@ class Channel:
     # ---- the connection -------------------------------------------------------------------------
 
     def _end_pause(self) -> None:
-        """A command follows. If it went to a connection that has ended, it would count as one that may have run."""
+        """Checks the connection before a command that follows a pause.
+
+        A command that is sent on a dead connection would count as a command that may have run.
+        """
         now = self._loop.time()
         pause, self._silent_since = now - self._silent_since, now
         if not self.relay.is_idle:
@@ -177,7 +186,7 @@ class Channel:
         self._wake()
 
     def _pass_on(self) -> None:
-        """Sends what the relay wants to send."""
+        """Delivers the output of the relay to the server and to redis-py."""
         relay = self.relay
         if relay.to_server:
             if self.link is not None:
@@ -200,7 +209,7 @@ class Channel:
         self._wake()
 
     def _end(self) -> None:
-        """The library is disconnected."""
+        """Disconnects redis-py."""
         if self.relay.is_idle or self.relay.is_listening:
             self.reader.feed_eof()
         else:
@@ -208,7 +217,7 @@ class Channel:
         self.close()
 
     def _wake(self) -> None:
-        """Begins what needs time."""
+        """Starts the task for connecting and the timer for silence, if they are needed."""
         if self._is_closed:
             return
         if self._task is None and (self._loss is not None or self.relay.needs_connection):
@@ -224,7 +233,10 @@ class Channel:
 
     @property
     def _is_watched(self) -> bool:
-        """Whether the server must not be silent. A client that caches depends on its messages, also without a command."""
+        """Whether a silent server needs a health check.
+
+        A client that caches keys depends on invalidations, even without a command.
+        """
         return self.relay.is_waiting or self.relay.caches and self.link is not None
 
     @property
@@ -284,13 +296,13 @@ class Channel:
         self._pass_on()
 
     def _leave(self, reason: object) -> None:
-        """This server cannot go on."""
+        """Leaves a server that cannot serve this client."""
         self._attempts.refused(reason)
         self._attempts.use_next()
         self._disconnect()
 
     async def _continue_elsewhere(self) -> None:
-        """The connection has ended."""
+        """Handles the end of the connection, and finds out whether the server has crashed."""
         reason, is_alive, has_crashed = self._loss, False, False
         attempts = self._attempts
         if not self.relay.is_idle:
@@ -305,7 +317,7 @@ class Channel:
         self._disconnect(is_alive, has_crashed)
 
     async def _look_after_the_server(self) -> None:
-        """The server is silent although it owes an answer. Another one is used only if that is better."""
+        """Checks a silent server, and moves to another server only if its condition is better."""
         attempts = self._attempts
         condition = await self._check(attempts.at)
         if not self._is_silent or self.link is None:
@@ -319,13 +331,14 @@ class Channel:
                 attempts.at = place
                 self._disconnect()
                 return
-        # The other servers may go on without this client, which would not hear of their changes.
+        # The other servers may go on without this server, and a client that caches keys would miss
+        # their invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
         self._silent_since = self._loop.time()
 
     async def _check(self, place: int) -> Condition:
-        """Asks on a second connection."""
+        """Runs a health check on a second connection."""
         is_new = self._second is None or self._second[0] != place
         try:
             return await asyncio.wait_for(self._ask(place, is_new), SILENCE)

@@ -1,19 +1,21 @@
-"""Decides when commands without an answer are given up. `crates/client/src/time_limit.rs` is the same in Rust.
+"""Decides when unanswered commands are given up, like `crates/client/src/time_limit.rs`.
 
-A command may take as long as it needs while its server is well, because it may wait for an element. So the limit is not the age of a
-command. It is the time since the first failure that no answer has followed.
+A command may take any time while its server is healthy, because the command may block. So the limit
+does not apply to the age of a command. It applies to the time since the first failure that no
+answer has followed.
 """
 
 from __future__ import annotations
 
 from enum import Enum, auto
 
-# A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer has accepted it.
+# A server answers within 4 seconds, if only with an error. So a server that has kept a command for
+# longer has accepted it.
 ACCEPTED_AFTER = 5.0
 
 
 class Prospect(Enum):
-    """What is known about the server that should answer."""
+    """The latest knowledge about the server that should answer."""
 
     # There is no connection, or its server has failed the last health check.
     FAILING = auto()
@@ -33,7 +35,7 @@ class TimeLimit:
         self._prospect = Prospect.TRYING
 
     def restart(self) -> None:
-        """A command has got its answer, or none is waiting. The next command gets the whole time."""
+        """Restarts the limit, because a command has got its answer or no command is waiting."""
         self._failing_since = None
 
     def connected(self, now: float) -> None:
@@ -51,7 +53,8 @@ class TimeLimit:
 
     def server_refused(self, now: float) -> None:
         """The server runs, but has answered with a temporary error or closed the connection."""
-        # A server can pass every health check and still refuse every write. Its health must not extend the time again and again.
+        # A server can pass every health check and still refuse every write. Its health checks must
+        # not keep extending the deadline.
         if now - self._connected_at <= ACCEPTED_AFTER:
             self._prospect = Prospect.FAILING
         self.server_failed(now)

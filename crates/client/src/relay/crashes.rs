@@ -1,6 +1,7 @@
-//! A command that ends a server would end all of them if it was sent to one after the other. So a command
-//! during which two servers have crashed is not sent to a third. Its number shows whether it has run: if so,
-//! the client gets its answer. If not, it never will.
+//! A command that crashes a server would crash the whole cluster if it was retried on one server after
+//! another. So the relay *stops* a command during which two servers have crashed: no third server gets it.
+//! The relay then probes the command's sequence number. If the command has run, the client gets the stored
+//! reply. If not, the probe uses up the number, so the command never runs.
 
 use quorate_resp::encode_command;
 
@@ -9,7 +10,7 @@ use super::request::{Role, words};
 use super::state::{ClientTransaction, ConnectionState, Watch};
 use super::{Command, Output, Relay};
 
-/// So many servers may crash during a command. One crash has another reason almost always.
+/// A command is stopped after this many crashes. A single crash almost always has another cause.
 const CRASHES_MAX: u32 = 2;
 
 pub(super) const STOPPED: &str = "ERR not executed: two servers have crashed during this command, so it was not sent to another one. \
@@ -17,32 +18,33 @@ pub(super) const STOPPED: &str = "ERR not executed: two servers have crashed dur
 const IN_DOUBT: &str = "INDOUBT the command may have run: two servers have crashed during it, so it was not sent to another one. \
      Their logs say why";
 
-/// The end of the error for a number that another command has.
+/// The end of the error for a sequence number that another command has used.
 const TAKEN: &[u8] = b"used for another command";
 
-/// A question about a stopped command. Both take its number, so that it never runs if it has not run yet.
+/// A harmless command that is sent with the sequence number of a stopped command. A probe uses up the number,
+/// so the stopped command never runs if it has not run yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
-    /// `EXISTS` gets its usual answer only if the number was free.
+    /// `EXISTS` gets a normal reply only if the sequence number was unused.
     IsFree,
-    /// `DISCARD` gets the answer of what has run, and else `OK`.
+    /// `DISCARD` gets the stored reply if the command has run, and otherwise `OK`.
     Answer(MeaningOfOk),
 }
 
-/// What `OK` says about a command.
+/// How to interpret an `OK` as the reply to the `DISCARD` probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MeaningOfOk {
-    /// It has run, and this is its answer.
+    /// The `EXISTS` probe has shown that the command has run, so `OK` is the stored reply.
     HasRun,
-    /// It has not run: a transaction has another answer.
+    /// The command is `EXEC`, whose reply is never `OK`. So the transaction has not run.
     HasNotRun,
-    /// One of both: the client may not use `EXISTS`.
+    /// The `EXISTS` probe was refused, for example without the permission. So `OK` proves nothing.
     Either,
 }
 
 impl Relay {
-    /// The connection has ended because its server has crashed. `is_soon` says that it had just begun, so
-    /// that the commands that were repeated on it can be the reason.
+    /// Reports that the connection has ended because its server has crashed. `is_soon` means that the
+    /// connection had just begun, so that even a blocking command that was retried on it can be the cause.
     pub fn crashed<R: Reply>(&mut self, is_soon: bool, out: &mut Output<R>) {
         let in_progress = match self.state {
             ConnectionState::AwaitingReplies => self.answered..self.sent,
@@ -69,12 +71,14 @@ impl Relay {
         }
     }
 
-    /// Stops the commands up to this place. A transaction is sent as a whole, so it is stopped as a whole.
+    /// Stops the commands of the queue up to and including `last`. A transaction is sent as a whole, so it is
+    /// stopped as a whole.
     fn stop(&mut self, last: usize) {
         let mut place = 0;
         while place <= last {
             if self.commands[place].request.role != Role::Multi {
-                // Without its setting, the rest would run in another database, or as another user.
+                // A setting is never stopped: later commands would run in another database, or as another
+                // user.
                 if !self.commands[place].is_stopped() && !self.commands[place].is_setting() {
                     self.commands[place].stop();
                 }
@@ -102,11 +106,11 @@ impl Relay {
         self.commands.retain(|command| !command.is_answered);
     }
 
-    /// The `EXEC` at this place was stopped, and these are the commands before it.
+    /// Stores the commands of a transaction in its stopped `EXEC`, which is at `end` in the queue.
     fn keep_transaction(&mut self, end: usize, transaction: Vec<Command>) {
         let exec = &mut self.commands[end];
         if exec.has_run {
-            // Its reply is lost, but its settings hold.
+            // The reply of the transaction is lost, but its settings are in effect.
             exec.request.role = Role::Refused(IN_DOUBT);
             transaction.iter().for_each(|command| self.remember(&command.request, true));
         } else {
@@ -114,10 +118,12 @@ impl Relay {
         }
     }
 
-    /// The next command is the `EXEC` of a transaction that has run. The cluster has stored only the replies
-    /// to its commands on keys, and none for commands such as `SELECT` or `PING`. So the transaction is sent
-    /// again after `SESSION USE … WATCHED`. Then the server runs no command on keys, adds the missing replies
-    /// to the stored ones, and changes the settings of the connection.
+    /// Completes the reply of a transaction that has run. Its `EXEC` is the next command.
+    ///
+    /// The cluster stores only the replies to commands on keys, and none for commands such as `SELECT` or
+    /// `PING`. So the relay sends the transaction again after `SESSION USE … WATCHED`. The server then runs
+    /// no command on keys, adds the missing replies to the stored ones, and applies the settings to the
+    /// connection.
     fn repeat_transaction(&mut self) {
         let exec = &mut self.commands[self.sent];
         (exec.request.role, exec.has_run, exec.crashes) = (Role::Exec, true, CRASHES_MAX - 1);
@@ -128,7 +134,7 @@ impl Relay {
         (self.watch, self.has_lost_connection) = (Watch::Lost, true);
     }
 
-    /// Asks whether the next command has run.
+    /// Sends the first probe, to find out whether the next command has run.
     pub(super) fn ask_for_outcome<R>(&mut self, out: &mut Output<R>) {
         let is_transaction = self.commands[self.sent].request.role == Role::Stopped { is_transaction: true };
         self.send_probe(
@@ -143,14 +149,14 @@ impl Relay {
         let session = self.session.as_deref().unwrap_or_default();
         let mut text = vec![b"ONCE", session, number.as_bytes(), b"0"];
         match probe {
-            // The client has a permission for its own key.
+            // The probe names the key of the command, because the client has the permission for that key.
             Probe::IsFree => {
                 text.extend([&b"EXISTS"[..], words(&command.request.bytes).nth(1).unwrap_or(b"quorate")]);
             }
             Probe::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
-        // If the server counts the commands on this connection, it counts the question, too.
+        // The server counts the probe like any command, so its count no longer matches the relay's.
         (self.state, self.is_counted) = (ConnectionState::AwaitingOutcome(probe), false);
     }
 
@@ -168,7 +174,7 @@ impl Relay {
             }
             Probe::Answer(MeaningOfOk::HasNotRun) if is_ok => STOPPED,
             Probe::Answer(MeaningOfOk::Either) if is_ok => IN_DOUBT,
-            // There was no memory to note that it never runs.
+            // The cluster had no memory to record that the command must never run.
             Probe::Answer(_) if error.starts_with(b"OOM") => IN_DOUBT,
             Probe::Answer(_) if lacks_replies => return self.repeat_transaction(),
             Probe::Answer(_) => return self.answer_next_with(reply, out),
@@ -182,19 +188,19 @@ impl Command {
         matches!(self.request.role, Role::Stopped { .. }) || self.request.is_for_relay()
     }
 
-    /// Whether each connection begins with it, so that stopping it would not protect a server.
+    /// Every connection begins with the settings, so stopping a setting would not protect a server.
     fn is_setting(&self) -> bool {
         matches!(self.request.role, Role::Setting { .. })
     }
 
-    /// Only a write can have run, and it has a number.
+    /// Stops a command outside a transaction. Only a write with a sequence number needs a probe.
     fn stop(&mut self) {
         let is_write = self.number > 0 && self.request.role == Role::Ordinary && !self.request.is_read();
         self.request.role = if is_write { self.stopped(false) } else { Role::Refused(STOPPED) };
     }
 
-    /// The role of a write that may have run. `ONCE` has a number of the client, which only the client may
-    /// ask about.
+    /// The role of a stopped write that may have run. `ONCE` carries a sequence number of the client, which
+    /// only the client may probe.
     fn stopped(&self, is_transaction: bool) -> Role {
         if self.request.is_once() { Role::Refused(IN_DOUBT) } else { Role::Stopped { is_transaction } }
     }

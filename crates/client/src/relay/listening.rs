@@ -1,6 +1,5 @@
-//! While a client listens to messages, its commands and the server's replies pass unchanged. The relay only
-//! looks for the moment at which the last subscription has ended, because it numbers the commands again from
-//! then on.
+//! While a client is subscribed, its commands and the server's replies pass unchanged. The relay only watches
+//! for the end of the last subscription, because from then on it numbers the commands again.
 
 use memchr::memmem;
 use quorate_resp::encode_command;
@@ -11,24 +10,24 @@ use super::state::ConnectionState;
 use super::{Answer, Output, Relay, UNSENT};
 
 /// The relay sends this text with `PING` after the last subscription has ended. No message can follow the
-/// answer.
+/// reply.
 const MARK: &[u8] = b"no more messages";
 
-/// What the server knows about a client that listens.
+/// The state of a subscriber on the server, as far as the relay knows it.
 #[derive(Debug, Default)]
 pub(super) struct Listener {
-    /// The client has channels or patterns.
+    /// The client is subscribed to channels or patterns.
     has_channels: bool,
-    /// The client has sharded channels, which a server counts separately.
+    /// The client is subscribed to sharded channels, which a server counts separately.
     has_shards: bool,
-    /// The client has changed the connection, for example with `SELECT`. The relay does not know whether the
-    /// server has accepted that, so it cannot continue on another connection, even after the last
-    /// subscription.
+    /// The subscriber has changed the connection, for example with `SELECT`. The relay does not know whether
+    /// the server has accepted the change. So the client cannot move to another connection, even after the
+    /// last subscription.
     is_pinned: bool,
 }
 
 impl Listener {
-    /// Sends a command without a number. Returns whether it ends a subscription.
+    /// Sends a command without a sequence number. Returns whether the command ends a subscription.
     pub(super) fn pass<R>(&mut self, request: &Request, out: &mut Output<R>) -> bool {
         out.server.extend_from_slice(&request.bytes);
         self.is_pinned |= request.changes_settings()
@@ -36,7 +35,7 @@ impl Listener {
         request.ends_subscription()
     }
 
-    /// The server has sent this, which may confirm that a subscription begins or ends.
+    /// Updates the subscriptions if this reply confirms that one begins or ends.
     pub(super) fn note(&mut self, reply: &impl Reply) {
         match reply.subscriptions() {
             Some((true, count)) => self.has_shards = count > 0,
@@ -57,8 +56,8 @@ impl Relay {
         self.commands.iter().take_while(|command| command.request.role == Role::Listen).count()
     }
 
-    /// Sends those subscriptions. They stay in the queue until the first reply, so that they can be sent
-    /// again.
+    /// Sends the subscriptions at the beginning of the queue. They stay in the queue until the first reply,
+    /// so that they can be retried.
     pub(super) fn send_subscriptions<R>(&mut self, out: &mut Output<R>) {
         self.listener = Listener::default();
         let mut is_unsubscribing = false;
@@ -68,7 +67,7 @@ impl Relay {
         self.state = ConnectionState::AwaitingMessages { has_first_reply: false, is_unsubscribing };
     }
 
-    /// Sends the commands that have waited, and goes on listening.
+    /// Sends the rest of the queue without sequence numbers, and waits for messages.
     fn keep_listening<R>(&mut self, mut is_unsubscribing: bool, out: &mut Output<R>) {
         for command in self.commands.drain(..) {
             is_unsubscribing = self.listener.pass(&command.request, out);
@@ -76,7 +75,7 @@ impl Relay {
         self.state = ConnectionState::AwaitingMessages { has_first_reply: true, is_unsubscribing };
     }
 
-    /// A reply or a message for a client that listens.
+    /// Handles a reply or a message for a subscriber.
     pub(super) fn on_message<R: Reply>(
         &mut self,
         reply: R,
@@ -96,7 +95,8 @@ impl Relay {
         if is_refused {
             self.state = ConnectionState::AwaitingReplies;
         } else if is_unsubscribing && is_free && reply.ends_listening() {
-            // More than one command may have ended subscriptions, and each gets messages.
+            // Several commands may have unsubscribed, and each gets confirmations. The reply to `PING` marks
+            // their end.
             encode_command(&mut out.server, &[b"PING", MARK]);
             self.state = ConnectionState::AwaitingPong;
         } else {
@@ -105,12 +105,12 @@ impl Relay {
         out.client.push(Answer::Reply(reply));
     }
 
-    /// A reply that comes while the relay waits for the answer to its `PING`.
+    /// Handles what arrives while the relay waits for the reply to its `PING`.
     pub(super) fn on_pong_or_message<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         if !is_answer_to_mark(&reply) {
             self.listener.note(&reply);
-            // These errors can answer the `PING` or a command of the client, so later replies could go to the
-            // wrong commands.
+            // These errors can answer either the `PING` or a command of the client, so later replies could be
+            // matched to the wrong commands.
             let is_unclear = |error: &[u8]| {
                 Self::is_temporary(error)
                     || error.starts_with(b"NOAUTH")
@@ -119,7 +119,7 @@ impl Relay {
             self.is_over |= reply.error().is_some_and(is_unclear);
             out.client.push(Answer::Reply(reply));
         } else if self.listener.is_subscribed() {
-            // A command that was already on its way has subscribed again.
+            // A command that was already in flight has subscribed again.
             self.keep_listening(false, out);
         } else {
             self.state = ConnectionState::AwaitingReplies;

@@ -1,4 +1,12 @@
-//! What a relay does with what a server sends.
+//! Handles what a server sends. `received` passes each reply to the handler of the connection state, and then
+//! sends whatever the reply has unblocked. The parent module has a diagram of the states.
+//!
+//! Two rules keep writes exactly-once here:
+//!
+//! - A temporary error is not an answer. The command stays in the queue with its sequence number, and the
+//!   relay leaves the server.
+//! - After `SESSIONEXPIRED`, a command moves to a new session only if no attempt can have run. Otherwise, the
+//!   client gets the error.
 
 use bytes::Bytes;
 
@@ -8,17 +16,17 @@ use super::request::{Request, Role};
 use super::state::{ClientTransaction, ConnectionState, Watch};
 use super::{Answer, Leave, Output, Relay, UNSENT};
 
-/// A proxy knows that no attempt has run, because the session has no part in the group of the command.
+/// A proxy's error if the session has no part in the command's group, so that no attempt can have run.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
 
 impl Relay {
-    /// The server has sent this.
+    /// Handles a reply or a push message from the server.
     ///
     /// # Errors
-    /// If it cannot go on.
+    /// If the relay must leave this server.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
-            // Before the connection is prepared, it is for the client that has used it before.
+            // During the setup, a push message is meant for the client that used the connection before.
             if !matches!(self.state, ConnectionState::AwaitingSetup(_)) {
                 self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
@@ -34,10 +42,11 @@ impl Relay {
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
         match self.state {
-            // Late, or not asked for.
+            // The reply is late, or belongs to no command.
             ConnectionState::Disconnected => {}
             ConnectionState::AwaitingSetup(count) => {
-                // Its own login, or that of the client, which was accepted before.
+                // The caller's login was refused, or a login of the client that an earlier connection has
+                // accepted.
                 if let Some(error) = reply.error().filter(|error| is_refused_login(error)) {
                     return Err(Leave(Bytes::copy_from_slice(error)));
                 }
@@ -66,17 +75,17 @@ impl Relay {
         Ok(())
     }
 
-    /// Whether the command that gets this error is sent again.
+    /// Whether the relay retries the command that gets this error.
     fn tries_again(&self, error: &[u8]) -> bool {
         let is_unsent = error.starts_with(UNSENT.as_bytes());
         !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
     }
 
-    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs
-    /// those after it has answered with [`UNSENT`], so sending the write again would change the order. Later
-    /// proxies answer with `CLUSTERDOWN`, and run nothing more.
+    /// Whether the next reply belongs to a write after which more commands were sent. A proxy of version 0.2
+    /// runs those commands after answering with [`UNSENT`], so a retry of the write would change the order.
+    /// Later proxies answer with `CLUSTERDOWN`, and run nothing more.
     fn may_be_overtaken(&self) -> bool {
-        // A transaction is always sent again, because its other commands must not run without this one.
+        // A transaction is always retried, because its other commands must not run without this one.
         let is_write = |request: &Request| {
             !request.is_read() && !request.changes_settings() && request.role != Role::Multi
         };
@@ -93,7 +102,7 @@ impl Relay {
             self.session = Some(Bytes::copy_from_slice(&session));
             self.latest = 0;
         } else {
-            // Without a session, the command is not sent. It gets this error.
+            // Without a session, the command is not sent. The client gets this error as the answer.
             self.answer_next_with(reply, out);
         }
     }
@@ -114,8 +123,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Whether the command at this place was sent before, so that it can have run. Those of a transaction run
-    /// with its end.
+    /// Whether the command at this place in the queue was sent before, so that it may have run. For `MULTI`,
+    /// the end of the transaction decides.
     fn has_perhaps_run(&self, place: usize) -> bool {
         let mut commands = self.commands.range(place.min(self.commands.len())..);
         let Some(first) = commands.next() else { return false };
@@ -128,7 +137,7 @@ impl Relay {
         decisive.is_some_and(|command| command.sends > 0)
     }
 
-    /// The next command gets this answer instead of being sent.
+    /// Removes the next command from the queue unsent, and gives this reply to the client as its answer.
     pub(super) fn answer_next_with<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         if let Some(error) = reply.error().filter(|_| command.request.role == Role::Multi) {
@@ -139,8 +148,8 @@ impl Relay {
         }
     }
 
-    /// `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those
-    /// commands would run one by one.
+    /// Refuses the rest of a transaction whose `MULTI` could not be sent. Otherwise, those commands would run
+    /// one by one. `has_begun` means that the client got `OK` for `MULTI` on an earlier connection.
     fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
         let end = self.end_of_transaction(0);
         let count = end.map_or(self.commands.len(), |end| end + 1);
@@ -157,13 +166,13 @@ impl Relay {
         }
     }
 
-    /// The place of the first command from this place on that ends a transaction.
+    /// The place in the queue of the first command that ends a transaction, from `place` on.
     pub(super) fn end_of_transaction(&self, place: usize) -> Option<usize> {
         let ends = |request: &Request| request.ends_transaction() || request.role == Role::Reset;
         (place..self.commands.len()).find(|place| ends(&self.commands[*place].request))
     }
 
-    /// An answer to a command.
+    /// Handles the reply to the oldest command in flight.
     fn on_reply<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         if self.answered == self.sent {
             return Ok(());
@@ -176,7 +185,8 @@ impl Relay {
                 || self.is_queueing && command.request.role != Role::Exec
                 || error.starts_with(NEVER_RUN))
         {
-            // The session had ended before this command was sent, or nothing of its transaction has run.
+            // The session had expired before this command was sent, or nothing of its transaction has run. A
+            // retry in a new session is safe.
             let error = Leave(Bytes::copy_from_slice(error));
             self.forget_session();
             return Err(error);
@@ -202,14 +212,14 @@ impl Relay {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
             self.retire_answered(has_run);
             if role == Role::Multi && self.commands.iter().all(|other| other.request.role != Role::Multi) {
-                // The server has refused it, so no transaction has begun.
+                // The server has refused `MULTI`, so no transaction has begun.
                 (self.client_transaction, self.sends_transaction) = (ClientTransaction::None, false);
             }
         }
         Ok(())
     }
 
-    /// Forgets the commands that never have to be sent again, and remembers what they have set.
+    /// Removes the answered commands from the queue. If they have run, remembers the settings among them.
     fn retire_answered(&mut self, has_run: bool) {
         self.sent -= self.answered;
         let is_transaction = self.answered > 1;
@@ -221,7 +231,7 @@ impl Relay {
     }
 }
 
-/// Whether this is the answer to a login that failed, or is missing.
+/// Whether this error reports a failed or missing login.
 fn is_refused_login(error: &[u8]) -> bool {
     [&b"WRONGPASS"[..], b"NOAUTH", b"NOPERM"].iter().any(|word| error.starts_with(word))
 }

@@ -1,29 +1,29 @@
-//! What a relay must know about a reply, and replies that are passed on without being decoded.
+//! The properties of a reply that a relay inspects, and raw replies that are passed on without decoding.
 
 use bytes::{Bytes, BytesMut};
 use memchr::{memchr, memmem};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits};
 
-/// What a relay must know about a reply.
+/// The properties of a reply that a relay inspects.
 pub trait Reply {
-    /// The text, if it is an error.
+    /// The text of the error, if the reply is an error.
     fn error(&self) -> Option<&[u8]>;
-    /// Whether it answers no command.
+    /// Whether this is a push message, which answers no command.
     fn is_push(&self) -> bool;
-    /// Whether it is nil.
+    /// Whether the reply is nil.
     fn is_nil(&self) -> bool;
-    /// The text, if it is one.
+    /// The string, if the reply is a string.
     fn text(&self) -> Option<Bytes>;
-    /// The second text in it, at any depth.
+    /// The second string in the reply, at any depth.
     fn second_text(&self) -> Option<Bytes>;
-    /// Whether it says that the client has no subscriptions of one kind left.
+    /// Whether the reply confirms that the client has no subscriptions of one kind left.
     fn ends_listening(&self) -> bool;
-    /// If it confirms that a subscription begins or ends: whether the channel is sharded, and how many
-    /// subscriptions the client has. Sharded channels are counted separately from the others.
+    /// For a confirmation that a subscription begins or ends: whether the channel is sharded, and how many
+    /// subscriptions the client has. Sharded channels are counted separately from other channels.
     fn subscriptions(&self) -> Option<(bool, i64)> {
         None
     }
-    /// The number of its items, if it is a list.
+    /// The number of items, if the reply is an array.
     fn length(&self) -> Option<usize> {
         None
     }
@@ -69,7 +69,7 @@ impl Reply for Frame {
     }
 }
 
-/// All texts in it, in their order.
+/// All strings in the frame, in order.
 fn texts(frame: &Frame) -> Box<dyn Iterator<Item = &Bytes> + '_> {
     match frame {
         Frame::Array(items) | Frame::Set(items) | Frame::Push(items) => {
@@ -88,7 +88,7 @@ fn texts(frame: &Frame) -> Box<dyn Iterator<Item = &Bytes> + '_> {
     }
 }
 
-/// The length of the longest name in a confirmation, and that name.
+/// The size of the longest command name in a confirmation, with its length prefix.
 const CONFIRMATION_START_BYTES: usize = "12\r\npunsubscribe\r\n".len();
 
 /// A reply as the server has sent it.
@@ -106,7 +106,7 @@ impl Reply for RawReply {
     fn error(&self) -> Option<&[u8]> {
         match self.0.first() {
             Some(b'-') => self.0[1..].strip_suffix(b"\r\n"),
-            // Its length, a line end, and the text.
+            // A blob error: the length, a line end, and the text.
             Some(b'!') => {
                 let start = memchr(b'\n', &self.0)? + 1;
                 self.0[start..].strip_suffix(b"\r\n")
@@ -136,7 +136,7 @@ impl Reply for RawReply {
     }
 
     fn subscriptions(&self) -> Option<(bool, i64)> {
-        // Every reply for a package passes here, so only those that can be a confirmation are decoded.
+        // Every message for a subscriber passes here, so only possible confirmations are decoded.
         let rest = self.0.strip_prefix(b"*3\r\n$").or_else(|| self.0.strip_prefix(b">3\r\n$"))?;
         memmem::find(&rest[..rest.len().min(CONFIRMATION_START_BYTES)], b"subscribe\r\n")?;
         self.decoded().subscriptions()
@@ -151,9 +151,9 @@ impl Reply for RawReply {
 /// Splits what a server sends into replies.
 #[derive(Debug)]
 pub struct RawReplies {
-    /// Bytes of the reply that are known already.
+    /// How many bytes of the current reply are already scanned.
     at: usize,
-    /// Values that are missing until it is complete.
+    /// How many values the current reply still lacks.
     missing: usize,
 }
 
@@ -164,10 +164,10 @@ impl Default for RawReplies {
 }
 
 impl RawReplies {
-    /// The next reply in `buffer`; `None` if it is incomplete.
+    /// The next reply in `buffer`; `None` if the reply is incomplete.
     ///
     /// # Errors
-    /// If this is not the protocol of Redis.
+    /// If the bytes are not in the Redis protocol.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<RawReply>, NotRedis> {
         while self.missing > 0 {
             let rest = buffer.get(self.at..).unwrap_or_default();
@@ -189,7 +189,7 @@ impl RawReplies {
                 }
                 b'*' | b'~' | b'>' => values = length(number)?.unwrap_or(0),
                 b'%' => values = 2 * length(number)?.unwrap_or(0),
-                // An attribute belongs to the value behind it.
+                // An attribute belongs to the value that follows it.
                 b'|' => values = 2 * length(number)?.unwrap_or(0) + 1,
                 b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => {}
                 _ => return Err(NotRedis),
@@ -203,17 +203,17 @@ impl RawReplies {
     }
 }
 
-/// The longest line of a reply: errors are short, and texts have a length.
+/// The longest line of a reply. Errors are short, and bulk strings are read by their length.
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// No reply has more bytes or values: a server sends 256 MiB at most.
 const LENGTH_MAX: usize = 1 << 29;
 
-/// What the server has sent is not the protocol of Redis.
+/// The server has sent bytes that are not in the Redis protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not the protocol of Redis")]
 pub struct NotRedis;
 
-/// The length of a text or a list; `None` for nil.
+/// The length of a string or an array; `None` for nil.
 fn length(text: &[u8]) -> Result<Option<usize>, NotRedis> {
     if text == b"-1" {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! What matters about a command, besides its bytes.
+//! Classifies the commands of the client by their role for the connection.
 
 use bytes::{Bytes, BytesMut};
 use quorate_resp::encode_command;
@@ -6,55 +6,56 @@ use quorate_resp::encode_command;
 use super::reply::Reply;
 use super::state::ReplyMode;
 
-/// What a command means for the connection.
+/// How a command affects the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Nothing.
+    /// The command does not affect the connection.
     Ordinary,
     Multi,
     Exec,
     Discard,
     Watch,
     Unwatch,
-    /// It describes the connection, so each new one begins with it.
+    /// The command configures the connection, so every new connection begins with it.
     Setting {
         is_login: bool,
     },
-    /// More than one answer follows, or the client numbers its commands itself.
+    /// Commands pass without sequence numbers from here on: the client subscribes, monitors, or numbers its
+    /// commands itself with `SESSION USE`.
     Listen,
-    /// It waits for entries that are newer than now.
+    /// `XREAD BLOCK`, which can wait for entries that are added after the call.
     ReadNew,
-    /// `CLIENT REPLY`: whether the client wants no answers, or only not the next one.
+    /// `CLIENT REPLY`, with its argument.
     ClientReply(ReplyMode),
     Reset,
     Quit,
-    /// Servers have crashed during it, so it is not sent again. It may have run.
+    /// Servers have crashed during the command, so it is not retried. It may have run.
     Stopped {
         is_transaction: bool,
     },
-    /// The relay answers with this status, …
+    /// The relay answers with this status.
     Status(&'static str),
-    /// … or this error.
+    /// The relay answers with this error.
     Refused(&'static str),
 }
 
-/// Subcommands of `CLIENT` that describe the connection. The others run once.
+/// The subcommands of `CLIENT` that are settings. All other subcommands run once.
 const CLIENT_SETTINGS: [&[u8]; 5] = [b"setname", b"setinfo", b"tracking", b"no-evict", b"no-touch"];
-/// Otherwise, a server that stops would send the client away from the relay.
+/// With these notifications, a server that shuts down would send the client away from the relay.
 const NO_NOTIFICATIONS: &str =
     "ERR this connection goes to another server by itself, so it needs no CLIENT MAINT_NOTIFICATIONS";
-/// Otherwise, the server would count in another way than the relay.
+/// After `SESSION AT`, the server would count differently than the relay.
 const OWN_NUMBERS: &str = "ERR SESSION AT must follow SESSION USE";
 /// How many databases a server has.
 const DATABASES: u8 = 16;
-/// The changes of keys are a stream. Its positions are not those of entries.
+/// The prefix of the change feed. The feed is read like a stream, but its positions are not entry ids.
 const FEED: &[u8] = b"__changes@";
 
-/// Commands that change nothing, and are often the only ones of a client.
+/// Common read-only commands. A client that sends only these needs no session.
 const READS: &str = "ping echo time info dbsize exists type ttl pttl scan get mget strlen getrange hget hmget hgetall \
     hexists hlen lrange llen smembers sismember scard zrange zscore zcard xrange xlen group";
 
-/// A command as a client sends it, and what it means.
+/// The bytes of a command, and its role.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
     pub(super) bytes: Bytes,
@@ -69,7 +70,7 @@ impl Request {
         let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         drop(words);
         request.role = match &*name {
-            // With arguments, it is refused and begins no transaction.
+            // The server refuses `MULTI` with arguments, so no transaction begins.
             b"multi" if self::words(&request.bytes).nth(1).is_none() => Role::Multi,
             b"exec" => Role::Exec,
             b"once" if request.wraps_exec() => Role::Exec,
@@ -99,7 +100,7 @@ impl Request {
         request
     }
 
-    /// Whether it certainly changes nothing.
+    /// Whether the command certainly changes nothing.
     pub(super) fn is_read(&self) -> bool {
         let is_read = |name: &[u8]| READS.split(' ').any(|read| name.eq_ignore_ascii_case(read.as_bytes()));
         self.role == Role::Ordinary && words(&self.bytes).next().is_some_and(is_read)
@@ -109,13 +110,13 @@ impl Request {
         words(&self.bytes).next().is_some_and(|own| own.eq_ignore_ascii_case(name))
     }
 
-    /// Whether it runs in a session that the client has opened, and not in that of the relay.
+    /// Whether the command is `ONCE`, which runs in a session of the client instead of the relay's session.
     pub(super) fn is_once(&self) -> bool {
         self.is_named(b"once")
     }
 
-    /// Whether `SESSIONEXPIRED` as its answer is about a session of the client, and not about that of the
-    /// relay.
+    /// Whether a `SESSIONEXPIRED` for this command refers to a session of the client instead of the relay's
+    /// session.
     pub(super) fn names_session(&self) -> bool {
         sabotage!(names_session());
         self.is_once() || self.is_named(b"session")
@@ -127,26 +128,26 @@ impl Request {
         words(&self.bytes).nth(4).is_some_and(|name| name.eq_ignore_ascii_case(b"exec"))
     }
 
-    /// Whether it is a `SELECT` that fails. In a transaction, a server queues it all the same, and the other
-    /// commands run.
+    /// Whether the command is a `SELECT` of a database that does not exist. In a transaction, the server
+    /// still queues such a `SELECT`, and the other commands run.
     pub(super) fn selects_no_database(&self) -> bool {
         let is_database = |word: &[u8]| (0..DATABASES).any(|number| word == number.to_string().as_bytes());
         self.is_named(b"select") && !words(&self.bytes).nth(1).is_some_and(is_database)
     }
 
-    /// Whether it changes how the commands after it run.
+    /// Whether the command changes how later commands run.
     pub(super) fn changes_settings(&self) -> bool {
         matches!(self.role, Role::Setting { .. } | Role::Reset)
     }
 
-    /// Whether it can wait for hours, so that servers crash meanwhile for other reasons.
+    /// Whether the command can block for hours, so that servers may crash meanwhile for other reasons.
     pub(super) fn waits(&self) -> bool {
         let name = words(&self.bytes).next().unwrap_or_default().to_ascii_lowercase();
         let has = |part: &[u8]| name.windows(part.len()).any(|some| some == part);
         name.starts_with(b"b") && (has(b"pop") || has(b"move")) || has(b"wait") || self.has_word(b"block")
     }
 
-    /// The transaction of this command was given up.
+    /// Makes the relay answer this command itself, because its transaction was given up.
     pub(super) fn abort(&mut self) {
         if self.role == Role::Exec {
             self.role = Role::Refused("EXECABORT Transaction discarded because of previous errors.");
@@ -157,7 +158,7 @@ impl Request {
         }
     }
 
-    /// Whether the relay answers it itself.
+    /// Whether the relay answers the command without a server.
     pub(super) fn is_for_relay(&self) -> bool {
         matches!(
             self.role,
@@ -165,7 +166,7 @@ impl Request {
         )
     }
 
-    /// Whether a transaction ends with it.
+    /// Whether the command is `EXEC` or `DISCARD`.
     pub(super) fn ends_transaction(&self) -> bool {
         matches!(self.role, Role::Exec | Role::Discard)
     }
@@ -178,15 +179,15 @@ impl Request {
         words(&self.bytes).any(|other| other.eq_ignore_ascii_case(word))
     }
 
-    /// The name under which the setting is kept.
+    /// The name of the setting. A later setting with the same name replaces this setting.
     pub(super) fn setting(&self) -> Vec<u8> {
         let words: Vec<Vec<u8>> = words(&self.bytes).map(<[u8]>::to_ascii_lowercase).collect();
         let length = match words.get(1).map(|word| &**word) {
             Some(b"setinfo") if words[0] == b"client" => 3,
-            // Several of them can hold at once.
+            // Several `CLIENT TRACKING` commands can be in effect at once.
             Some(b"tracking") if words[0] == b"client" => words.len(),
             Some(_) if words[0] == b"client" => 2,
-            // Another protocol does not replace the login.
+            // A later `HELLO` without `AUTH` must not replace this login.
             Some(_) if words[0] == b"hello" && self.is_login() => return b"hello auth".to_vec(),
             _ => 1,
         };
@@ -198,8 +199,8 @@ impl Request {
         words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
     }
 
-    /// A stream that is read from `$` on, and the place of that word. A repeated command would miss what has
-    /// come meanwhile.
+    /// The key of the first stream that `XREAD` reads from `$`, and the place of that `$` among the words. A
+    /// retry with `$` would miss the entries that were added since the first attempt.
     pub(super) fn unknown_start(&self) -> Option<(&[u8], usize)> {
         let words: Vec<&[u8]> = words(&self.bytes).collect();
         let keys = 1 + words.iter().position(|word| word.eq_ignore_ascii_case(b"streams"))?;
@@ -209,10 +210,10 @@ impl Request {
             .map(|place| (words[place + keys - ids], place))
     }
 
-    /// Replaces that word by the id of the last entry, which is in this answer to `XREAD … +`.
+    /// Replaces the first `$` by the id of the stream's last entry, taken from this reply to `XREAD … +`.
     pub(super) fn start_after(&mut self, last: &impl Reply) {
         let Some((_, place)) = self.unknown_start().filter(|_| last.error().is_none()) else {
-            // The command gets the same error.
+            // The command is sent unchanged, and the server answers it with the same error.
             self.role = Role::Ordinary;
             return;
         };

@@ -9,7 +9,7 @@ use super::request::Role;
 use super::state::{ConnectionState, Watch};
 use super::{Answer, Output, Relay, SESSION_TTL_MS};
 
-/// What to do with the next command.
+/// The relay's step for the next command.
 enum Step {
     Wait,
     Send,
@@ -22,6 +22,7 @@ enum Step {
 }
 
 impl Relay {
+    /// Takes steps until the queue is sent, or the relay must wait for a reply or a connection.
     pub(super) fn send<R: Reply>(&mut self, out: &mut Output<R>) {
         while matches!(self.state, ConnectionState::AwaitingReplies | ConnectionState::Disconnected) {
             match self.next_step() {
@@ -55,7 +56,7 @@ impl Relay {
         } else if request.role == Role::Listen && !self.sends_transaction {
             when_quiet(Step::SendSubscriptions)
         } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
-            // Before the session, because it may contain the login.
+            // Settings go before the session, because opening a session may need the login.
             Step::Send
         } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
             // A client that only reads has no session.
@@ -125,11 +126,12 @@ impl Relay {
         }
     }
 
-    /// Answers the next command itself.
+    /// Answers the next command without sending it.
     fn answer_locally<R>(&mut self, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         let mut answer = Answer::Status("OK");
-        // The server would give the number of this command to the next one.
+        // If this command has a sequence number, the server would give that number to the following command.
+        // Another `SESSION USE` corrects the count.
         self.is_counted &= command.number == 0;
         if let Some(refusal) = command.refusal {
             answer = Answer::Refused(refusal);

@@ -38,7 +38,7 @@ impl Relay {
     }
 
     /// Whether the next command needs a younger session. A retry must stay in its session, and a transaction
-    /// in the session in which its keys were watched.
+    /// must stay in the session in which its keys were watched.
     pub(super) fn must_replace_session(&self) -> bool {
         self.session.is_some()
             && self.now_ms.saturating_sub(self.session_since_ms) > SESSION_AGE_MS_MAX
@@ -50,7 +50,7 @@ impl Relay {
             && (self.answered < self.sent || self.commands.iter().all(|command| command.number == 0))
     }
 
-    /// Closes the session, all of whose commands are answered, and asks for another one.
+    /// Closes the session, all of whose commands are answered, and opens another session.
     pub(super) fn replace_session<R>(&mut self, out: &mut Output<R>) {
         let session = self.session.as_deref().unwrap_or_default();
         encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);

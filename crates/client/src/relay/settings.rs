@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::Relay;
 use super::request::{Request, Role, words};
 
-/// A command that each connection begins with.
+/// A command that every new connection begins with.
 #[derive(Debug)]
 pub(super) struct Setting {
     name: Vec<u8>,
@@ -21,22 +21,22 @@ impl Relay {
         self.settings.iter().any(|setting| setting.is_login)
     }
 
-    /// Whether the client can read messages that answer no command.
+    /// Whether the client has chosen RESP3, so that it can read push messages.
     #[must_use]
     pub fn knows_messages(&self) -> bool {
         let hello = self.settings.iter().rfind(|setting| setting.name.starts_with(b"hello"));
         hello.is_some_and(|setting| words(&setting.bytes).nth(1) == Some(b"3"))
     }
 
-    /// Whether the client caches keys, so that it must hear of every change.
+    /// Whether the client caches keys, so that it must receive every invalidation.
     pub(super) fn caches(&self) -> bool {
         self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
     }
 
-    /// This command has run. If it is a setting, each connection begins with it from now on.
+    /// Notes that this command has run. If the command is a setting, every later connection begins with it.
     pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
         let Role::Setting { is_login } = request.role else { return };
-        // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+        // `HELLO` without arguments changes nothing, so it must not replace the chosen protocol.
         if words(&request.bytes).nth(1).is_none() {
             return;
         }
@@ -49,7 +49,7 @@ impl Relay {
             return;
         }
         if setting.name == b"hello auth" {
-            // It replaces both.
+            // `HELLO … AUTH` replaces both the protocol and the login.
             self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
         }
         match self.settings.iter_mut().find(|other| other.name == setting.name) {
@@ -57,7 +57,7 @@ impl Relay {
             None => self.settings.push(setting),
         }
         if is_login {
-            // A session belongs to one user.
+            // A session belongs to one user, so the commands after a login wait for its reply.
             (self.session, self.latest, self.is_counted) = (None, 0, false);
         }
     }

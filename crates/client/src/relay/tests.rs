@@ -1,4 +1,5 @@
-//! Runs the scripts of `clients/rules`. `QUORATE_WRITE_RULES=1` writes down what the relay does.
+//! Runs the scripts of `clients/rules`. With `QUORATE_WRITE_RULES=1`, the test rewrites the scripts with the
+//! relay's actual output.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// `+OK`, `-ERR text`, `1`, `"text"`, `nil`, `[1, "a"]`, and `>["a"]` for a message.
+/// Parses `+OK`, `-ERR text`, `1`, `"text"`, `nil`, `[1, "a"]`, and `>["a"]` for a push message.
 fn parse(text: &mut &str) -> Frame {
     *text = text.trim_start();
     let (first, rest) = text.split_at(1);
@@ -88,7 +89,7 @@ fn show(frame: &Frame) -> String {
     }
 }
 
-/// The relay, and what a driver does with it.
+/// A relay, and the state of its caller.
 struct Run {
     relay: Relay,
     login: Vec<Bytes>,
@@ -96,7 +97,7 @@ struct Run {
 }
 
 impl Run {
-    /// Executes a line and returns what follows from it.
+    /// Executes a line of a script, and returns the lines with the relay's reaction.
     fn execute(&mut self, line: &str) -> String {
         let mut out: Output<Frame> = Output::default();
         let mut lines = String::new();

@@ -84,7 +84,8 @@ const ODDITIES: &[&str] = &[
 
 /// A client of the relay that sends random commands.
 pub(crate) struct Application {
-    /// The kinds of commands that it uses. Each application has only some, so that rare combinations occur.
+    /// The kinds of commands that this application uses. Each application has only some kinds, so that rare
+    /// combinations occur.
     kinds: Vec<&'static [&'static str]>,
     planned: VecDeque<&'static str>,
     count: u64,

@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The usual number of scenarios.
+/// The default number of scenarios.
 const SEEDS: u64 = 3_000;
 
 fn seeds() -> Range<u64> {
@@ -24,8 +24,7 @@ fn seeds() -> Range<u64> {
     first..first + number("QUORATE_RELAY_SEEDS", SEEDS)
 }
 
-/// Gives the scenarios to a script in this folder, which replays them with the package in this folder of
-/// `clients`.
+/// Gives the scenarios to `script`, which replays them with the client library in `clients/<package>`.
 fn replay(program: &str, script: &str, package: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut child = Command::new(program)
@@ -53,7 +52,7 @@ fn javascript_sends_the_same_bytes() {
     replay("node", "replay.cjs", "javascript");
 }
 
-/// Otherwise, a change of the model could make the comparison worthless without anyone noticing.
+/// Without this test, a change of the model could make the comparison worthless unnoticed.
 #[test]
 fn the_scenarios_reach_the_rare_cases() {
     let all: String = (1..=1_000).map(scenario::record).collect();

@@ -1,4 +1,5 @@
-// Replays the scenarios on standard input with the JavaScript relay. `scenario.rs` describes them. Argument: the folder of the package.
+// Replays the scenarios on standard input with the JavaScript relay. `scenario.rs` describes the scenarios.
+// The argument is the directory of the client library.
 "use strict";
 
 const path = require("node:path");
@@ -45,7 +46,7 @@ input.on("close", () => console.log(`${count} scenarios are equal`));
 input.on("line", (line) => {
   const [event, argument, ...expected] = line.split("\t");
   if (event === "seed") {
-    // Usually, this relay lets a long pipeline go beyond the window, to be faster.
+    // By default, this relay lets a long pipeline exceed the window, to be faster. The Rust relay does not.
     [count, steps, relay] = [count + 1, [line], new Relay(Number(expected[0]), Number(expected[0]))];
     return;
   }

@@ -1,4 +1,7 @@
-"""Replays the scenarios on standard input with the Python relay. `scenario.rs` describes them. Argument: the folder of the package."""
+"""Replays the scenarios on standard input with the Python relay.
+
+`scenario.rs` describes the scenarios. The argument is the directory of the client library.
+"""
 
 import importlib
 import sys

@@ -14,9 +14,9 @@ use crate::application::Application;
 use crate::dice::Dice;
 use crate::server::{Cluster, Connection};
 
-/// Attempts to do something while faults occur, …
+/// The number of random steps while faults occur.
 const TURNS: u64 = 150;
-/// … and afterwards, until every command must have its answer.
+/// The limit of steps after the faults. By then, every command must have its answer.
 const LAST_TURNS_MAX: u64 = 5_000;
 /// A login of the relay itself.
 const LOGIN: &str = "*2^$4^AUTH^$6^secret^";

@@ -15,10 +15,10 @@ const TEMPORARY: [&str; 5] =
 /// The cluster stores no replies to these commands.
 const WITHOUT_KEYS: [&str; 4] = ["select", "ping", "client", "unwatch"];
 
-/// A session, and a number in it.
+/// A session, and a sequence number in that session.
 type Number = (String, u64);
 
-/// What all servers know.
+/// The replicated state, which all servers share.
 #[derive(Default)]
 pub(crate) struct Cluster {
     opened: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) failures: u64,
 }
 
-/// What one server knows about a connection.
+/// The state of a connection on one server.
 #[derive(Default)]
 pub(crate) struct Connection {
     /// Commands that have not run yet, in lower case.
@@ -155,7 +155,7 @@ impl Connection {
                 cluster.opened += 1;
                 return bulk(&format!("s{}", cluster.opened));
             }
-            // Only a proxy notices that at once.
+            // Only a proxy notices an expired session as early as `SESSION USE`.
             ["session", _, id, ..] if cluster.has_ended(id) && dice.percent(50) => return EXPIRED.to_owned(),
             ["session", "use", id, first, ..] => {
                 self.number = Some((id.to_owned(), first.parse::<u64>().expect("a number") - 1));
@@ -171,7 +171,7 @@ impl Connection {
             ["incr", _] if fails && dice.percent(50) && self.has_never_run(cluster) => {
                 return (*self.halt.insert(NEVER_RUN)).to_owned();
             }
-            // An old proxy goes on after this error.
+            // A proxy of version 0.2 goes on after this error.
             ["incr", _] if fails => return UNSENT.to_owned(),
             ["incr" | "set" | "blpop" | "brpop" | "flushall", ..] => {
                 return cluster.once(self.number.clone(), |cluster| cluster.execute(words));
@@ -188,7 +188,7 @@ impl Connection {
         })
     }
 
-    /// Sends all confirmations but the last one, which it returns.
+    /// Sends all confirmations but the last, and returns the last confirmation.
     fn subscribe(&mut self, command: &str, names: &[&str]) -> String {
         let begins = !command.ends_with("unsubscribe");
         let kind = command.strip_suffix(if begins { "subscribe" } else { "unsubscribe" }).unwrap_or_default();
