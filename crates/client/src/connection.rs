@@ -58,16 +58,16 @@ struct Pending {
 pub(crate) async fn run(
     target: Target,
     connect_timeout: Duration,
-    mut orders: UnboundedReceiver<ConnectionRequest>,
+    mut requests: UnboundedReceiver<ConnectionRequest>,
     events: UnboundedSender<Event>,
 ) {
     // Resolves the name for each connection, because the address may have changed.
     let reason = match timeout(connect_timeout, connect(&target)).await {
         Ok(Ok((_, Err(refusal)))) => {
             // Each request gets the error of the login as its answer.
-            orders.close();
-            while let Some(order) = orders.recv().await {
-                if let ConnectionRequest::Send { attempt, .. } = order {
+            requests.close();
+            while let Some(request) = requests.recv().await {
+                if let ConnectionRequest::Send { attempt, .. } = request {
                     report(
                         &events,
                         Event::Answered { attempt, response: Response::Refused(refusal.clone()) },
@@ -81,11 +81,11 @@ pub(crate) async fn run(
             match stream {
                 Stream::Plain(mut stream) => {
                     let (reader, writer) = stream.split();
-                    pipe.serve(reader, writer, &mut orders).await;
+                    pipe.serve(reader, writer, &mut requests).await;
                 }
                 Stream::Encrypted(stream) => {
                     let (reader, writer) = tokio::io::split(stream);
-                    pipe.serve(reader, writer, &mut orders).await;
+                    pipe.serve(reader, writer, &mut requests).await;
                 }
             }
             Unsent::Unreachable
@@ -95,9 +95,9 @@ pub(crate) async fn run(
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Unsent::Untrusted,
         Ok(Err(_)) | Err(_) => Unsent::Unreachable,
     };
-    orders.close();
-    while let Some(order) = orders.recv().await {
-        if let ConnectionRequest::Send { attempt, .. } = order {
+    requests.close();
+    while let Some(request) = requests.recv().await {
+        if let ConnectionRequest::Send { attempt, .. } = request {
             report(&events, Event::Unsent { attempt, reason });
         }
     }
@@ -201,7 +201,7 @@ impl<'a> Pipe<'a> {
         mut self,
         mut reader: impl AsyncRead + Unpin,
         mut writer: impl AsyncWrite + Unpin,
-        orders: &mut UnboundedReceiver<ConnectionRequest>,
+        requests: &mut UnboundedReceiver<ConnectionRequest>,
     ) {
         // TLS can buffer bytes after they were written.
         let mut is_flushed = true;
@@ -214,7 +214,7 @@ impl<'a> Pipe<'a> {
                     is_flushed = matches!(sent, Ok(0));
                     self.on_written(sent)
                 }
-                order = orders.recv(), if self.output.len() < OUTPUT_BYTES_MAX => self.execute(order),
+                request = requests.recv(), if self.output.len() < OUTPUT_BYTES_MAX => self.execute(request),
             };
             if let Err(Ended) = outcome {
                 break;
@@ -248,8 +248,8 @@ impl<'a> Pipe<'a> {
         Ok(())
     }
 
-    fn execute(&mut self, order: Option<ConnectionRequest>) -> Result<(), Ended> {
-        match order.ok_or(Ended)? {
+    fn execute(&mut self, request: Option<ConnectionRequest>) -> Result<(), Ended> {
+        match request.ok_or(Ended)? {
             ConnectionRequest::Send { attempt, request } => {
                 let begins_at = self.written + self.output.len() as u64;
                 let expected = wire::encode(&request, &mut self.output);

@@ -68,7 +68,7 @@ pub enum Unanswered {
 /// A background task on the current runtime does the work. The task ends with the last clone.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
-    orders: Sender<PipelineRequest>,
+    requests: Sender<PipelineRequest>,
 }
 
 #[derive(Debug)]
@@ -92,16 +92,16 @@ impl Pipeline {
     /// Outside of a tokio runtime.
     pub fn new(config: Config) -> io::Result<Self> {
         config.check_servers()?;
-        let (orders, inbox) = channel(config.calls_max.max(1));
+        let (requests, inbox) = channel(config.calls_max.max(1));
         tokio::spawn(Driver::new(config, inbox).run());
-        Ok(Self { orders })
+        Ok(Self { requests })
     }
 
     /// Sets how long commands are retried if no server answers.
     #[must_use]
     pub fn retry_for(self, time: Duration) -> Self {
         // If the background task cannot be reached, the next command fails, too.
-        drop(self.orders.try_send(PipelineRequest::RetryFor(time)));
+        drop(self.requests.try_send(PipelineRequest::RetryFor(time)));
         self
     }
 
@@ -110,7 +110,7 @@ impl Pipeline {
     #[must_use]
     pub fn in_one_session(self) -> Self {
         // If the background task cannot be reached, the next command fails, too.
-        drop(self.orders.try_send(PipelineRequest::InOneSession));
+        drop(self.requests.try_send(PipelineRequest::InOneSession));
         self
     }
 
@@ -120,9 +120,9 @@ impl Pipeline {
     /// If the commands get no answers. The error says whether they may have run.
     pub async fn request(&self, commands: impl Into<Bytes>) -> Result<Vec<Frame>, Unanswered> {
         let (answer, answers) = oneshot::channel();
-        let order = PipelineRequest::Send { commands: commands.into(), answer };
-        self.orders.try_send(order).map_err(|error| match error {
-            TrySendError::Full(_) => Unanswered::TooMany(self.orders.max_capacity()),
+        let request = PipelineRequest::Send { commands: commands.into(), answer };
+        self.requests.try_send(request).map_err(|error| match error {
+            TrySendError::Full(_) => Unanswered::TooMany(self.requests.max_capacity()),
             TrySendError::Closed(_) => Unanswered::Closed,
         })?;
         answers.await.map_err(|_| Unanswered::Closed)?
@@ -166,7 +166,7 @@ type Question<'a> = Pin<Box<dyn Future<Output = Finding> + Send + 'a>>;
 /// The background task.
 struct Driver {
     config: Config,
-    orders: Receiver<PipelineRequest>,
+    requests: Receiver<PipelineRequest>,
     conversation: Conversation,
     answers: BTreeMap<u64, Answer>,
     servers: Servers,
@@ -181,11 +181,11 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(config: Config, orders: Receiver<PipelineRequest>) -> Self {
+    fn new(config: Config, requests: Receiver<PipelineRequest>) -> Self {
         Self {
             servers: Servers::from_any(&config.servers, seed()),
             config,
-            orders,
+            requests,
             conversation: Conversation::default(),
             answers: BTreeMap::new(),
             pauses: Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()),
@@ -200,8 +200,8 @@ impl Driver {
     async fn run(mut self) {
         loop {
             while self.conversation.is_idle() {
-                let Some(order) = self.orders.recv().await else { return };
-                self.take(order);
+                let Some(request) = self.requests.recv().await else { return };
+                self.take(request);
             }
             let server = self.servers.preferred();
             let ended = self.visit(&server).await;
@@ -267,11 +267,11 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, order: PipelineRequest) {
+    fn take(&mut self, request: PipelineRequest) {
         if !self.has_one_session {
             self.conversation.set_time(self.now_ms());
         }
-        match order {
+        match request {
             PipelineRequest::RetryFor(time) => self.limit.set_limit_ms(milliseconds(time)),
             PipelineRequest::InOneSession => self.has_one_session = true,
             PipelineRequest::Send { answer, .. } if let Some(error) = &self.expiry => {
@@ -337,15 +337,15 @@ impl Driver {
                     Ok(bytes) => is_flushed = bytes == 0,
                     Err(error) => return Ended::Unavailable(error.to_string()),
                 },
-                order = self.orders.recv(), if output.len() < OUTPUT_BYTES_MAX => {
+                request = self.requests.recv(), if output.len() < OUTPUT_BYTES_MAX => {
                     if !is_waiting {
                         let idle_since = std::mem::replace(&mut heard_at, now());
                         if heard_at - idle_since > IDLE_AFTER {
                             self.conversation.was_idle();
                         }
                     }
-                    let Some(order) = order else { return Ended::Closed };
-                    self.take(order);
+                    let Some(request) = request else { return Ended::Closed };
+                    self.take(request);
                     self.conversation.send(&mut output);
                 }
                 () = sleep_until(heard_at + SILENCE), if is_waiting && question.is_none() => {

@@ -56,9 +56,9 @@ pub struct Subscription {
     pauses: Pauses,
     channels: Vec<Bytes>,
     patterns: Vec<Bytes>,
-    link: Option<SubscriberConnection>,
+    connection: Option<SubscriberConnection>,
     /// An earlier connection was subscribed, so messages may be missing.
-    had_link: bool,
+    was_subscribed: bool,
 }
 
 struct SubscriberConnection {
@@ -73,7 +73,7 @@ struct SubscriberConnection {
 
 impl std::fmt::Debug for SubscriberConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("missing", &self.missing).finish_non_exhaustive()
+        f.debug_struct("SubscriberConnection").field("missing", &self.missing).finish_non_exhaustive()
     }
 }
 
@@ -87,7 +87,7 @@ impl Subscription {
         let (servers, pauses) =
             (Servers::from_any(&config.servers, seed()), Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()));
         let (channels, patterns) = (Vec::new(), Vec::new());
-        Ok(Self { config, servers, pauses, channels, patterns, link: None, had_link: false })
+        Ok(Self { config, servers, pauses, channels, patterns, connection: None, was_subscribed: false })
     }
 
     /// Adds a channel. Takes effect with the next connection, so name all channels before the first
@@ -117,7 +117,7 @@ impl Subscription {
                 Ok(notice) => return notice,
                 Err(cause) => cause,
             };
-            self.link = None;
+            self.connection = None;
             self.servers.avoid(&server);
             failures += 1;
             if now().duration_since(*failing_since.get_or_insert_with(now)) >= RETRY_FOR {
@@ -130,17 +130,17 @@ impl Subscription {
 
     /// Waits for the next notice. An outer error means that another server may answer.
     async fn hear(&mut self) -> io::Result<RedisResult<Notice>> {
-        if self.link.is_none() {
+        if self.connection.is_none() {
             match self.subscribe().await? {
-                Ok(link) => self.link = Some(link),
+                Ok(connection) => self.connection = Some(connection),
                 Err(text) => return refusal(text),
             }
         }
-        let link = self.link.as_mut().expect("connected above");
+        let connection = self.connection.as_mut().expect("connected above");
         loop {
-            let Some(frame) = link.next().await? else { continue };
+            let Some(frame) = connection.next().await? else { continue };
             if let Frame::Error(text) = frame {
-                self.link = None;
+                self.connection = None;
                 return refusal(text);
             }
             let Frame::Array(parts) = frame else { continue };
@@ -151,8 +151,8 @@ impl Subscription {
                     return Ok(message.map(Notice::Message));
                 }
             } else if kind.ends_with(b"subscribe") {
-                link.missing = link.missing.saturating_sub(1);
-                if link.missing == 0 && std::mem::replace(&mut self.had_link, true) {
+                connection.missing = connection.missing.saturating_sub(1);
+                if connection.missing == 0 && std::mem::replace(&mut self.was_subscribed, true) {
                     return Ok(Ok(Notice::Gap));
                 }
             }

@@ -215,7 +215,7 @@ impl Driver {
         for action in actions.list {
             match action {
                 Action::Send { attempt, server, request } => {
-                    self.order(server, ConnectionRequest::Send { attempt, request });
+                    self.dispatch(server, ConnectionRequest::Send { attempt, request });
                 }
                 Action::Suspect { attempt, server } => {
                     if let Some(connection) = self.connections.get(&server) {
@@ -233,19 +233,19 @@ impl Driver {
     }
 
     /// Gives a request to the server's connection; opens a new connection if there is none.
-    fn order(&mut self, server: Arc<str>, order: ConnectionRequest) {
-        let order = match self.connections.get(&server) {
-            None => order,
-            Some(connection) => match connection.send(order) {
+    fn dispatch(&mut self, server: Arc<str>, request: ConnectionRequest) {
+        let request = match self.connections.get(&server) {
+            None => request,
+            Some(connection) => match connection.send(request) {
                 Ok(()) => return,
                 Err(unsent) => unsent.0,
             },
         };
-        let (orders, inbox) = unbounded_channel();
-        drop(orders.send(order));
+        let (requests, inbox) = unbounded_channel();
+        drop(requests.send(request));
         let to = Target { server: server.clone(), tls: self.tls.clone(), login: self.login.clone() };
         tokio::spawn(connection::run(to, self.connect_timeout, inbox, self.reports.clone()));
-        self.connections.insert(server, orders);
+        self.connections.insert(server, requests);
     }
 
     fn now_ms(&self) -> u64 {

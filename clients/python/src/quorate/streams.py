@@ -33,7 +33,7 @@ async def last_answer(streams: Streams, commands: list[bytes]) -> bytes:
     return answers[-1]
 
 
-class Link(asyncio.Protocol):
+class ServerConnection(asyncio.Protocol):
     """A connection to a server."""
 
     def __init__(self, channel: Channel, writer: asyncio.StreamWriter) -> None:
@@ -44,11 +44,11 @@ class Link(asyncio.Protocol):
         self.transport.set_protocol(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._channel.link is self:
+        if self._channel.connection is self:
             self._channel.read(data)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if self._channel.link is self:
+        if self._channel.connection is self:
             self._channel.lose(error or "the server has closed the connection")
 
 
@@ -68,7 +68,7 @@ class Channel:
         self.reader = asyncio.StreamReader(loop=self._loop)
         self.reader.set_transport(self)  # type: ignore[arg-type]
         self._commands, self._replies = Commands(), Replies()
-        self.link: Link | None = None
+        self.connection: ServerConnection | None = None
         # Why the connection has ended.
         self._loss: object = None
         # Since when the server has been silent while a reply is missing.
@@ -109,12 +109,12 @@ class Channel:
         for one in (self._task, self._timer):
             if one is not None:
                 one.cancel()
-        if self.link is not None:
+        if self.connection is not None:
             session = self.relay.last_session
             if session is not None:
                 # The cluster limits the number of sessions.
-                self.link.transport.write(encoded(b"SESSION", b"CLOSE", session))
-            self.link.transport.close()
+                self.connection.transport.write(encoded(b"SESSION", b"CLOSE", session))
+            self.connection.transport.close()
 
     async def wait_closed(self) -> None:
         await asyncio.sleep(0)
@@ -123,7 +123,11 @@ class Channel:
         return self._is_closed
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return default if self.link is None else self.link.transport.get_extra_info(name, default)
+        return (
+            default
+            if self.connection is None
+            else self.connection.transport.get_extra_info(name, default)
+        )
 
     @property
     def transport(self) -> Channel:
@@ -132,12 +136,12 @@ class Channel:
     # ---- called by the reader --------------------------------------------------------------------
 
     def pause_reading(self) -> None:
-        if self.link is not None:
-            self.link.transport.pause_reading()
+        if self.connection is not None:
+            self.connection.transport.pause_reading()
 
     def resume_reading(self) -> None:
-        if self.link is not None:
-            self.link.transport.resume_reading()
+        if self.connection is not None:
+            self.connection.transport.resume_reading()
 
     # ---- called by this library ------------------------------------------------------------------
 
@@ -182,15 +186,15 @@ class Channel:
         self._pass_on()
 
     def lose(self, reason: object) -> None:
-        self.link, self._loss = None, reason
+        self.connection, self._loss = None, reason
         self._wake()
 
     def _pass_on(self) -> None:
         """Delivers the output of the relay to the server and to redis-py."""
         relay = self.relay
         if relay.to_server:
-            if self.link is not None:
-                self.link.transport.write(b"".join(relay.to_server))
+            if self.connection is not None:
+                self.connection.transport.write(b"".join(relay.to_server))
             relay.to_server.clear()
         answers, relay.to_client = relay.to_client, []
         for answer in answers:
@@ -237,7 +241,7 @@ class Channel:
 
         A client that caches keys depends on invalidations, even without a command.
         """
-        return self.relay.is_waiting or self.relay.caches and self.link is not None
+        return self.relay.is_waiting or self.relay.caches and self.connection is not None
 
     @property
     def _is_silent(self) -> bool:
@@ -278,16 +282,16 @@ class Channel:
             attempts.failed(error)
             attempts.use_next()
             return
-        self.link, self._replies = Link(self, writer), Replies()
+        self.connection, self._replies = ServerConnection(self, writer), Replies()
         self._silent_since = self._loop.time()
         attempts.connected()
         self.relay.connected()
         self._pass_on()
 
     def _disconnect(self, is_alive: bool = False, has_crashed: bool = False) -> None:
-        link, self.link, self._loss = self.link, None, None
-        if link is not None:
-            link.transport.abort()
+        connection, self.connection, self._loss = self.connection, None, None
+        if connection is not None:
+            connection.transport.abort()
         if has_crashed:
             self.relay.crashed(self._attempts.is_soon)
         else:
@@ -320,12 +324,12 @@ class Channel:
         """Checks a silent server, and moves to another server only if its condition is better."""
         attempts = self._attempts
         condition = await self._check(attempts.at)
-        if not self._is_silent or self.link is None:
+        if not self._is_silent or self.connection is None:
             return
         attempts.checked(condition, self.relay)
         for place in [] if condition is Condition.WELL else attempts.others():
             is_better = await self._check(place) > condition
-            if not self._is_silent or self.link is None:
+            if not self._is_silent or self.connection is None:
                 return
             if is_better:
                 attempts.at = place

@@ -67,7 +67,7 @@ impl Relay {
             ConnectionState::AwaitingOutcome(probe) => self.on_outcome(reply, probe, out),
             ConnectionState::AwaitingReplies => self.on_reply(reply, out)?,
             ConnectionState::AwaitingMessages { has_first_reply, is_unsubscribing } => {
-                self.on_message(reply, has_first_reply, is_unsubscribing, out)
+                self.on_message(reply, has_first_reply, is_unsubscribing, out);
             }
             ConnectionState::AwaitingPong => self.on_pong_or_message(reply, out),
         }
