@@ -1,130 +1,145 @@
 "use strict";
 
-const { STOPPED, ask, countCrash, refuseTransaction, settled, stop } = require("./crashes.js");
-const { Slice, encode, texts } = require("./frames.js");
-const { Listener, heard, heardLast, listen, pass } = require("./listening.js");
-const order = require("./order.js");
+const { countCrash, refuseTransaction, stop } = require("./crashes.js");
+const { Slice, texts } = require("./frames.js");
+const { Listener, pass, sendSubscriptions } = require("./listening.js");
 const { Queue } = require("./queue.js");
-const replies = require("./reply.js");
+const { receive } = require("./received.js");
+const { OK, QUEUED, ABORTED, FORGET, UNKNOWN, UNSENT, isTemporary, line } = require("./reply.js");
+const { Role, REFUSALS, changesSettings, roleOf, selectsNoDatabase, settingName } = require("./request.js");
+const { send } = require("./sending.js");
+const { ClientTransaction, ConnectionState, ReplyMode, Watch } = require("./state.js");
 
-const { Role, REFUSALS, changesSettings, isRead, namesSession, roleOf, selectsNoDatabase, settingName, startAfter, unknownStart } = order;
-const { OK, QUEUED, ABORTED, NO_SESSIONS, FORGET, UNKNOWN, UNSENT, PUSH, REFUSED_LOGIN } = replies;
-const { Link, errorOf, isNil, isNotSent, isTemporary, line } = replies;
-
-/** An idle session ends after this time, if the caller names no other. The next command then opens another one, and nothing is lost. */
+/**
+ * The default TTL of a session. If an idle session expires, the next command opens another session, and
+ * nothing is lost.
+ */
 const SESSION_TTL_MS = 600_000;
-/** A session that another process may continue lives longer: a day. */
-const SAVED_TTL_MS = 86_400_000;
-/** After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB. */
+/**
+ * After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
+ * replies. The server stores at most 16 MiB of replies.
+ */
 const KEPT_ANSWERS_MAX = 1_000;
-/** It must have got them all for that. So a long pipeline continues up to this many commands, because it would have to stop. */
+/**
+ * Before it sends `SESSION USE`, the relay must wait for all replies. To avoid that stall, a long pipeline
+ * continues for up to this many commands.
+ */
 const SENT_TOGETHER_MAX = 10_000;
 /** Another process may have sent this many commands after it has saved its state. */
 const SENT_ELSEWHERE_MAX = 1_000_000;
-/** If this many living servers have closed the connection instead of an answer, the command is the reason. */
+/**
+ * If this many healthy servers close the connection instead of answering a command, the command is the cause,
+ * and the client is disconnected.
+ */
 const CLOSED_MAX = 3;
 
-/** A proxy knows that no attempt has run, because the session has no part in the group of the command. */
-const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
-const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
-
-/** What to do with the next command. */
-const Next = { WAIT: 0, SEND: 1, ASK_FOR_SESSION: 2, LOOK: 3, LISTEN: 4, ANSWER: 5, SETTLE: 6, REPLACE_SESSION: 7 };
-
 /**
- * Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends, the relay
- * continues on another one, and sends the commands that have no answer again, as they are. Each write runs once.
+ * The relay stands between a Redis library and the cluster, and makes each write run exactly once.
  *
- * The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows which commands write. The relay
- * uses no clock and no sockets. Its caller connects, decides when a server is silent, and how long to try. The scripts in `clients/rules`
- * say what it does.
+ * The library sees one server that is always there. When a connection ends, the relay continues on another
+ * connection, and sends the unanswered commands again, unchanged. After `SESSION USE`, the server and the
+ * relay both count the commands on the connection. The count gives each command its sequence number, so the
+ * relay does not need to know which commands write.
+ *
+ * The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and decides
+ * how long to retry. The scripts in `clients/rules` specify the behaviour. The Rust relay,
+ * `crates/client/src/relay.rs`, has the same states and a diagram of them.
  *
  * Invariants:
- * - A number belongs to one command. It is sent again only with that command, and used for another one only in another session.
- * - Each command gets one answer, in the order in which the client has sent them.
+ * - A sequence number belongs to one command. Within a session, the number is never sent with another
+ *   command.
+ * - Each command gets one answer, in the order in which the client has sent the commands.
  */
 class Relay {
   constructor(keptMax = KEPT_ANSWERS_MAX, togetherMax = SENT_TOGETHER_MAX) {
-    /** What it wants to send. The caller takes it. */
+    /** The output of the relay, which the caller takes and sends. */
     this.toServer = [];
     this.toClient = [];
-    this.link = Link.CLOSED;
-    /** While it prepares a connection: how many answers are missing. */
-    this.preparing = 0;
+    this.state = ConnectionState.DISCONNECTED;
+    /** In `AWAITING_SETUP`: how many replies are missing. */
+    this.setupRepliesMissing = 0;
     this.listener = new Listener();
     this.session = "";
-    /** The caller's monotonic clock when the client sent its latest command, and when the session was requested. */
+    /**
+     * The caller's monotonic clock when the client sent its latest command, and when the session was
+     * requested.
+     */
     this.nowMs = this.sessionSinceMs = 0;
-    /** The highest number of a command in this session, and the highest one that was perhaps sent elsewhere. */
+    /** The highest sequence number in this session, and the highest that another process may have sent. */
     this.latest = this.latestElsewhere = 0;
-    /** Another process may continue the session, from the command after this number. */
+    /**
+     * Whether another process may continue the session. That process begins after sequence number `saved`.
+     */
     this.isSaved = false;
     this.saved = 0;
-    /** It waits for the session that the client wants to save. */
+    /** The relay waits for the session that the client wants to save. */
     this.isBeginning = false;
     Object.assign(this, { keptMax, togetherMax, ttl: SESSION_TTL_MS });
-    /** Commands since the last `SESSION USE`. */
+    /** The number of commands since the last `SESSION USE`. The server keeps their replies. */
     this.kept = 0;
-    /** The server counts the commands on this connection. */
+    /**
+     * The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay does.
+     */
     this.isCounted = false;
-    /** Those without an answer, and those of a transaction that has not ended. */
+    /** The queue: unanswered commands, and the answered commands of an open transaction. */
     this.commands = new Queue();
-    /** How many of them were sent on this connection, how many answered there, and how many have no answer at all. */
+    /**
+     * How many commands of the queue were sent on this connection, how many were answered on this connection,
+     * and how many the client has no answer to.
+     */
     this.sent = this.answered = this.missing = 0;
-    /** What is sent next belongs to a transaction. */
+    /** `MULTI` was sent on this connection, but not yet the end of its transaction. */
     this.sendsTransaction = false;
-    /** `MULTI` was answered, and its transaction has not ended. */
-    this.isCollecting = false;
-    /** The commands that each connection begins with, by name. */
+    /** The server has accepted `MULTI`, and has not yet answered the end of the transaction. */
+    this.isQueueing = false;
+    /** The commands that every new connection begins with, by name. */
     this.settings = new Map();
-    this.hasWatched = false;
-    /** The watched keys were watched on a connection that has ended. */
-    this.hasMoved = false;
-    /** What the client sends belongs to a transaction, … */
-    this.isInTransaction = false;
-    /** … that was given up. */
-    this.isAborted = false;
-    /** `CLIENT REPLY`: whether the client wants no answers, and not the next one. */
-    this.isSilent = this.isSilentOnce = false;
-    /** The client must be disconnected, after it has got its answers. */
+    this.watch = Watch.NONE;
+    this.clientTransaction = ClientTransaction.NONE;
+    this.replyMode = ReplyMode.ON;
+    /** The caller must disconnect the client, after delivering the remaining answers. */
     this.isOver = false;
   }
 
-  /** The session that ends with the client. */
+  /** The session to close when the client disconnects. */
   get lastSession() {
     return this.isCounted && !this.isSaved ? this.session : "";
   }
 
-  /** Whether nothing waits for an answer. */
+  /** Whether every command has its answer. */
   get isIdle() {
     return this.missing === 0;
   }
 
-  /** Whether it needs a connection and has none. */
+  /** Whether the relay needs a connection and has none. */
   get needsConnection() {
-    return this.link === Link.CLOSED && !this.isOver && (!this.isIdle || this.isBeginning || this.caches);
+    return this.state === ConnectionState.DISCONNECTED && !this.isOver && (!this.isIdle || this.isBeginning || this.caches);
   }
 
-  /** Whether an answer to something that was sent is missing. The server may need time for it, but must not be silent. */
+  /**
+   * Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
+   * silent server.
+   */
   get isWaiting() {
-    return this.link === Link.TALKING ? this.answered < this.sent : this.link !== Link.CLOSED;
+    return this.state === ConnectionState.AWAITING_REPLIES ? this.answered < this.sent : this.state !== ConnectionState.DISCONNECTED;
   }
 
   get getsMessages() {
-    return this.link === Link.ENDING || (this.link === Link.LISTENING && this.listener.hasBegun);
+    if (this.state === ConnectionState.AWAITING_MESSAGES) return this.listener.hasFirstReply;
+    return this.state === ConnectionState.AWAITING_PONG;
   }
 
-  /** Whether the server has everything. */
+  /** Whether all commands of the client were sent on this connection. */
   get isSent() {
-    return this.link === Link.LISTENING || this.sent === this.commands.length;
+    return this.state === ConnectionState.AWAITING_MESSAGES || this.sent === this.commands.length;
   }
 
-  /** Whether it uses a connection. If not, the caller closes the one that it may have. */
+  /** Whether the relay uses a connection. If not, the caller closes any connection that is still open. */
   get isConnected() {
-    return this.link !== Link.CLOSED;
+    return this.state !== ConnectionState.DISCONNECTED;
   }
 
-  /** Whether the client caches keys, so that it must hear of every change. */
+  /** Whether the client caches keys, so that it must receive every invalidation. */
   get caches() {
     return this.settings.size > 0 && [...this.settings.keys()].some((name) => name.startsWith("client tracking"));
   }
@@ -134,84 +149,91 @@ class Relay {
     return [...this.settings.values()].filter(({ isLogin }) => isLogin).map(({ frame }) => frame);
   }
 
-  // ---- the client -------------------------------------------------------------------------------------------
+  // ---- the client -----------------------------------------------------------------------------------------
 
-  /** The client has sent a command. */
+  /** Accepts a command from the client. */
   command(frame) {
     const role = roleOf(frame);
     const command = { frame, role, answer: OK, number: 0, sends: 0, closed: 0, crashes: 0, isAnswered: false, isSilent: false };
-    if (role !== Role.ORDINARY || this.isAborted) this.examine(command);
-    if (this.link === Link.LISTENING && this.listener.hasBegun) {
+    if (role !== Role.ORDINARY || this.clientTransaction === ClientTransaction.ABORTED) this.examine(command);
+    if (this.state === ConnectionState.AWAITING_MESSAGES && this.listener.hasFirstReply) {
       pass(this, command);
       return;
     }
-    if (this.isSilent || this.isSilentOnce) {
-      command.isSilent = command.role !== Role.REPLY_ON;
-      this.isSilentOnce &&= command.role === Role.REPLY_SKIP;
+    if (this.replyMode !== ReplyMode.ON) {
+      command.isSilent = true;
+      if (this.replyMode === ReplyMode.SKIP && role !== Role.REPLY_SKIP) this.replyMode = ReplyMode.ON;
     }
     this.commands.push(command);
     this.missing += 1;
-    if (this.link === Link.LISTENING) listen(this);
-    else this.send();
+    if (this.state === ConnectionState.AWAITING_MESSAGES) sendSubscriptions(this);
+    else send(this);
   }
 
-  /** What a special command, or one of a transaction that was given up, means for the relay. */
+  /** Updates the relay for a command with a special role, or for a command of an aborted transaction. */
   examine(command) {
     const { role } = command;
     const isEnd = role === Role.EXEC || role === Role.DISCARD;
-    if (this.isAborted && ![Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP].includes(role)) {
+    const isAborted = this.clientTransaction === ClientTransaction.ABORTED;
+    if (isAborted && ![Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP].includes(role)) {
       command.role = Role.ANSWER;
       command.answer = { [Role.EXEC]: ABORTED, [Role.DISCARD]: OK }[role] ?? QUEUED;
     } else if (role === Role.NOTIFICATIONS || role === Role.NUMBER || (role === Role.WATCH && this.isSaved)) {
       command.role = Role.ANSWER;
       command.answer = line(REFUSALS[role]);
     }
-    if (role === Role.MULTI) this.isInTransaction = true;
-    if (isEnd && this.isAborted) this.hasWatched = false;
-    if (isEnd || role === Role.RESET) this.isInTransaction = this.isAborted = false;
-    if (role === Role.REPLY_ON) this.isSilent = false;
-    if (role === Role.REPLY_OFF) this.isSilent = true;
-    if (role === Role.REPLY_SKIP) this.isSilentOnce = true;
+    if (role === Role.MULTI && !isAborted) this.clientTransaction = ClientTransaction.OPEN;
+    if (isEnd && isAborted) this.watch = Watch.NONE;
+    if (isEnd || role === Role.RESET) this.clientTransaction = ClientTransaction.NONE;
+    if (role === Role.REPLY_ON) this.replyMode = ReplyMode.ON;
+    if (role === Role.REPLY_OFF) this.replyMode = ReplyMode.OFF;
+    // As in Redis, `SKIP` does not end `OFF`.
+    if (role === Role.REPLY_SKIP && this.replyMode === ReplyMode.ON) this.replyMode = ReplyMode.SKIP;
   }
 
-  /** Gives up all commands without an answer, and the connection if there is one. */
+  /** Gives up all unanswered commands, and the connection if there is one. */
   giveUp() {
     this.lost(false);
-    // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or as another user.
+    // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the next
+    // commands would run in another database, or as another user.
     this.isOver ||= this.commands.toArray().some(changesSettings);
     for (const { role, isAnswered, isSilent, sends } of this.commands.toArray()) {
-      // For the program, nothing is watched after these, whatever has become of them.
-      if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.hasWatched = false;
+      // After these commands, the client assumes that nothing is watched, whatever the answer.
+      if ([Role.EXEC, Role.DISCARD, Role.UNWATCH].includes(role)) this.watch = Watch.NONE;
       if (!isAnswered && !isSilent) this.toClient.push(sends > 0 ? UNKNOWN : UNSENT);
     }
     if (!this.isSaved) {
-      // Their numbers must not be used again.
+      // The sequence numbers of these commands must not be used for other commands.
       this.forgetSession();
     } else if (!this.isIdle) {
-      // The program repeats what it has done since it saved the state.
+      // The application repeats the commands that it has sent since it saved the state.
       this.latestElsewhere = Math.max(this.latestElsewhere, this.latest);
       this.latest = this.saved;
     }
     this.commands = new Queue();
     this.missing = 0;
     // The rest of a transaction must not run without its beginning.
-    this.isAborted = this.isInTransaction;
+    if (this.clientTransaction === ClientTransaction.OPEN) this.clientTransaction = ClientTransaction.ABORTED;
   }
 
   /**
-   * The connection was idle for a while, so it may have ended unnoticed, and the session may have expired. The next command is sent only
-   * after the server has confirmed the session. Otherwise, nothing would show that the command has not run.
+   * Reports that the connection was idle for a while: it may have ended unnoticed, and the session may have
+   * expired. The relay sends the next command only after the server has confirmed the session. Otherwise,
+   * nothing would show that the command has not run.
    */
   wasIdle() {
     // A saved session lives for a day, and the server must keep its answers until the next state is saved.
-    if (this.link === Link.TALKING && this.commands.length === 0 && !this.isSaved) this.kept = Math.max(this.kept, this.keptMax);
+    if (this.state === ConnectionState.AWAITING_REPLIES && this.commands.length === 0 && !this.isSaved) {
+      this.kept = Math.max(this.kept, this.keptMax);
+    }
   }
 
-  // ---- a session that another process can continue -----------------------------------------------------------
+  // ---- a session that another process can continue --------------------------------------------------------
 
   /**
-   * Continues the session from this state, or begins one that can be saved. From here on, every command has a number, so that the other
-   * process counts in the same way.
+   * Continues the session from a saved state. With an empty state, opens a session that can be saved.
+   *
+   * From here on, every command has a sequence number, so that another process counts in the same way.
    */
   continueSession(state) {
     const [session, first] = (state || ":1").split(":");
@@ -220,170 +242,79 @@ class Relay {
     this.session = session;
     this.latest = this.saved = Number(first) - 1;
     this.latestElsewhere = session ? this.latest + SENT_ELSEWHERE_MAX : 0;
-    this.send();
+    send(this);
   }
 
-  /** From here on, another process can continue, beginning with the first command without an answer. */
-  state() {
+  /** The state from which another process can continue, at the first unanswered command. */
+  savedState() {
     if (!this.session) return "";
-    // So that no answer to the next commands is forgotten before the next state is saved.
+    // Sends `SESSION USE` early, so that the server forgets no reply to the next commands before the next
+    // state is saved.
     if (2 * this.kept >= this.keptMax) this.kept = this.keptMax;
     const first = this.commands.at(0)?.number || this.latest + 1;
     this.saved = first - 1;
     return `${this.session}:${first}`;
   }
 
-  // ---- the connection ---------------------------------------------------------------------------------------
+  // ---- the connection -------------------------------------------------------------------------------------
 
-  /** A new connection. It begins with these commands: each of them gets an answer. */
+  /**
+   * Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
+   * client's settings. Each of these commands must get exactly one reply.
+   */
   connected(first = []) {
     for (const frame of first) this.toServer.push(frame);
     for (const { frame } of this.settings.values()) this.toServer.push(frame);
-    this.preparing = first.length + this.settings.size;
-    this.link = this.preparing > 0 ? Link.PREPARING : Link.TALKING;
-    this.send();
+    this.setupRepliesMissing = first.length + this.settings.size;
+    this.state = this.setupRepliesMissing > 0 ? ConnectionState.AWAITING_SETUP : ConnectionState.AWAITING_REPLIES;
+    send(this);
   }
 
-  /** The connection has ended. `isAlive` says that the server is well: it has closed the connection for a reason. */
+  /**
+   * Reports that the connection has ended. `isAlive` means that the server is healthy, so it has closed the
+   * connection on purpose.
+   */
   lost(isAlive) {
-    if (isAlive && this.link === Link.TALKING && this.answered < this.sent) {
+    if (isAlive && this.state === ConnectionState.AWAITING_REPLIES && this.answered < this.sent) {
       const command = this.commands.at(this.answered);
       command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
-    // The client may have missed messages, and subscribes again by itself.
+    // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
     this.isOver ||= this.getsMessages;
-    if (this.link !== Link.CLOSED && this.caches) this.toClient.push(FORGET);
+    if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();
   }
 
   /**
-   * The connection has ended because its server has crashed. `isSoon` says that it had just begun, so that the commands that were repeated
-   * on it can be the reason.
+   * Reports that the connection has ended because its server has crashed. `isSoon` means that the connection
+   * had just begun, so that even a blocking command that was retried on it can be the cause.
    */
   crashed(isSoon) {
-    const hasAsked = this.link === Link.TALKING || (this.link === Link.LISTENING && !this.listener.hasBegun);
+    const isSubscribing = this.state === ConnectionState.AWAITING_MESSAGES && !this.listener.hasFirstReply;
+    const hasAsked = this.state === ConnectionState.AWAITING_REPLIES || isSubscribing;
     if (hasAsked) countCrash(this.commands.toArray().slice(this.answered, this.sent), isSoon);
     this.lost(false);
-    if (stop(this)) this.send();
+    if (stop(this)) send(this);
   }
 
   close() {
     this.toServer = [];
-    this.link = Link.CLOSED;
+    this.state = ConnectionState.DISCONNECTED;
     this.sent = this.answered = 0;
-    this.isCounted = this.isCollecting = this.sendsTransaction = false;
-    this.hasMoved = true;
-  }
-
-  send() {
-    while (this.link === Link.TALKING || this.link === Link.CLOSED) {
-      const next = this.next();
-      if (next === Next.ANSWER) this.answer();
-      else if (next === Next.WAIT || this.link === Link.CLOSED) return;
-      else if (next === Next.SEND) this.sendNext();
-      else if (next === Next.ASK_FOR_SESSION) this.askForSession();
-      else if (next === Next.REPLACE_SESSION) this.replaceSession();
-      else if (next === Next.LOOK) this.look();
-      else if (next === Next.SETTLE) ask(this);
-      else listen(this);
-    }
-  }
-
-  next() {
-    const isQuiet = this.answered === this.sent;
-    const whenQuiet = (next) => (isQuiet ? next : Next.WAIT);
-    if (this.sent === this.commands.length) return this.isBeginning ? whenQuiet(Next.ASK_FOR_SESSION) : Next.WAIT;
-    const command = this.commands.at(this.sent);
-    // A session belongs to one user.
-    if (!isQuiet && this.isCounted && this.commands.at(this.sent - 1).role === Role.LOGIN) return Next.WAIT;
-    const isFull = this.kept >= (isQuiet ? this.keptMax : this.togetherMax);
-    const needsSession = !this.isCounted || (isFull && !this.sendsTransaction);
-    switch (command.role) {
-      case Role.ORDINARY:
-        // A client that only reads has no session.
-        if (!this.session && !this.isSaved && this.sent + 1 === this.commands.length && isRead(command.frame)) return Next.SEND;
-        break;
-      case Role.RESET:
-      case Role.QUIT:
-      case Role.REPLY_ON:
-      case Role.REPLY_OFF:
-      case Role.REPLY_SKIP:
-      case Role.ANSWER:
-        return whenQuiet(Next.ANSWER);
-      case Role.STOPPED:
-      case Role.STOPPED_EXEC:
-        if (command.number === 0) Object.assign(command, { role: Role.ANSWER, answer: STOPPED });
-        return whenQuiet(command.number === 0 ? Next.ANSWER : Next.SETTLE);
-      case Role.LISTEN:
-        if (!this.sendsTransaction) return whenQuiet(Next.LISTEN);
-        break;
-      case Role.SETTING:
-      case Role.LOGIN:
-        // Before the session, because it may contain the login.
-        if (!this.isCounted && !this.isSaved) return Next.SEND;
-        break;
-    }
-    if (this.mustReplaceSession(command)) return whenQuiet(Next.REPLACE_SESSION);
-    if (needsSession) return whenQuiet(Next.ASK_FOR_SESSION);
-    const mustLook = command.role === Role.READ_NEW && !this.sendsTransaction && unknownStart(command.frame);
-    return mustLook ? whenQuiet(Next.LOOK) : Next.SEND;
+    this.isCounted = this.isQueueing = this.sendsTransaction = false;
+    if (this.watch === Watch.ACTIVE) this.watch = Watch.LOST;
   }
 
   /**
-   * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would show whether the first attempt
-   * has run. But a retry must stay in its session, and a transaction in the session in which its keys were watched.
+   * Handles a reply from the server. Returns the reason if the relay must leave this server. The caller then
+   * closes the connection, calls `lost`, and tries another server.
    */
-  mustReplaceSession(command) {
-    if (this.nowMs - this.sessionSinceMs <= this.ttl / 2 || !this.session || this.isSaved) return false;
-    if (this.sendsTransaction || this.hasWatched || command.number > 0) return false;
-    if (command.role === Role.ORDINARY && isRead(command.frame)) return false;
-    return this.answered < this.sent || this.commands.toArray().every(({ number }) => number === 0);
+  received(reply) {
+    return receive(this, reply);
   }
 
-  /** Closes the session, all of whose commands are answered, and asks for another one. */
-  replaceSession() {
-    this.toServer.push(encode(["SESSION", "CLOSE", this.session]));
-    this.forgetSession();
-    this.askForSession();
-    this.link = Link.REPLACING;
-  }
-
-  sendNext() {
-    const command = this.commands.at(this.sent);
-    this.toServer.push(command.frame);
-    this.sent += 1;
-    if (!this.isCounted) return;
-    if (command.number === 0) {
-      this.latest += 1;
-      command.number = this.latest;
-    }
-    command.sends += 1;
-    this.kept += 1;
-    if (command.role === Role.MULTI) this.sendsTransaction = true;
-    else if (command.role === Role.EXEC || command.role === Role.DISCARD) this.sendsTransaction = false;
-  }
-
-  askForSession() {
-    if (!this.session) {
-      this.toServer.push(encode(["SESSION", "OPEN", "TTL", this.isSaved ? SAVED_TTL_MS : this.ttl]));
-      this.link = Link.OPENING;
-      this.sessionSinceMs = this.nowMs;
-      return;
-    }
-    const first = this.commands.at(this.sent)?.number || this.latest + 1;
-    const watched = this.hasWatched && this.hasMoved ? ["WATCHED"] : [];
-    this.toServer.push(encode(["SESSION", "USE", this.session, first, Math.max(this.latest, this.latestElsewhere), ...watched]));
-    this.link = Link.USING;
-  }
-
-  look() {
-    const { key } = unknownStart(this.commands.at(this.sent).frame);
-    this.toServer.push(encode(["XREAD", "COUNT", 1, "STREAMS", key, "+"]));
-    this.latest += 1;
-    this.kept += 1;
-    this.link = Link.LOOKING;
-  }
+  // ---- for the other modules of the relay -----------------------------------------------------------------
 
   forgetSession() {
     this.session = "";
@@ -392,125 +323,10 @@ class Relay {
     for (const command of this.commands.toArray()) command.number = command.sends = 0;
   }
 
-  // ---- answers ----------------------------------------------------------------------------------------------
-
-  /** The server has sent this. Returns the reason if it cannot go on: then the caller closes the connection, and tries another server. */
-  received(reply) {
-    if (reply.first === PUSH && this.link !== Link.LISTENING) {
-      if (this.link === Link.PREPARING) return undefined;
-      this.listener.note(reply);
-      this.toClient.push(reply);
-      return undefined;
-    }
-    const error = errorOf(reply);
-    if (error && this.triesAgain(reply, error)) return error;
-    const reason = this.handle(reply, error);
-    if (reason) return reason;
-    if (this.sent < this.commands.length || this.isBeginning) this.send();
-    return undefined;
-  }
-
-  /** Whether the command that gets this error is sent again. */
-  triesAgain(reply, error) {
-    if (this.getsMessages) return false;
-    if (!isNotSent(error)) return isTemporary(reply);
-    if (this.link !== Link.TALKING || this.answered === this.sent) return true;
-    const command = this.commands.at(this.answered);
-    // A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later proxies answer
-    // with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
-    const isTransaction = this.isCollecting || command.role === Role.MULTI;
-    if (this.answered + 1 < this.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
-    // This attempt has not reached a server.
-    if (this.isCounted) command.sends -= 1;
-    return true;
-  }
-
-  handle(reply, error) {
-    switch (this.link) {
-      case Link.TALKING:
-        return this.talked(reply, error);
-      case Link.LISTENING:
-        return heard(this, reply, error);
-      case Link.ENDING:
-        return heardLast(this, reply, error);
-      case Link.PREPARING:
-        // Its own login, or that of the client, which was accepted before.
-        if (REFUSED_LOGIN.test(error)) return error;
-        this.preparing -= 1;
-        if (this.preparing === 0) this.link = Link.TALKING;
-        return undefined;
-      case Link.REPLACING:
-        // If the session could not be closed, it expires.
-        this.link = Link.OPENING;
-        return undefined;
-      case Link.OPENING:
-        return this.opened(reply, error);
-      case Link.CLOSING:
-        return NEEDS_ALL_GROUPS;
-      case Link.USING:
-        return this.used(reply, error);
-      case Link.SETTLING:
-        return settled(this, reply, error);
-      case Link.LOOKING:
-        this.link = Link.TALKING;
-        return this.looked(reply, error);
-      default: // Late, or not asked for.
-        return undefined;
-    }
-  }
-
-  opened(reply, error) {
-    this.link = Link.TALKING;
-    if (error) {
-      // Without a session, the command is not sent. It gets this error.
-      this.takeNext(error.startsWith("ERR unknown command") ? NO_SESSIONS : reply);
-      return;
-    }
-    const session = texts(reply)[0].toString();
-    if (this.isSaved && session.split(",").includes("")) {
-      // The id has no part for a group that is down. A write for that group would need a second session, which is not in the saved state.
-      this.toServer.push(encode(["SESSION", "CLOSE", session]));
-      this.link = Link.CLOSING;
-      return;
-    }
-    this.session = session;
-    this.latest = this.latestElsewhere = this.saved = 0;
-  }
-
-  used(reply, error) {
-    this.link = Link.TALKING;
-    if (!error) {
-      this.isCounted = true;
-      this.isBeginning = this.hasMoved = false;
-      this.kept = 0;
-    } else if (!error.startsWith("SESSIONEXPIRED") || this.latestElsewhere > 0 || this.hasPerhapsRun()) {
-      this.takeNext(reply);
-    } else {
-      this.forgetSession();
-    }
-  }
-
-  looked(reply, error) {
-    const command = this.commands.at(this.sent);
-    // After an error, the command gets the same one.
-    if (error) command.role = Role.ORDINARY;
-    else command.frame = startAfter(command.frame, reply);
-  }
-
-  /** Whether the next command was sent before, so that it can have run. Those of a transaction run with its end. */
-  hasPerhapsRun() {
-    let place = this.sent;
-    const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
-    if (this.commands.at(place)?.role === Role.MULTI) {
-      while (place < this.commands.length && !isEnd(this.commands.at(place))) place += 1;
-    }
-    return place < this.commands.length && this.commands.at(place).sends > 0;
-  }
-
-  /** The next command gets this answer instead of being sent. */
-  takeNext(reply) {
+  /** Removes the next command from the queue unsent, and gives this reply to the client as its answer. */
+  answerNextWith(reply) {
     if (this.sent === this.commands.length) {
-      // The client has asked for a session that it can save.
+      // No command waits: the error answers the request for a session that can be saved.
       this.forgetSession();
       this.isSaved = this.isBeginning = false;
       this.toClient.push(reply);
@@ -523,52 +339,10 @@ class Relay {
     if (!isSilent) this.toClient.push(reply);
   }
 
-  /** An answer to a command. */
-  talked(reply, error) {
-    if (this.answered === this.sent) return undefined;
-    const command = this.commands.at(this.answered);
-    const { role } = command;
-    if (error.startsWith("SESSIONEXPIRED") && command.number > this.latestElsewhere && !namesSession(command.frame)) {
-      if (command.sends === 1 || error.startsWith(NEVER_RUN) || (this.isCollecting && role !== Role.EXEC)) {
-        // The session had ended before this command was sent, or nothing of its transaction has run.
-        this.forgetSession();
-        return error;
-      }
-    }
-    if (!command.isAnswered) {
-      command.isAnswered = true;
-      this.missing -= 1;
-      if (!command.isSilent) this.toClient.push(reply);
-    }
-    this.answered += 1;
-    if (role === Role.MULTI) this.isCollecting ||= !error;
-    else if (role === Role.WATCH) this.hasWatched ||= !error;
-    else if (role === Role.UNWATCH) this.hasWatched &&= this.isCollecting;
-    // Without `MULTI`, a server refuses both, and goes on watching its keys.
-    else if (this.isCollecting && (role === Role.EXEC || role === Role.DISCARD)) this.hasWatched = this.isCollecting = false;
-    if (this.isCollecting) return undefined;
-    this.finish(!error && role !== Role.DISCARD && !(role === Role.EXEC && isNil(reply)));
-    if (role === Role.MULTI && this.commands.toArray().every((other) => other.role !== Role.MULTI)) {
-      // The server has refused it, so no transaction has begun.
-      this.isInTransaction = this.sendsTransaction = false;
-    }
-    return undefined;
-  }
-
-  /** Forgets the commands that never have to be sent again, and remembers what they have set. */
-  finish(hasRun) {
-    const isTransaction = this.answered > 1;
-    for (; this.answered > 0; this.answered -= 1) {
-      const command = this.commands.shift();
-      this.sent -= 1;
-      if (hasRun) this.remember(command, isTransaction);
-    }
-  }
-
-  /** This command has run. If it is a setting, each connection begins with it from now on. */
+  /** Notes that this command has run. If the command is a setting, every later connection begins with it. */
   remember({ role, frame }, isInTransaction) {
     const isLogin = role === Role.LOGIN;
-    // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
+    // `HELLO` without arguments changes nothing, so it must not replace the chosen protocol.
     if ((!isLogin && role !== Role.SETTING) || texts(frame).length === 1) return;
     if (isInTransaction && selectsNoDatabase(frame)) return;
     const name = settingName(frame);
@@ -577,31 +351,14 @@ class Relay {
       return;
     }
     if (name === "hello auth") ["auth", "hello"].forEach((other) => this.settings.delete(other));
-    // A copy: a slice would keep everything in memory that was sent with it.
+    // A copy: a slice would keep its whole chunk in memory.
     this.settings.set(name, { frame: new Slice(Buffer.from(frame.bytes)), isLogin });
     if (isLogin) {
-      // A session belongs to one user.
+      // A session belongs to one user, so the commands after a login wait for its reply.
       this.session = "";
       this.latest = this.latestElsewhere = 0;
       this.isCounted = false;
     }
-  }
-
-  /** Answers the next command itself. */
-  answer() {
-    const { role, isSilent, answer, number } = this.commands.remove(this.sent);
-    this.missing -= 1;
-    // The server would give the number of this command to the next one.
-    if (number > 0) this.isCounted = false;
-    if (!isSilent) this.toClient.push(role === Role.RESET ? line("+RESET") : answer);
-    if (role === Role.QUIT) this.isOver = true;
-    if (role !== Role.RESET) return;
-    // The next connection begins without any settings.
-    this.settings.clear();
-    for (; this.sent > 0; this.sent -= 1) this.commands.shift();
-    this.answered = 0;
-    this.hasWatched = this.isCounted = this.isCollecting = this.sendsTransaction = false;
-    this.link = Link.CLOSED;
   }
 }
 

@@ -1,4 +1,4 @@
-//! One connection to one server. It connects, sends requests, and reports how each send ended.
+//! One connection of the Clerk to one server. It connects, sends requests, and reports how each send ended.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +19,10 @@ use crate::message::{Refusal, Request, Response, Unsent};
 use crate::tls::Tls;
 use crate::wire::{self, Expected};
 
-/// Encoded bytes that may wait for the socket. Above this limit, requests stay in the queue: those are
-/// certainly not sent.
+/// The limit of encoded bytes that wait for the socket. Above this limit, requests stay in the queue, so they
+/// are known to be unsent.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
-/// Time without a packet before the kernel asks whether the server still exists, and between its questions.
+/// The time without a packet before the kernel sends a TCP keepalive probe, and between its probes.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -34,7 +34,7 @@ pub(crate) struct Target {
     pub(crate) login: Option<Login>,
 }
 
-/// An order to a connection.
+/// A request from the Clerk's driver to a connection.
 #[derive(Debug)]
 pub(crate) enum ConnectionRequest {
     /// Sends a request.
@@ -53,21 +53,21 @@ struct Pending {
     received_before: u64,
 }
 
-/// Connects to `server` and executes orders until the connection or the queue ends. Every send is reported
-/// exactly once, including those that are still in the queue at the end.
+/// Connects to the target and executes requests until the connection or the queue ends. Every send is
+/// reported exactly once, including the sends that are still in the queue at the end.
 pub(crate) async fn run(
     target: Target,
     connect_timeout: Duration,
-    mut orders: UnboundedReceiver<ConnectionRequest>,
+    mut requests: UnboundedReceiver<ConnectionRequest>,
     events: UnboundedSender<Event>,
 ) {
     // Resolves the name for each connection, because the address may have changed.
     let reason = match timeout(connect_timeout, connect(&target)).await {
         Ok(Ok((_, Err(refusal)))) => {
             // Each request gets the error of the login as its answer.
-            orders.close();
-            while let Some(order) = orders.recv().await {
-                if let ConnectionRequest::Send { attempt, .. } = order {
+            requests.close();
+            while let Some(request) = requests.recv().await {
+                if let ConnectionRequest::Send { attempt, .. } = request {
                     report(
                         &events,
                         Event::Answered { attempt, response: Response::Refused(refusal.clone()) },
@@ -81,11 +81,11 @@ pub(crate) async fn run(
             match stream {
                 Stream::Plain(mut stream) => {
                     let (reader, writer) = stream.split();
-                    pipe.serve(reader, writer, &mut orders).await;
+                    pipe.serve(reader, writer, &mut requests).await;
                 }
                 Stream::Encrypted(stream) => {
                     let (reader, writer) = tokio::io::split(stream);
-                    pipe.serve(reader, writer, &mut orders).await;
+                    pipe.serve(reader, writer, &mut requests).await;
                 }
             }
             Unsent::Unreachable
@@ -95,9 +95,9 @@ pub(crate) async fn run(
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Unsent::Untrusted,
         Ok(Err(_)) | Err(_) => Unsent::Unreachable,
     };
-    orders.close();
-    while let Some(order) = orders.recv().await {
-        if let ConnectionRequest::Send { attempt, .. } = order {
+    requests.close();
+    while let Some(request) = requests.recv().await {
+        if let ConnectionRequest::Send { attempt, .. } = request {
             report(&events, Event::Unsent { attempt, reason });
         }
     }
@@ -113,10 +113,10 @@ pub(crate) async fn connect(
     Target { server, tls, login }: &Target,
 ) -> io::Result<(Stream, Result<(), Refusal>)> {
     let stream = TcpStream::connect(&**server).await?;
-    // Otherwise a request may wait for the acknowledgement of the previous one. If this fails, it is only
-    // slower.
+    // Without `TCP_NODELAY`, a request may wait for the acknowledgement of the previous request. If setting
+    // the option fails, the connection is only slower.
     let _ = stream.set_nodelay(true);
-    // Notices that the server has lost power while a command waits for an element.
+    // TCP keepalive detects a server that loses power during a blocking command.
     let _ = set_socket_keepalive(&stream, true);
     let _ = set_tcp_keepidle(&stream, KEEPALIVE);
     let _ = set_tcp_keepintvl(&stream, KEEPALIVE);
@@ -153,8 +153,8 @@ async fn log_in(
     }
 }
 
-/// Writes some of the output, and returns how many bytes. Without output, sends what the writer still holds,
-/// and returns 0.
+/// Writes some of the output, and returns the number of bytes. If the output is empty, flushes the writer and
+/// returns 0.
 pub(crate) async fn send(writer: &mut (impl AsyncWrite + Unpin), output: &mut BytesMut) -> io::Result<usize> {
     if output.is_empty() {
         return writer.flush().await.map(|()| 0);
@@ -201,9 +201,9 @@ impl<'a> Pipe<'a> {
         mut self,
         mut reader: impl AsyncRead + Unpin,
         mut writer: impl AsyncWrite + Unpin,
-        orders: &mut UnboundedReceiver<ConnectionRequest>,
+        requests: &mut UnboundedReceiver<ConnectionRequest>,
     ) {
-        // Encrypted bytes may wait after they were written.
+        // TLS can buffer bytes after they were written.
         let mut is_flushed = true;
         loop {
             self.input.reserve(READ_BYTES);
@@ -214,7 +214,7 @@ impl<'a> Pipe<'a> {
                     is_flushed = matches!(sent, Ok(0));
                     self.on_written(sent)
                 }
-                order = orders.recv(), if self.output.len() < OUTPUT_BYTES_MAX => self.execute(order),
+                request = requests.recv(), if self.output.len() < OUTPUT_BYTES_MAX => self.execute(request),
             };
             if let Err(Ended) = outcome {
                 break;
@@ -248,8 +248,8 @@ impl<'a> Pipe<'a> {
         Ok(())
     }
 
-    fn execute(&mut self, order: Option<ConnectionRequest>) -> Result<(), Ended> {
-        match order.ok_or(Ended)? {
+    fn execute(&mut self, request: Option<ConnectionRequest>) -> Result<(), Ended> {
+        match request.ok_or(Ended)? {
             ConnectionRequest::Send { attempt, request } => {
                 let begins_at = self.written + self.output.len() as u64;
                 let expected = wire::encode(&request, &mut self.output);
@@ -271,8 +271,8 @@ impl<'a> Pipe<'a> {
         }
     }
 
-    /// Reports all requests without an answer. `Unsent` is certain only if the operating system took no byte
-    /// of them.
+    /// Reports all unanswered requests. A request is `Unsent` only if the operating system took none of its
+    /// bytes.
     fn end(self) {
         for Pending { attempt, begins_at, .. } in self.pending {
             let event = if begins_at >= self.written {

@@ -1,58 +1,127 @@
-//! Stands between a client of Redis and the cluster. The client sees one server that is always there: when a
-//! connection ends, the relay continues on another one, and sends the commands that have no answer again, as
-//! they are. Each write runs once.
+//! The relay stands between a Redis client and the cluster, and makes each write run exactly once. The client
+//! sees one server that is always there. When a connection ends, the relay continues on another connection,
+//! and sends the unanswered commands again, unchanged.
 //!
-//! The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows
-//! which commands write. The relay uses no clock and no sockets. Its caller connects, decides when a server
-//! is silent, and how long to try. The scripts in `clients/rules` say what it does; the packages for other
-//! languages follow them, too.
+//! After `SESSION USE`, the server and the relay both count the commands on the connection. The count gives
+//! each command its sequence number, so the relay does not need to know which commands write. The server
+//! answers a duplicate with the stored reply.
+//!
+//! The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and decides
+//! how long to retry. The scripts in `clients/rules` specify the behaviour. The client libraries for Python
+//! and JavaScript have the same relay: change all three together, or the test `same_relays` fails.
 //!
 //! Invariants:
-//! - A number belongs to one command. It is sent again only with that command, and used for another one only
-//!   in another session.
-//! - Each command gets one answer, in the order in which the client has sent them.
+//! - A sequence number belongs to one command. Within a session, the number is never sent with another
+//!   command.
+//! - Each command gets one answer, in the order in which the client has sent the commands.
+//!
+//! # The queue
+//!
+//! A command stays in the queue for as long as it may have to be sent again:
+//!
+//! ```text
+//! 0                       answered                sent                    len
+//! ├───────────────────────┼───────────────────────┼───────────────────────┤
+//!   answered, but part of   in flight               not yet sent on this
+//!   an open transaction                             connection
+//! ```
+//!
+//! The *next command* is the one at `sent`. When a connection ends, `answered` and `sent` return to 0, so the
+//! next connection sends the whole queue.
+//!
+//! # Connection states
+//!
+//! The state names the reply that the relay expects next. `AwaitingReplies` is the normal state. The relay
+//! leaves it for a command of its own only when nothing is in flight, so no reply can be mistaken for
+//! another.
+//!
+//! ```text
+//! Disconnected ◄── from every state: lost(), crashed(), give_up(); also the client's RESET
+//!   │ connected()
+//!   ▼
+//! AwaitingSetup (skipped if there is no login and no setting)
+//!   │ last reply
+//!   ▼
+//! AwaitingReplies ◄─────────────────────────────────────────────────────────────────────────┐
+//!   │ The next command …     The relay sends                                                │
+//!   ├─ finds an old session ─ SESSION CLOSE, OPEN ─► AwaitingSessionClose                   │
+//!   │                                                  ▼ reply                              │
+//!   ├─ finds no session ───── SESSION OPEN ────────► AwaitingSessionOpen ── reply ──────────┤
+//!   ├─ needs counting (1) ─── SESSION USE ─────────► AwaitingSessionUse ─── reply ──────────┤
+//!   ├─ is XREAD BLOCK … $ ─── XREAD … + ───────────► AwaitingLastEntry ──── reply ──────────┤
+//!   ├─ was stopped (2) ────── one or two probes ───► AwaitingOutcome ────── last reply ─────┤
+//!   └─ subscribes ─────────── the subscriptions ───► AwaitingMessages ───── refused ────────┤
+//!                            last subscription ends,   │        ▲ pong, but the client      │
+//!                            the relay sends PING      ▼        │ has subscribed again      │
+//!                                                    AwaitingPong ───────── pong ───────────┘
+//! ```
+//!
+//! 1. The server does not yet count the commands on this connection. `SESSION USE` is also repeated after an
+//!    idle period, and to let the server forget its stored replies.
+//! 2. Two servers have crashed during the command, so it is not sent to a third.
+//!
+//! # Files
+//!
+//! | file in `relay/` | job |
+//! |---|---|
+//! | `state.rs` | the enums for the connection, the client's transaction, watched keys and `CLIENT REPLY` |
+//! | `request.rs` | classifies a command by its role for the connection |
+//! | `sending.rs` | chooses the step for the next command: the arrows that leave `AwaitingReplies` |
+//! | `received.rs` | handles a reply in each state: the arrows that return to `AwaitingReplies` |
+//! | `settings.rs` | remembers the commands that set up each connection |
+//! | `session_age.rs` | replaces a session before it can expire |
+//! | `crashes.rs` | stops a command that crashes servers, and finds out whether it has run |
+//! | `listening.rs` | passes on the commands and messages of a subscriber |
+//! | `waiting.rs` | supports the caller's timers |
+//! | `reply.rs` | inspects replies, decoded or not |
 
 mod crashes;
 mod listening;
 mod received;
 mod reply;
 mod request;
+mod sending;
 mod session_age;
+mod settings;
+mod state;
 mod waiting;
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use quorate_resp::encode_command;
 
-use crashes::Question;
 use listening::Listener;
 pub use reply::{NotRedis, RawReplies, RawReply, Reply};
-use request::{Request, Role, words};
+use request::{Request, Role};
+use settings::Setting;
+use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 
-/// An idle session ends after this time. The next command then opens another one, and nothing is lost.
+/// The TTL of a session. If an idle session expires, the next command opens another session, and nothing is
+/// lost.
 pub const SESSION_TTL_MS: u64 = 600_000;
-/// After this many commands, the server is told that it can forget their answers. It keeps at most 16 MiB.
+/// After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
+/// replies. The server stores at most 16 MiB of replies.
 pub const KEPT_ANSWERS_MAX: u64 = 1_000;
-/// So many living servers may close the connection instead of an answer. Then the command is the reason.
+/// If this many healthy servers close the connection instead of answering a command, the command is the
+/// cause, and the client is disconnected.
 const CLOSED_MAX: u32 = 3;
 
-/// The first words of errors after which commands are sent again.
+/// The error classes after which the relay retries on another connection.
 const TEMPORARY: [&[u8]; 4] = [b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT"];
 
-/// How a proxy begins the error for a command that it has given up before it was sent.
+/// The beginning of a proxy's error for a command that the proxy has given up without sending it.
 pub const UNSENT: &str = "ERR the command was not sent";
 
-/// What the client gets.
+/// An answer or a message for the client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer<R> {
-    /// What a server has sent.
+    /// A reply or a message from a server.
     Reply(R),
     /// The relay itself answers with this status.
     Status(&'static str),
     /// The relay itself refuses the command with this error.
     Refused(Bytes),
-    /// The client caches keys, and may have missed changes: it must forget all of them.
+    /// The client caches keys and may have missed invalidations, so it must empty its cache.
     Forget,
     /// No server has answered in time. The command may have run, or may still run.
     Unknown,
@@ -60,12 +129,12 @@ pub enum Answer<R> {
     Unsent,
 }
 
-/// What a relay wants to send.
+/// The output of a relay, which the caller sends.
 #[derive(Debug)]
 pub struct Output<R> {
-    /// To the server.
+    /// Bytes for the server.
     pub server: BytesMut,
-    /// To the client.
+    /// Answers and messages for the client.
     pub client: Vec<Answer<R>>,
 }
 
@@ -75,53 +144,28 @@ impl<R> Default for Output<R> {
     }
 }
 
-/// This server cannot go on, for this reason. The caller closes the connection, reports that
-/// ([`Relay::lost`]), and tries another server.
+/// The relay must leave this server, for the given reason. The caller closes the connection, calls
+/// [`Relay::lost`], and tries another server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Leave(pub Bytes);
 
-/// What the next answer on this connection belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConnectionState {
-    /// There is no connection.
-    Closed,
-    /// Commands that describe the connection; their number.
-    Preparing(usize),
-    /// `SESSION CLOSE` for a session that has grown too old. The answer to `SESSION OPEN` follows.
-    Replacing,
-    /// `SESSION OPEN`
-    Opening,
-    /// `SESSION USE`
-    Using,
-    /// The question which entry of a stream is the last one.
-    Looking,
-    /// The question whether a command has run that must not be sent again.
-    Settling(Question),
-    /// The oldest command without an answer.
-    Talking,
-    /// None: the server sends messages, and commands pass as they are. Whether the first message has come,
-    /// and whether the last command ends a subscription.
-    Listening { has_begun: bool, is_ending: bool },
-    /// The last subscription has ended. Messages can follow until the relay's own question is answered.
-    Ending,
-}
-
-/// A command of the client.
+/// A command of the client in the queue.
 #[derive(Debug, Clone)]
 struct Command {
     request: Request,
-    /// Its number in the session; 0 if it has none.
+    /// The sequence number in the session; 0 if the command has none.
     number: u64,
-    /// How often it was sent in this session.
+    /// How often the command was sent in this session.
     sends: u32,
-    /// How many living servers have closed the connection instead of an answer.
+    /// How many healthy servers have closed the connection instead of answering.
     closed: u32,
-    /// How many servers have crashed instead of an answer.
+    /// How many servers have crashed instead of answering.
     crashes: u32,
-    /// The client has the answer, but the transaction may have to be sent again from its beginning.
+    /// The client has the answer. The command stays in the queue because its transaction may have to be
+    /// retried from `MULTI` on.
     is_answered: bool,
-    /// The client wants no answer.
+    /// The client has switched off the answer with `CLIENT REPLY`.
     is_silent: bool,
     /// The client gets this error instead of the server's.
     refusal: Option<Bytes>,
@@ -153,65 +197,43 @@ impl Command {
     }
 }
 
-/// A command that each connection begins with.
-#[derive(Debug)]
-struct Setting {
-    name: Vec<u8>,
-    bytes: Bytes,
-    is_login: bool,
-}
-
-/// What to do with the next command.
-enum Next {
-    Wait,
-    Send,
-    AskForSession,
-    ReplaceSession,
-    Look,
-    Listen,
-    Settle,
-    Answer,
-}
-
-/// See the module.
+/// The state machine that retries the commands of one client across servers, so that each write runs once.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Relay {
     state: ConnectionState,
     session: Option<Bytes>,
-    /// The caller's clock when the client sent its latest command.
+    /// The caller's monotonic clock when the client sent its latest command.
     now_ms: u64,
     /// The value of `now_ms` when the session was requested.
     session_since_ms: u64,
-    /// The highest number that was sent in this session.
+    /// The highest sequence number that was sent in this session.
     latest: u64,
+    /// The value of `kept` at which the relay sends `SESSION USE` again.
     kept_max: u64,
-    /// Commands since the last `SESSION USE`.
+    /// The number of commands since the last `SESSION USE`. The server keeps their replies.
     kept: u64,
-    /// The server counts the commands on this connection.
+    /// The server has accepted `SESSION USE`, so it numbers the commands on this connection as the relay
+    /// does.
     is_counted: bool,
-    /// Those without an answer, and those of a transaction that has not ended.
+    /// The queue: unanswered commands, and the answered commands of an open transaction.
     commands: VecDeque<Command>,
-    /// How many of them were sent on this connection, …
+    /// How many commands of the queue were sent on this connection.
     sent: usize,
-    /// … and how many answered.
+    /// How many commands of the queue were answered on this connection.
     answered: usize,
-    /// The next command to send belongs to a transaction.
+    /// `MULTI` was sent on this connection, but not yet the end of its transaction.
     sends_transaction: bool,
-    /// `MULTI` was answered, and its transaction has not ended.
-    is_collecting: bool,
+    /// The server has accepted `MULTI`, and has not yet answered the end of the transaction.
+    is_queueing: bool,
     settings: Vec<Setting>,
-    has_watched: bool,
-    /// The watched keys were watched on a connection that has ended.
-    has_moved: bool,
-    /// What the client sends belongs to a transaction, …
-    is_in_transaction: bool,
-    /// … that was given up.
-    is_aborted: bool,
-    /// `CLIENT REPLY`: whether the client wants no answers, and not the next one.
-    silence: (bool, bool),
+    watch: Watch,
+    /// A connection has ended since the last successful `SESSION USE`.
+    has_lost_connection: bool,
+    client_transaction: ClientTransaction,
+    reply_mode: ReplyMode,
     listener: Listener,
-    /// See [`Self::behind_router`].
+    /// The client is a router, which checks the answer to each setting.
     is_behind_router: bool,
     is_over: bool,
 }
@@ -223,11 +245,11 @@ impl Default for Relay {
 }
 
 impl Relay {
-    /// A relay that lets the servers forget their answers after this many commands.
+    /// A relay that lets the servers forget their stored replies after this many commands.
     #[must_use]
     pub fn new(kept_answers_max: u64) -> Self {
         Self {
-            state: ConnectionState::Closed,
+            state: ConnectionState::Disconnected,
             session: None,
             now_ms: 0,
             session_since_ms: 0,
@@ -239,346 +261,224 @@ impl Relay {
             sent: 0,
             answered: 0,
             sends_transaction: false,
-            is_collecting: false,
+            is_queueing: false,
             settings: Vec::new(),
-            has_watched: false,
-            has_moved: false,
-            is_in_transaction: false,
-            is_aborted: false,
-            silence: (false, false),
+            watch: Watch::None,
+            has_lost_connection: false,
+            client_transaction: ClientTransaction::None,
+            reply_mode: ReplyMode::On,
             listener: Listener::default(),
             is_behind_router: false,
             is_over: false,
         }
     }
 
-    /// Says whether its client is the router of several groups. A router checks the answer to each setting,
-    /// so it is not disconnected when one is given up.
+    /// Declares whether the client is the router of a sharded cluster. A router checks the answer to each
+    /// setting, so the relay does not disconnect a router when it gives up a setting.
     #[must_use]
     pub fn behind_router(self, is_behind_router: bool) -> Self {
         Self { is_behind_router, ..self }
     }
 
-    /// Continues a session that another relay has left with [`Self::leave_session`], if it has none.
+    /// Continues a session that another relay has left with [`Self::leave_session`]. Does nothing if this
+    /// relay has a session.
     pub fn continue_session(&mut self, (session, latest): (Bytes, u64)) {
         if self.session.is_none() {
             (self.session, self.latest) = (Some(session), latest);
         }
     }
 
-    /// Whether it has never had a session.
+    /// Whether the relay has no session, and has lost no connection since it last used a session.
     #[must_use]
     pub fn is_new(&self) -> bool {
-        self.session.is_none() && !self.has_moved
+        self.session.is_none() && !self.has_lost_connection
     }
 
-    /// Whether the client has logged in itself.
-    #[must_use]
-    pub fn has_login(&self) -> bool {
-        self.settings.iter().any(|setting| setting.is_login)
-    }
-
-    /// Whether everything was sent that the client wants.
+    /// Whether all commands of the client were sent on this connection.
     #[must_use]
     pub fn has_sent_all(&self) -> bool {
         match self.state {
-            ConnectionState::Talking => self.sent == self.commands.len(),
-            ConnectionState::Listening { .. } => true,
-            ConnectionState::Closed
-            | ConnectionState::Preparing(_)
-            | ConnectionState::Replacing
-            | ConnectionState::Opening
-            | ConnectionState::Using
-            | ConnectionState::Looking
-            | ConnectionState::Settling(_)
-            | ConnectionState::Ending => false,
+            ConnectionState::AwaitingReplies => self.sent == self.commands.len(),
+            ConnectionState::AwaitingMessages { .. } => true,
+            ConnectionState::Disconnected
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_)
+            | ConnectionState::AwaitingPong => false,
         }
     }
 
-    /// Whether the client can read messages that answer no command.
-    #[must_use]
-    pub fn knows_messages(&self) -> bool {
-        let hello = self.settings.iter().rfind(|setting| setting.name.starts_with(b"hello"));
-        hello.is_some_and(|setting| words(&setting.bytes).nth(1) == Some(b"3"))
-    }
-
-    /// The session, if another client can continue it: every command has its answer.
+    /// Takes the session from the relay. Returns the session and its highest sequence number if another relay
+    /// can continue it: every command has its answer, no keys are watched, and the client has not logged in.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
-        // A message for a subscriber would be taken for an answer.
-        let is_clean = self.state == ConnectionState::Talking
+        // In `AwaitingMessages`, a message for the subscriber would be taken for a reply.
+        let is_clean = self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
-            && !self.has_watched
+            && self.watch == Watch::None
             && !self.has_login();
         self.session.take().filter(|_| is_clean).map(|session| (session, self.latest))
     }
 
-    /// Whether nothing waits for an answer.
+    /// Whether every command has its answer.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.commands.iter().all(|command| command.is_answered)
     }
 
-    /// Whether it needs a connection and has none.
+    /// Whether the relay needs a connection and has none.
     #[must_use]
     pub fn needs_connection(&self) -> bool {
-        self.state == ConnectionState::Closed && !self.is_over && (!self.is_idle() || self.caches())
+        self.state == ConnectionState::Disconnected && !self.is_over && (!self.is_idle() || self.caches())
     }
 
-    /// Whether an answer to something that was sent is missing. The server may need time for it, but must not
-    /// be silent.
+    /// Whether the relay expects a reply. The reply may take long, but the caller must check the health of a
+    /// silent server.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         match self.state {
-            ConnectionState::Closed => false,
-            ConnectionState::Talking => self.answered < self.sent,
-            ConnectionState::Listening { .. }
-            | ConnectionState::Ending
-            | ConnectionState::Preparing(_)
-            | ConnectionState::Replacing
-            | ConnectionState::Opening
-            | ConnectionState::Using
-            | ConnectionState::Looking
-            | ConnectionState::Settling(_) => true,
+            ConnectionState::Disconnected => false,
+            ConnectionState::AwaitingReplies => self.answered < self.sent,
+            ConnectionState::AwaitingMessages { .. }
+            | ConnectionState::AwaitingPong
+            | ConnectionState::AwaitingSetup(_)
+            | ConnectionState::AwaitingSessionClose
+            | ConnectionState::AwaitingSessionOpen
+            | ConnectionState::AwaitingSessionUse
+            | ConnectionState::AwaitingLastEntry
+            | ConnectionState::AwaitingOutcome(_) => true,
         }
     }
 
-    /// Whether it uses a connection. If not, the caller closes the one that it may have.
+    /// Whether the relay uses a connection. If not, the caller closes any connection that is still open.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.state != ConnectionState::Closed
+        self.state != ConnectionState::Disconnected
     }
 
-    /// Whether the client must be disconnected, after it has got its answers.
+    /// Whether the caller must disconnect the client, after delivering the remaining answers.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.is_over
     }
 
-    /// Whether another server, or this one later, may answer instead of this error.
+    /// Whether this error is temporary: a retry can succeed, on another server or later.
     #[must_use]
     pub fn is_temporary(error: &[u8]) -> bool {
         TEMPORARY.iter().any(|word| error.starts_with(word))
     }
 
-    /// Whether the command that gets this error is sent again.
-    fn tries_again(&self, error: &[u8]) -> bool {
-        let is_unsent = error.starts_with(UNSENT.as_bytes());
-        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
-    }
-
-    /// Whether the next answer belongs to a write, and later commands were sent. A proxy of version 0.2 runs
-    /// those after it has answered with [`UNSENT`], so sending the write again would change the order. Later
-    /// proxies answer with `CLUSTERDOWN`, and run nothing more.
-    fn may_be_overtaken(&self) -> bool {
-        // A transaction is always sent again, because its other commands must not run without this one.
-        let is_write = |request: &Request| {
-            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
-        };
-        self.state == ConnectionState::Talking
-            && !self.is_collecting
-            && self.answered + 1 < self.sent
-            && is_write(&self.commands[self.answered].request)
-    }
-
-    /// Whether the client gets messages.
+    /// Whether the client has begun to receive messages.
     fn is_listening(&self) -> bool {
-        matches!(self.state, ConnectionState::Listening { has_begun: true, .. } | ConnectionState::Ending)
+        matches!(
+            self.state,
+            ConnectionState::AwaitingMessages { has_first_reply: true, .. } | ConnectionState::AwaitingPong
+        )
     }
 
-    /// Whether the client caches keys, so that it must hear of every change.
-    fn caches(&self) -> bool {
-        self.settings.iter().any(|setting| setting.name.starts_with(b"client tracking"))
-    }
+    // ---- the client ---------------------------------------------------------------------------------------
 
-    // ---- the
-    // client -------------------------------------------------------------------------------------------
-
-    /// The client has sent a command, encoded as an array of strings.
+    /// Accepts a command from the client, encoded as an array of strings.
     pub fn command<R: Reply>(&mut self, bytes: Bytes, out: &mut Output<R>) {
         self.add(Request::new(bytes), None, out);
     }
 
     fn add<R: Reply>(&mut self, mut request: Request, refusal: Option<Bytes>, out: &mut Output<R>) {
         let ends_transaction = request.ends_transaction() || request.role == Role::Reset;
-        if self.is_aborted {
-            self.has_watched &= !ends_transaction;
+        if self.client_transaction == ClientTransaction::Aborted {
             request.abort();
-        }
-        self.is_in_transaction = (self.is_in_transaction || request.role == Role::Multi) && !ends_transaction;
-        self.is_aborted &= !ends_transaction;
-        if let ConnectionState::Listening { has_begun, .. } = self.state {
-            let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
-            if has_begun || is_next {
-                self.state =
-                    ConnectionState::Listening { has_begun, is_ending: self.listener.pass(&request, out) };
+            if ends_transaction {
+                self.watch = Watch::None;
             }
-            if has_begun {
+        }
+        if ends_transaction {
+            self.client_transaction = ClientTransaction::None;
+        } else if request.role == Role::Multi {
+            self.client_transaction = ClientTransaction::Open;
+        }
+        if let ConnectionState::AwaitingMessages { has_first_reply, .. } = self.state {
+            let is_next = self.subscriptions() == self.commands.len() && request.role == Role::Listen;
+            if has_first_reply || is_next {
+                self.state = ConnectionState::AwaitingMessages {
+                    has_first_reply,
+                    is_unsubscribing: self.listener.pass(&request, out),
+                };
+            }
+            if has_first_reply {
                 return;
             }
         }
-        let mut is_silent = std::mem::take(&mut self.silence.1) || self.silence.0;
-        if let Role::Silence { is_on, lasts } = request.role {
-            is_silent = is_on;
-            self.silence = if lasts { (is_on, false) } else { (self.silence.0, is_on) };
-        }
+        let requested = if let Role::ClientReply(mode) = request.role { Some(mode) } else { None };
+        let is_silent = self.reply_mode.advance(requested);
         self.commands.push_back(Command { is_silent, refusal, ..Command::new(request) });
         self.send(out);
     }
 
-    /// The client has sent a command that cannot be passed on, for this reason.
+    /// Accepts a command that cannot be passed on. The client gets `refusal` as the answer, in order.
     pub fn refuse<R: Reply>(&mut self, refusal: Bytes, out: &mut Output<R>) {
-        // The server must know, because the command may belong to a transaction. It refuses this one, too.
+        // If the command belongs to a transaction, the server must abort that transaction. So the relay sends
+        // a substitute that the server refuses, too.
         let invalid = Bytes::from_static(b"*1\r\n$4\r\nECHO\r\n");
         self.add(Request::new(invalid), Some(refusal), out);
     }
 
-    /// Gives up all commands without an answer, and the connection if there is one.
+    /// Gives up all unanswered commands, and the connection if there is one.
     pub fn give_up<R>(&mut self, out: &mut Output<R>) {
         self.lost(false, out);
-        // Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in
-        // another database, or as another user.
+        // Redis libraries send `SELECT` or a login without checking the answer. Without that setting, the
+        // next commands would run in another database, or as another user.
         self.is_over |= !self.is_behind_router && self.commands.iter().any(Command::changes_settings);
-        // For the client, nothing is watched after these, whatever has become of them.
+        // After `EXEC`, `DISCARD` or `UNWATCH`, the client assumes that nothing is watched, whatever the
+        // answer.
         let is_end =
             |command: &Command| command.request.ends_transaction() || command.request.role == Role::Unwatch;
-        self.has_watched &= !self.commands.iter().any(is_end);
+        if self.commands.iter().any(is_end) {
+            self.watch = Watch::None;
+        }
         for command in self.commands.drain(..).filter(|command| !command.is_answered && !command.is_silent) {
             out.client.push(if command.sends > 0 { Answer::Unknown } else { Answer::Unsent });
         }
-        // Their numbers must not be used again.
+        // The sequence numbers of these commands must not be used for other commands.
         self.forget_session();
         // The rest of a transaction must not run without its beginning.
-        self.is_aborted = self.is_in_transaction;
+        if self.client_transaction == ClientTransaction::Open {
+            self.client_transaction = ClientTransaction::Aborted;
+        }
     }
 
-    // ---- the
-    // connection ---------------------------------------------------------------------------------------
+    // ---- the connection -----------------------------------------------------------------------------------
 
-    /// A new connection. It begins with these commands: each of them gets an answer.
+    /// Begins on a new connection. The relay sends the commands in `first`, such as a login, and then the
+    /// client's settings. Each of these commands must get exactly one reply.
     pub fn connected<R: Reply>(&mut self, first: &[Bytes], out: &mut Output<R>) {
         let settings = self.settings.iter().map(|setting| &setting.bytes);
         first.iter().chain(settings).for_each(|bytes| out.server.extend_from_slice(bytes));
         let count = first.len() + self.settings.len();
-        self.state = if count > 0 { ConnectionState::Preparing(count) } else { ConnectionState::Talking };
+        self.state =
+            if count > 0 { ConnectionState::AwaitingSetup(count) } else { ConnectionState::AwaitingReplies };
         self.send(out);
     }
 
-    /// The connection has ended. `is_alive` says that the server is well: it has closed the connection for a
-    /// reason.
+    /// Reports that the connection has ended. `is_alive` means that the server is healthy, so it has closed
+    /// the connection on purpose.
     pub fn lost<R>(&mut self, is_alive: bool, out: &mut Output<R>) {
-        if is_alive && self.state == ConnectionState::Talking && self.answered < self.sent {
+        if is_alive && self.state == ConnectionState::AwaitingReplies && self.answered < self.sent {
             let command = &mut self.commands[self.answered];
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
-        // The client may have missed messages, and subscribes again by itself.
+        // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
         self.is_over |= self.is_listening();
-        if self.caches() && self.state != ConnectionState::Closed {
+        if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);
         }
-        (self.state, self.sent, self.answered) = (ConnectionState::Closed, 0, 0);
-        (self.is_counted, self.is_collecting, self.sends_transaction) = (false, false, false);
-        self.has_moved = true;
-    }
-
-    fn send<R: Reply>(&mut self, out: &mut Output<R>) {
-        while matches!(self.state, ConnectionState::Talking | ConnectionState::Closed) {
-            match self.next() {
-                Next::Answer => self.answer(out),
-                _ if self.state == ConnectionState::Closed => return,
-                Next::Wait => return,
-                Next::Send => self.send_next(out),
-                Next::AskForSession => self.ask_for_session(out),
-                Next::ReplaceSession => self.replace_session(out),
-                Next::Settle => self.settle(out),
-                Next::Look => {
-                    let command = &self.commands[self.sent];
-                    let key = command.request.unknown_start().map_or(&b""[..], |(key, _)| key);
-                    let words: [&[u8]; 6] = [b"XREAD", b"COUNT", b"1", b"STREAMS", key, b"+"];
-                    encode_command(&mut out.server, &words);
-                    (self.latest, self.kept, self.state) =
-                        (self.latest + 1, self.kept + 1, ConnectionState::Looking);
-                }
-                Next::Listen => self.listen(out),
-            }
-        }
-    }
-
-    fn next(&self) -> Next {
-        let Some(command) = self.commands.get(self.sent) else { return Next::Wait };
-        let is_quiet = self.answered == self.sent;
-        let when_quiet = |next| if is_quiet { next } else { Next::Wait };
-        let follows_login =
-            self.is_counted && self.sent > 0 && self.commands[self.sent - 1].request.is_login();
-        let has_room = self.kept < self.kept_max || self.sends_transaction;
-        let request = &command.request;
-        if follows_login && !is_quiet {
-            Next::Wait
-        } else if request.is_for_relay() {
-            when_quiet(Next::Answer)
-        } else if matches!(request.role, Role::Stopped { .. }) {
-            when_quiet(if command.number > 0 { Next::Settle } else { Next::Answer })
-        } else if request.role == Role::Listen && !self.sends_transaction {
-            when_quiet(Next::Listen)
-        } else if matches!(request.role, Role::Setting { .. }) && !self.is_counted {
-            // Before the session, because it may contain the login.
-            Next::Send
-        } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
-            // A client that only reads has no session.
-            Next::Send
-        } else if self.must_replace_session() {
-            when_quiet(Next::ReplaceSession)
-        } else if !self.is_counted || !has_room {
-            when_quiet(Next::AskForSession)
-        } else if request.role == Role::ReadNew
-            && !self.sends_transaction
-            && request.unknown_start().is_some()
-        {
-            when_quiet(Next::Look)
-        } else {
-            Next::Send
-        }
-    }
-
-    fn send_next<R>(&mut self, out: &mut Output<R>) {
-        let command = &mut self.commands[self.sent];
-        out.server.extend_from_slice(&command.request.bytes);
-        self.sent += 1;
-        if !self.is_counted {
-            return;
-        }
-        if command.number == 0 {
-            self.latest += 1;
-            command.number = self.latest;
-        }
-        command.sends += 1;
-        self.kept += 1;
-        self.sends_transaction |= command.request.role == Role::Multi;
-        self.sends_transaction &= !command.request.ends_transaction();
-    }
-
-    fn ask_for_session<R>(&mut self, out: &mut Output<R>) {
-        let Some(session) = &self.session else {
-            encode_command(&mut out.server, &["SESSION", "OPEN", "TTL", &SESSION_TTL_MS.to_string()]);
-            (self.state, self.session_since_ms) = (ConnectionState::Opening, self.now_ms);
-            return;
-        };
-        let numbered =
-            self.commands.get(self.sent).map(|command| command.number).filter(|number| *number > 0);
-        let first = numbered.unwrap_or(self.latest + 1).to_string();
-        let latest = self.latest.to_string();
-        let mut words = vec![&b"SESSION"[..], b"USE", session, first.as_bytes(), latest.as_bytes()];
-        if self.has_watched && self.has_moved {
-            words.push(b"WATCHED");
-        }
-        encode_command(&mut out.server, &words);
-        self.state = ConnectionState::Using;
-    }
-
-    fn forget_session(&mut self) {
-        (self.session, self.latest, self.is_counted) = (None, 0, false);
-        for command in &mut self.commands {
-            (command.number, command.sends) = (0, 0);
+        (self.state, self.sent, self.answered) = (ConnectionState::Disconnected, 0, 0);
+        (self.is_counted, self.is_queueing, self.sends_transaction) = (false, false, false);
+        self.has_lost_connection = true;
+        if self.watch == Watch::Active {
+            self.watch = Watch::Lost;
         }
     }
 }

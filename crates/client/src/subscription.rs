@@ -1,4 +1,4 @@
-//! Messages of channels, from any server.
+//! A Pub/Sub subscription that moves to another server when its server fails.
 
 use std::io;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::servers::Servers;
 use crate::tcp::{now, seed};
 use crate::upstream::Socket;
 
-/// After this time without a message, the server is asked whether it is still there, and after the same time
-/// again, it is given up.
+/// After this time without a message, the subscriber sends `PING`. After the same time again, it leaves the
+/// server.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// What a subscriber hears.
+/// An event of a subscription.
 #[derive(Debug)]
 pub enum Notice {
     /// A message.
@@ -56,16 +56,16 @@ pub struct Subscription {
     pauses: Pauses,
     channels: Vec<Bytes>,
     patterns: Vec<Bytes>,
-    link: Option<SubscriberConnection>,
-    /// It was subscribed on an earlier connection.
-    had_link: bool,
+    connection: Option<SubscriberConnection>,
+    /// An earlier connection was subscribed, so messages may be missing.
+    was_subscribed: bool,
 }
 
 struct SubscriberConnection {
     socket: Box<dyn Socket>,
     decoder: ReplyDecoder,
     input: BytesMut,
-    /// Subscriptions that are not confirmed.
+    /// How many subscriptions the server has not yet confirmed.
     missing: usize,
     heard_at: Instant,
     has_asked: bool,
@@ -73,13 +73,12 @@ struct SubscriberConnection {
 
 impl std::fmt::Debug for SubscriberConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("missing", &self.missing).finish_non_exhaustive()
+        f.debug_struct("SubscriberConnection").field("missing", &self.missing).finish_non_exhaustive()
     }
 }
 
 impl Subscription {
-    /// A subscription to nothing yet. Only the servers, the encryption and the user of the configuration
-    /// count.
+    /// A subscription without channels. Only the servers, the TLS settings and the login of `config` apply.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -88,7 +87,7 @@ impl Subscription {
         let (servers, pauses) =
             (Servers::from_any(&config.servers, seed()), Pauses::new(PAUSE_MS.0, PAUSE_MS.1, seed()));
         let (channels, patterns) = (Vec::new(), Vec::new());
-        Ok(Self { config, servers, pauses, channels, patterns, link: None, had_link: false })
+        Ok(Self { config, servers, pauses, channels, patterns, connection: None, was_subscribed: false })
     }
 
     /// Adds a channel. Takes effect with the next connection, so name all channels before the first
@@ -118,7 +117,7 @@ impl Subscription {
                 Ok(notice) => return notice,
                 Err(cause) => cause,
             };
-            self.link = None;
+            self.connection = None;
             self.servers.avoid(&server);
             failures += 1;
             if now().duration_since(*failing_since.get_or_insert_with(now)) >= RETRY_FOR {
@@ -129,19 +128,19 @@ impl Subscription {
         }
     }
 
-    /// An error means that another server may answer.
+    /// Waits for the next notice. An outer error means that another server may answer.
     async fn hear(&mut self) -> io::Result<RedisResult<Notice>> {
-        if self.link.is_none() {
+        if self.connection.is_none() {
             match self.subscribe().await? {
-                Ok(link) => self.link = Some(link),
+                Ok(connection) => self.connection = Some(connection),
                 Err(text) => return refusal(text),
             }
         }
-        let link = self.link.as_mut().expect("connected above");
+        let connection = self.connection.as_mut().expect("connected above");
         loop {
-            let Some(frame) = link.next().await? else { continue };
+            let Some(frame) = connection.next().await? else { continue };
             if let Frame::Error(text) = frame {
-                self.link = None;
+                self.connection = None;
                 return refusal(text);
             }
             let Frame::Array(parts) = frame else { continue };
@@ -152,8 +151,8 @@ impl Subscription {
                     return Ok(message.map(Notice::Message));
                 }
             } else if kind.ends_with(b"subscribe") {
-                link.missing = link.missing.saturating_sub(1);
-                if link.missing == 0 && std::mem::replace(&mut self.had_link, true) {
+                connection.missing = connection.missing.saturating_sub(1);
+                if connection.missing == 0 && std::mem::replace(&mut self.was_subscribed, true) {
                     return Ok(Ok(Notice::Gap));
                 }
             }
@@ -196,7 +195,7 @@ impl Subscription {
     }
 }
 
-/// Whether another server may answer instead of this error.
+/// Turns a temporary error into an outer error, after which another server is tried.
 fn refusal(text: Bytes) -> io::Result<RedisResult<Notice>> {
     if Conversation::is_temporary(&text) {
         return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));

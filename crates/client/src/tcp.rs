@@ -215,7 +215,7 @@ impl Driver {
         for action in actions.list {
             match action {
                 Action::Send { attempt, server, request } => {
-                    self.order(server, ConnectionRequest::Send { attempt, request });
+                    self.dispatch(server, ConnectionRequest::Send { attempt, request });
                 }
                 Action::Suspect { attempt, server } => {
                     if let Some(connection) = self.connections.get(&server) {
@@ -232,20 +232,20 @@ impl Driver {
         }
     }
 
-    /// Sends an order to the server's connection; opens a new connection if there is none.
-    fn order(&mut self, server: Arc<str>, order: ConnectionRequest) {
-        let order = match self.connections.get(&server) {
-            None => order,
-            Some(connection) => match connection.send(order) {
+    /// Gives a request to the server's connection; opens a new connection if there is none.
+    fn dispatch(&mut self, server: Arc<str>, request: ConnectionRequest) {
+        let request = match self.connections.get(&server) {
+            None => request,
+            Some(connection) => match connection.send(request) {
                 Ok(()) => return,
                 Err(unsent) => unsent.0,
             },
         };
-        let (orders, inbox) = unbounded_channel();
-        drop(orders.send(order));
+        let (requests, inbox) = unbounded_channel();
+        drop(requests.send(request));
         let to = Target { server: server.clone(), tls: self.tls.clone(), login: self.login.clone() };
         tokio::spawn(connection::run(to, self.connect_timeout, inbox, self.reports.clone()));
-        self.connections.insert(server, orders);
+        self.connections.insert(server, requests);
     }
 
     fn now_ms(&self) -> u64 {
@@ -258,7 +258,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The seed only varies the pauses. Without entropy, several Clerks may retry at the same moment.
+/// The seed only spreads the pauses and the first server. Without entropy, several Clerks may retry at the
+/// same time.
 #[expect(clippy::disallowed_methods, reason = "the driver seeds the pure Clerk")]
 pub(crate) fn seed() -> u64 {
     getrandom::u64().unwrap_or_default()

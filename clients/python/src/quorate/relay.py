@@ -1,46 +1,55 @@
-"""Stands between a library for Redis and the cluster. The library sees one server that is always there: when a connection ends,
-the relay continues on another one, and sends the commands that have no answer again, as they are. Each write runs once.
+"""The relay stands between a Redis library and the cluster, and makes each write run exactly once.
 
-The servers number the commands of a connection by counting them (`SESSION USE`), so nothing here knows which commands write.
-The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and how long to try. The scripts in
-`clients/rules` say what it does. `crates/client/src/relay.rs` is the same in Rust.
+The library sees one server that is always there. When a connection ends, the relay continues on
+another connection, and sends the unanswered commands again, unchanged. After `SESSION USE`, the
+server and the relay both count the commands on the connection. The count gives each command its
+sequence number, so the relay does not need to know which commands write.
+
+The relay uses no clock and no sockets. Its caller connects, decides when a server is silent, and
+decides how long to retry. The scripts in `clients/rules` specify the behaviour. The Rust relay,
+`crates/client/src/relay.rs`, has the same states and a diagram of them.
 
 Invariants:
-- A number belongs to one command. It is sent again only with that command, and used for another one only in another session.
-- Each command gets one answer, in the order in which the client has sent them.
+- A sequence number belongs to one command. Within a session, the number is never sent with another
+  command.
+- Each command gets one answer, in the order in which the client has sent the commands.
 """
 
 from __future__ import annotations
 
 from collections import deque
 
-from .crashes import STOPPED, ask, count_crash, refuse, refuse_transaction, settled, stop
-from .frames import encoded, is_special, leading_reads, split_commands, split_replies, texts
-from .listening import heard, heard_last, listen, note, pass_on, subscriptions
-from .order import FOR_RELAY, REFUSALS, Command, Role, Settings, role_of
-from .reply import FORGET, NEVER_RUN, NOT_SENT, REFUSED_LOGIN, TEMPORARY, Link, NoReply, error_of
-from .state import State
+from .crashes import count_crash, stop
+from .frames import is_special, leading_reads, split_commands, texts
+from .listening import pass_on, subscriptions
+from .received import divide, may_have_run, receive
+from .reply import FORGET, NoReply
+from .request import REFUSALS, Command, Role, role_of
+from .sending import forget_session, send, send_next
+from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Watch
 
-# A session that another process may continue lives longer: a day.
-SAVED_TTL_MS = 86_400_000
 # Another process may have sent this many commands after it has saved the state of the session.
 SAVED_AHEAD_MAX = 1_000_000
-# If this many living servers close the connection instead of an answer, the command is the reason.
+# If this many healthy servers close the connection instead of answering a command, the command is
+# the cause, and the client is disconnected.
 CLOSED_MAX = 3
-NEEDS_ALL_GROUPS = b"a session that can be saved needs all groups, and one of them cannot serve"
 
 
-class Relay(State):
-    """See the module. What it wants to send is in `to_server` and `to_client`: the caller takes it out."""
+class Relay(RelayState):
+    """The relay of one client. The caller takes its output from `to_server` and `to_client`."""
 
-    # ---- the client -----------------------------------------------------------------------------------------------
+    # ---- the client ------------------------------------------------------------------------------
 
     def command(self, data: bytes, count: int = 1) -> None:
-        """The client has sent a command, or several ordinary ones."""
+        """Accepts one command from the client, or a run of `count` ordinary commands."""
         if count == 1 and is_special(data):
             self._special(data)
             return
-        if self.is_aborted or self.skips_next or self.link is Link.LISTENING:
+        if (
+            self.client_transaction is ClientTransaction.ABORTED
+            or self.reply_mode is ReplyMode.SKIP
+            or self.state is ConnectionState.AWAITING_MESSAGES
+        ):
             for _ in range(count):
                 first, data = split_commands(data, 1)
                 self._add(Command((first, 1), Role.ORDINARY, False))
@@ -54,11 +63,11 @@ class Relay(State):
             last is None
             or last.role is not Role.ORDINARY
             or last.is_answered
-            or last.is_silent != self.is_silent
+            or last.is_silent != (self.reply_mode is ReplyMode.OFF)
         ):
             self._add(Command((data, count), Role.ORDINARY, False))
         elif self.sent < len(self.commands) and last.number == last.crashes == 0:
-            # Both wait until they can be sent.
+            # Neither `last` nor these commands were sent, so they can be merged.
             last.parts.append((data, count))
             last.count += count
         elif (
@@ -79,27 +88,32 @@ class Relay(State):
             self._add(Command((data, count), Role.ORDINARY, False))
 
     def _send_reads(self, data: bytes, count: int) -> tuple[bytes, int]:
-        """A client that only reads has no session. Sends the reads at the beginning if nothing waits, and returns the rest."""
-        is_ready = self.link is Link.TALKING and self.sent == len(self.commands)
+        """Sends the leading reads without a session if no other command waits, and returns the
+        rest.
+        """
+        has_sent_all = self.sent == len(self.commands)
+        is_ready = self.state is ConnectionState.AWAITING_REPLIES and has_sent_all
         reads = leading_reads(data) if is_ready and not self.is_saved else 0
         if reads:
             first, data = split_commands(data, reads)
-            self.commands.append(Command((first, reads), Role.ORDINARY, self.is_silent))
-            self._send_next(self.commands[-1])
+            is_silent = self.reply_mode is ReplyMode.OFF
+            self.commands.append(Command((first, reads), Role.ORDINARY, is_silent))
+            send_next(self, self.commands[-1])
         return data, count - reads
 
     def _special(self, data: bytes) -> None:
         words = [word.lower() for word in texts(data)]
         command = Command((data, 1), role_of(words), False)
         if command.role is Role.WATCH and self.is_saved:
-            # After a restart, the keys would have changed, perhaps by the transaction itself.
+            # After a restart, the watched keys would have changed, perhaps by the transaction
+            # itself.
             command.role = Role.ANSWERED
             command.answer = (
                 b"-ERR a client that continues a session cannot watch keys: use a script\r\n"
             )
         elif command.role is Role.ANSWERED:
             command.answer = REFUSALS[words[0], words[1]]
-        elif command.role is Role.SILENCE:
+        elif command.role is Role.CLIENT_REPLY:
             command.answer = words[2]
         elif command.role is Role.LISTEN:
             self.is_subscribing = True
@@ -107,62 +121,67 @@ class Relay(State):
 
     def _add(self, command: Command) -> None:
         role = command.role
-        if self.is_aborted:
+        is_aborted = self.client_transaction is ClientTransaction.ABORTED
+        if is_aborted:
             command.abort()
-        if role is Role.MULTI:
-            self.is_in_transaction = True
+        if role is Role.MULTI and not is_aborted:
+            self.client_transaction = ClientTransaction.OPEN
         elif role in (Role.EXEC, Role.DISCARD, Role.RESET):
-            self.has_watched = self.has_watched and not self.is_aborted
-            self.is_in_transaction = self.is_aborted = False
-        if self.link is Link.LISTENING:
+            self.client_transaction = ClientTransaction.NONE
+            if is_aborted:
+                self.watch = Watch.NONE
+        if self.state is ConnectionState.AWAITING_MESSAGES:
             is_next = role is Role.LISTEN and subscriptions(self) == len(self.commands)
-            if self.has_begun or is_next:
+            if self.has_first_reply or is_next:
                 pass_on(self, command)
-            if self.has_begun:
+            if self.has_first_reply:
                 return
-        command.is_silent = self.skips_next or self.is_silent
-        self.skips_next = False
-        if command.role is Role.SILENCE:
-            command.is_silent = command.answer != b"on"
-            if command.answer == b"skip":
-                self.skips_next = True
-            else:
-                self.is_silent = command.is_silent
+        mode = ReplyMode(command.answer) if role is Role.CLIENT_REPLY else self.reply_mode
+        command.is_silent = mode is not ReplyMode.ON
+        if mode is not ReplyMode.SKIP:
+            self.reply_mode = mode
+        elif self.reply_mode is not ReplyMode.OFF:
+            # `SKIP` ends with the command after it. As in Redis, `SKIP` does not end `OFF`.
+            self.reply_mode = ReplyMode.SKIP if role is Role.CLIENT_REPLY else ReplyMode.ON
         self.commands.append(command)
-        self._send()
+        send(self)
 
     def give_up(self) -> None:
-        """Gives up all commands without an answer, and the connection if there is one."""
+        """Gives up all unanswered commands, and the connection if there is one."""
         self.lost()
         for command in self.commands:
-            # Libraries send `SELECT` or a login without looking at the answer. Their next commands would run in another database, or
-            # as another user.
+            # Redis libraries send `SELECT` or a login without checking the answer. Without that
+            # setting, the next commands would run in another database, or as another user.
             self.is_over |= command.changes_settings
             if command.role in (Role.EXEC, Role.DISCARD, Role.UNWATCH):
-                # For the program, nothing is watched after these, whatever has become of them.
-                self.has_watched = False
+                # After these commands, the client assumes that nothing is watched, whatever the
+                # answer.
+                self.watch = Watch.NONE
             if not command.is_answered and not command.is_silent:
-                answer = NoReply.UNKNOWN if self._may_have_run(command) else NoReply.UNSENT
+                answer = NoReply.UNKNOWN if may_have_run(self, command) else NoReply.UNSENT
                 self.to_client += [answer] * command.count
         if self.is_beginning:
             self.to_client.append(NoReply.UNSENT)
             self.is_saved = self.is_beginning = False
         if self.is_saved:
-            # The program sends the same commands again.
+            # The application sends the same commands again, with the same sequence numbers.
             self.latest_elsewhere = max(self.latest_elsewhere, self.latest)
             self.latest = self._next_number() - 1
         else:
-            # Their numbers must not be used again.
-            self._forget_session()
+            # The sequence numbers of these commands must not be used for other commands.
+            forget_session(self)
         self.commands.clear()
         self.is_subscribing = False
         # The rest of a transaction must not run without its beginning.
-        self.is_aborted = self.is_in_transaction
+        if self.client_transaction is ClientTransaction.OPEN:
+            self.client_transaction = ClientTransaction.ABORTED
 
     def continue_session(self, state: str) -> None:
-        """Continues the session from this state, or begins one that can be saved.
+        """Continues the session from a saved state. With an empty state, opens a session that can
+        be saved.
 
-        From here on, every command has a number, so that the other process counts in the same way.
+        From here on, every command has a sequence number, so that another process counts in the
+        same way.
         """
         self.is_saved = self.is_beginning = True
         self.is_counted = False
@@ -173,412 +192,85 @@ class Relay(State):
                 raise ValueError(f"{state!r} was not returned by state(), or is damaged")
             self.session, self.latest = session.encode(), int(number) - 1
             self.latest_elsewhere = self.latest + SAVED_AHEAD_MAX
-        self._send()
+        send(self)
 
-    def state(self) -> str:
-        """From here on, another process can continue, beginning with the first command without an answer."""
+    def saved_state(self) -> str:
+        """The state from which another process can continue, at the first unanswered command."""
         if self.session is None:
             return ""
         if 2 * self.kept >= self.kept_max:
-            # So that no answer to the next commands is forgotten before the next state is saved.
+            # Sends `SESSION USE` early, so that the server forgets no reply to the next commands
+            # before the next state is saved.
             self.kept = self.kept_max
         return f"{self.session.decode()}:{self._next_number()}"
 
     def _next_number(self) -> int:
-        """The number of the first command without an answer, or of the next one."""
+        """The sequence number of the first unanswered command, or else of the next command."""
         first = self.commands[0].number if self.commands else 0
-        return first + self.heard if first else self.latest + 1
+        return first + self.partial_replies if first else self.latest + 1
 
-    # ---- the connection -------------------------------------------------------------------------------------------
+    # ---- the connection --------------------------------------------------------------------------
 
     def connected(self, *first: bytes) -> None:
-        """A new connection. It begins with these commands: each of them gets an answer."""
+        """Begins on a new connection. The relay sends the commands in `first`, such as a login, and
+        then the client's settings. Each of these commands must get exactly one reply.
+        """
         commands = [*first, *(data for data, _ in self.settings.values())]
         self.to_server += commands
-        self.preparing = len(commands)
-        self.link = Link.PREPARING if commands else Link.TALKING
-        self._send()
+        self.setup_replies_missing = len(commands)
+        self.state = (
+            ConnectionState.AWAITING_SETUP if commands else ConnectionState.AWAITING_REPLIES
+        )
+        send(self)
 
     def lost(self, is_alive: bool = False) -> None:
-        """The connection has ended. `is_alive` says that the server is well: it has closed the connection for a reason."""
-        self._divide()
-        if is_alive and self.link is Link.TALKING and self.answered < self.sent:
+        """Reports that the connection has ended.
+
+        `is_alive` means that the server is healthy, so it has closed the connection on purpose.
+        """
+        divide(self)
+        if (
+            is_alive
+            and self.state is ConnectionState.AWAITING_REPLIES
+            and self.answered < self.sent
+        ):
             command = self.commands[self.answered]
             command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
-        # The client may have missed messages, and subscribes again by itself.
-        self.is_over |= self._gets_messages
-        if self.caches and self.link is not Link.CLOSED:
+        # A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
+        self.is_over |= self.gets_messages
+        if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)
-        self.link = Link.CLOSED
+        self.state = ConnectionState.DISCONNECTED
         self.sent = self.answered = 0
-        self.is_counted = self.is_collecting = self.sends_transaction = False
-        self.has_moved = True
+        self.is_counted = self.is_queueing = self.sends_transaction = False
+        if self.watch is Watch.ACTIVE:
+            self.watch = Watch.LOST
 
     def crashed(self, is_soon: bool) -> None:
-        """The connection has ended because its server has crashed.
+        """Reports that the connection has ended because its server has crashed.
 
-        `is_soon` says that it had just begun, so that the commands that were repeated on it can be the reason.
+        `is_soon` means that the connection had just begun, so that even a blocking command that was
+        retried on it can be the cause.
         """
-        self._divide()
+        divide(self)
         commands, in_progress = list(self.commands), []
-        if self.link is Link.TALKING:
-            # Each of them has its own fate.
+        if self.state is ConnectionState.AWAITING_REPLIES:
+            # Runs are split, because each command is stopped or retried by itself.
             sent = commands[self.answered : self.sent]
             in_progress = [one for command in sent for one in command.singles()]
             self.commands = deque(commands[: self.answered] + in_progress + commands[self.sent :])
-        elif self.link is Link.LISTENING and not self.has_begun:
+        elif self.state is ConnectionState.AWAITING_MESSAGES and not self.has_first_reply:
             in_progress = commands[: subscriptions(self)]
         count_crash(in_progress, is_soon)
         self.lost()
         if stop(self):
-            self._send()
-
-    def _divide(self) -> None:
-        """If only some of several commands are answered, the others become a command of their own."""
-        if self.heard:
-            command = self.commands[self.answered]
-            rest = command.split(self.heard)
-            command.is_answered = True
-            self.answered += 1
-            self.commands.insert(self.answered, rest)
-            self.sent += 1
-            self.heard = 0
-            if not self.is_collecting:
-                self._finish(True)
-
-    def _send(self) -> None:
-        """Sends what can be sent."""
-        while self.link is Link.TALKING or self.link is Link.CLOSED:
-            is_quiet = self.answered == self.sent
-            if self.sent == len(self.commands):
-                if self.is_beginning and self.link is Link.TALKING and is_quiet:
-                    self._ask_for_session()
-                return
-            command = self.commands[self.sent]
-            role = command.role
-            if (
-                self.is_counted
-                and self.sent
-                and self.commands[self.sent - 1].role is Role.LOGIN
-                and not is_quiet
-            ):
-                return
-            if role in FOR_RELAY:
-                if not is_quiet:
-                    return
-                self._answer()
-                continue
-            if role in (Role.STOPPED, Role.STOPPED_EXEC) and not command.number:
-                refuse(command, STOPPED)
-                continue
-            if self.link is Link.CLOSED:
-                return
-            if role in (Role.STOPPED, Role.STOPPED_EXEC):
-                if is_quiet:
-                    ask(self)
-                return
-            if role is Role.LISTEN and not self.sends_transaction:
-                if is_quiet:
-                    listen(self)
-                return
-            if self.has_old_session and self._may_replace_session(command):
-                if command.count > 1 and leading_reads(command.data):
-                    # The reads at the beginning need no younger session.
-                    self.commands.insert(self.sent + 1, command.split(leading_reads(command.data)))
-                    continue
-                if is_quiet:
-                    self._replace_session()
-                return
-            has_room = self.kept < self.kept_max or self.sends_transaction
-            if not has_room if self.is_counted else self._needs_session(command):
-                if is_quiet:
-                    self._ask_for_session()
-                return
-            if role is Role.READ_NEW and not self.sends_transaction:
-                start = command.unknown_start()
-                if start is not None:
-                    if is_quiet:
-                        self.to_server.append(
-                            encoded(b"XREAD", b"COUNT", b"1", b"STREAMS", start[0], b"+")
-                        )
-                        self.latest += 1
-                        self.kept += 1
-                        self.link = Link.LOOKING
-                    return
-            self._send_next(command)
-
-    def _needs_session(self, command: Command) -> bool:
-        """Settings come before it, because it may need the login. A client that only reads has none."""
-        if command.role in (Role.SETTING, Role.LOGIN):
-            return self.is_saved
-        is_alone = self.session is None and self.sent + 1 == len(self.commands)
-        return self.is_saved or not is_alone or command.count > 1 or not command.only_reads
-
-    def _may_replace_session(self, command: Command) -> bool:
-        """A retry must stay in its session, and a transaction in the session in which its keys were watched."""
-        is_setup = command.role in (Role.SETTING, Role.LOGIN) and not self.is_counted
-        if is_setup or self.sends_transaction or self.has_watched or command.number or command.only_reads:
-            return False
-        return self.answered < self.sent or not any(other.number for other in self.commands)
-
-    def _replace_session(self) -> None:
-        """Closes the session, all of whose commands are answered, and asks for another one."""
-        self.to_server.append(encoded(b"SESSION", b"CLOSE", self.session or b""))
-        self._forget_session()
-        self._ask_for_session()
-        self.link = Link.REPLACING
-
-    def _send_next(self, command: Command) -> None:
-        room = self.kept_max - self.kept
-        if self.is_counted and not self.sends_transaction and command.count > room:
-            self.commands.insert(self.sent + 1, command.split(room))
-        self.to_server += [data for data, _ in command.parts]
-        self.sent += 1
-        if not self.is_counted:
-            return
-        if command.number == 0:
-            command.number = self.latest + 1
-            self.latest += command.count
-        command.sends += 1
-        self.kept += command.count
-        if command.role is Role.MULTI:
-            self.sends_transaction = True
-        elif command.role in (Role.EXEC, Role.DISCARD):
-            self.sends_transaction = False
-
-    def _ask_for_session(self) -> None:
-        if self.session is None:
-            ttl = SAVED_TTL_MS if self.is_saved else self.ttl_ms
-            self.to_server.append(encoded(b"SESSION", b"OPEN", b"TTL", b"%d" % ttl))
-            self.link, self.session_since_ms = Link.OPENING, self.now_ms
-            return
-        number = self.commands[self.sent].number if self.sent < len(self.commands) else 0
-        first = number or self.latest + 1
-        latest = max(self.latest, self.latest_elsewhere)
-        watched = [b"WATCHED"] if self.has_watched and self.has_moved else []
-        self.to_server.append(
-            encoded(b"SESSION", b"USE", self.session, b"%d" % first, b"%d" % latest, *watched)
-        )
-        self.link = Link.USING
-
-    def _forget_session(self) -> None:
-        self.session, self.is_counted = None, False
-        self.latest = self.latest_elsewhere = 0
-        for command in self.commands:
-            command.number = command.sends = 0
-
-    # ---- answers --------------------------------------------------------------------------------------------------
+            send(self)
 
     def received(self, reply: bytes, count: int = 1) -> bytes | None:
-        """The server has sent this reply, or several short ones.
+        """Handles one reply from the server, or a run of `count` short replies.
 
-        Returns the reason if this server cannot go on. Then the caller closes the connection, reports that (`lost`), and tries
-        another server.
+        Returns the reason if the relay must leave this server. The caller then closes the
+        connection, calls `lost`, and tries another server.
         """
-        kind = reply[0]
-        if kind == ord(">") and self.link is not Link.LISTENING:
-            if self.link is not Link.PREPARING:
-                note(self, reply)
-                self.to_client.append(reply)
-            return None
-        error = error_of(reply) if kind in b"-!" else None
-        if error is not None and self._tries_again(error):
-            return error
-        while count > 1 and self.link is not Link.TALKING:
-            first, reply = split_replies(reply, 1)
-            count -= 1
-            self.received(first)
-        reason = None
-        if self.link is Link.TALKING:
-            reason = self._talked(reply, count, error)
-        elif self.link is Link.PREPARING:
-            # Its own login, or that of the client, which was accepted before.
-            if error is not None and error.startswith(REFUSED_LOGIN):
-                return error
-            self.preparing -= 1
-            self.link = Link.PREPARING if self.preparing else Link.TALKING
-        elif self.link is Link.REPLACING:
-            # If the session could not be closed, it expires.
-            self.link = Link.OPENING
-        elif self.link is Link.OPENING:
-            self._opened(reply, error)
-        elif self.link is Link.CLOSING:
-            return NEEDS_ALL_GROUPS
-        elif self.link is Link.USING:
-            self._used(reply, error)
-        elif self.link is Link.LOOKING:
-            self.commands[self.sent].start_after(reply)
-            self.link = Link.TALKING
-        elif self.link is Link.SETTLING:
-            answer = settled(self, reply, error)
-            if answer is not None:
-                self.link = Link.TALKING
-                self._take_next(answer)
-        elif self.link is Link.LISTENING:
-            heard(self, reply, error)
-        elif self.link is Link.ENDING:
-            heard_last(self, reply, error)
-        if reason is None:
-            self._send()
-        return reason
-
-    def _tries_again(self, error: bytes) -> bool:
-        """Whether the command that gets this error is sent again."""
-        if self._gets_messages or not error.startswith((*TEMPORARY, NOT_SENT)):
-            return False
-        if error.startswith(NOT_SENT) and self.link is Link.TALKING and self.answered < self.sent:
-            command = self._next_to_answer()
-            if self.answered + 1 < self.sent:
-                # A proxy of version 0.2 runs the later commands all the same, so sending a write again would change the order. Later
-                # proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always sent again as a whole.
-                is_transaction = self.is_collecting or command.role is Role.MULTI
-                return is_transaction or command.only_reads or command.changes_settings
-            if self.is_counted:
-                # This attempt has not reached a server.
-                command.sends -= 1
-        return True
-
-    def _next_to_answer(self) -> Command:
-        """The command that gets the next answer, as a command of its own."""
-        self._divide()
-        command = self.commands[self.answered]
-        if command.count > 1:
-            self.commands.insert(self.answered + 1, command.split(1))
-            self.sent += 1
-        return command
-
-    def _opened(self, reply: bytes, error: bytes | None) -> None:
-        self.link = Link.TALKING
-        if error is not None:
-            # Without a session, the command is not sent. It gets this error.
-            self._take_next(reply)
-            return
-        session = next(texts(reply))
-        if self.is_saved and b"" in session.split(b","):
-            # The id has no part for a group that is down. A write for that group would need a second session, which is not in the state
-            # that the program has saved.
-            self.to_server.append(encoded(b"SESSION", b"CLOSE", session))
-            self.link = Link.CLOSING
-        else:
-            self.session, self.latest = session, 0
-
-    def _used(self, reply: bytes, error: bytes | None) -> None:
-        self.link = Link.TALKING
-        if error is None:
-            self.is_counted, self.has_moved, self.kept = True, False, 0
-            self.is_beginning = False
-        elif not error.startswith(b"SESSIONEXPIRED") or self._has_perhaps_run(self.sent):
-            self._take_next(reply)
-        else:
-            self._forget_session()
-
-    def _may_have_run(self, command: Command) -> bool:
-        return command.sends > 0 or (command.number or self.latest + 1) <= self.latest_elsewhere
-
-    def _has_perhaps_run(self, place: int) -> bool:
-        """Whether the command at this place was sent before. Those of a transaction run with its end."""
-        if place == len(self.commands):
-            return self.latest_elsewhere > 0
-        command = self.commands[place]
-        if command.role is Role.MULTI:
-            ends = [one for one in self.commands if one.role in (Role.EXEC, Role.DISCARD)]
-            return any(self._may_have_run(end) for end in ends[:1])
-        return self._may_have_run(command)
-
-    def _take_next(self, reply: bytes) -> None:
-        """The next command gets this answer instead of being sent."""
-        if self.sent == len(self.commands):
-            # The client has asked for a session that it can save.
-            self._forget_session()
-            self.is_saved = self.is_beginning = False
-            self.to_client.append(reply)
-            return
-        command = self.commands[self.sent]
-        if command.count > 1:
-            self.commands.insert(self.sent + 1, command.split(1))
-        del self.commands[self.sent]
-        if command.role is Role.MULTI:
-            refuse_transaction(self, reply, command.is_answered)
-        if not command.is_answered and not command.is_silent:
-            self.to_client.append(reply)
-
-    def _talked(self, reply: bytes, count: int, error: bytes | None) -> bytes | None:
-        """Answers to commands."""
-        while count and self.answered < self.sent:
-            command = self.commands[self.answered]
-            if error is not None and error.startswith(b"SESSIONEXPIRED"):
-                command = self._next_to_answer()
-                is_first = command.sends == 1 or error.startswith(NEVER_RUN)
-                is_first &= command.number > self.latest_elsewhere
-                has_not_run = is_first or self.is_collecting and command.role is not Role.EXEC
-                if has_not_run and not command.names_session:
-                    # The session had ended before this command was sent, or nothing of its transaction has run.
-                    self._forget_session()
-                    return error
-            taken, others = min(count, command.count - self.heard), b""
-            if taken < count:
-                reply, others = split_replies(reply, taken)
-            if not command.is_answered and not command.is_silent:
-                self.to_client.append(reply)
-            self.heard += taken
-            count -= taken
-            if self.heard == command.count:
-                self.heard = 0
-                command.is_answered = True
-                self.answered += 1
-                self._conclude(
-                    command.role, error is not None, reply in (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
-                )
-            reply = others
-        return None
-
-    def _conclude(self, role: Role, is_failed: bool, is_nil: bool) -> None:
-        """A command is answered."""
-        if role is not Role.ORDINARY:
-            if role is Role.MULTI:
-                self.is_collecting |= not is_failed
-            elif role is Role.WATCH:
-                self.has_watched |= not is_failed
-            elif role is Role.UNWATCH and not self.is_collecting:
-                self.has_watched = False
-            elif role in (Role.EXEC, Role.DISCARD) and self.is_collecting:
-                # Without `MULTI`, a server refuses both, and goes on watching its keys.
-                self.has_watched = self.is_collecting = False
-        if not self.is_collecting:
-            self._finish(not is_failed and not is_nil and role is not Role.DISCARD)
-            if role is Role.MULTI and all(other.role is not Role.MULTI for other in self.commands):
-                # The server has refused it, so no transaction has begun.
-                self.is_in_transaction = self.sends_transaction = False
-
-    def _finish(self, has_run: bool) -> None:
-        """Forgets the commands that never have to be sent again, and remembers what they have set."""
-        self.sent -= self.answered
-        is_transaction = self.answered > 1
-        while self.answered:
-            self.answered -= 1
-            command = self.commands.popleft()
-            if has_run and command.role is not Role.ORDINARY:
-                self.remember(command, is_transaction)
-
-    def _answer(self) -> None:
-        """Answers the next command itself."""
-        command = self.commands[self.sent]
-        del self.commands[self.sent]
-        # The server would give the number of this command to the next one.
-        self.is_counted &= command.number == 0
-        answer = b"+OK\r\n"
-        if command.role is Role.ANSWERED:
-            answer = command.answer
-        elif command.role is Role.QUIT:
-            self.is_over = True
-        elif command.role is Role.RESET:
-            # The next connection begins without any settings.
-            self.settings = Settings()
-            self.commands = deque(list(self.commands)[self.sent :])
-            self.sent = self.answered = 0
-            self.has_watched = self.is_collecting = self.is_counted = self.sends_transaction = False
-            self.link = Link.CLOSED
-            answer = b"+RESET\r\n"
-        if not command.is_silent:
-            self.to_client.append(answer)
+        return receive(self, reply, count)

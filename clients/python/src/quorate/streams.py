@@ -1,4 +1,6 @@
-"""What redis-py gets for asyncio instead of the streams of a socket: a connection that never breaks, to the relay."""
+"""The substitute for a socket's streams that redis-py gets under asyncio: an unbreakable connection
+to a relay.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +33,22 @@ async def last_answer(streams: Streams, commands: list[bytes]) -> bytes:
     return answers[-1]
 
 
-class Link(asyncio.Protocol):
+class ServerConnection(asyncio.Protocol):
     """A connection to a server."""
 
     def __init__(self, channel: Channel, writer: asyncio.StreamWriter) -> None:
         self._channel = channel
-        # It closes the connection when it is forgotten.
+        # The writer must be kept, because it closes the connection when it is garbage-collected.
         self._writer = writer
         self.transport: Any = writer.transport
         self.transport.set_protocol(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._channel.link is self:
+        if self._channel.connection is self:
             self._channel.read(data)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if self._channel.link is self:
+        if self._channel.connection is self:
             self._channel.lose(error or "the server has closed the connection")
 
 
@@ -66,21 +68,21 @@ class Channel:
         self.reader = asyncio.StreamReader(loop=self._loop)
         self.reader.set_transport(self)  # type: ignore[arg-type]
         self._commands, self._replies = Commands(), Replies()
-        self.link: Link | None = None
+        self.connection: ServerConnection | None = None
         # Why the connection has ended.
         self._loss: object = None
-        # Since when the server owes an answer without a sign.
+        # Since when the server has been silent while a reply is missing.
         self._silent_since = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        # Connects, and looks after a silent server.
+        # The task that connects, and checks a silent server.
         self._task: asyncio.Task[None] | None = None
-        # A second connection, which shows whether a server is well, and the place of that server.
+        # The connection for health checks, with the place of its server in the list.
         self._second: tuple[int, Streams] | None = None
-        # Waits for the session of a program that saves its state.
+        # Completes when the session for `continue_session` is accepted or refused.
         self._beginning: asyncio.Future[None] | None = None
         self._is_closed = False
 
-    # ---- what the library calls -----------------------------------------------------------------
+    # ---- called by redis-py ----------------------------------------------------------------------
 
     def write(self, data: bytes) -> None:
         self.writelines([data])
@@ -97,7 +99,9 @@ class Channel:
         self._pass_on()
 
     async def drain(self) -> None:
-        """The relay keeps everything until it is answered, so nothing is gained by waiting."""
+        """Returns at once: the relay keeps every command until it is answered, so waiting saves
+        nothing.
+        """
 
     def close(self) -> None:
         self._is_closed = True
@@ -105,12 +109,12 @@ class Channel:
         for one in (self._task, self._timer):
             if one is not None:
                 one.cancel()
-        if self.link is not None:
+        if self.connection is not None:
             session = self.relay.last_session
             if session is not None:
-                # The cluster holds a limited number of them.
-                self.link.transport.write(encoded(b"SESSION", b"CLOSE", session))
-            self.link.transport.close()
+                # The cluster limits the number of sessions.
+                self.connection.transport.write(encoded(b"SESSION", b"CLOSE", session))
+            self.connection.transport.close()
 
     async def wait_closed(self) -> None:
         await asyncio.sleep(0)
@@ -119,26 +123,32 @@ class Channel:
         return self._is_closed
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return default if self.link is None else self.link.transport.get_extra_info(name, default)
+        return (
+            default
+            if self.connection is None
+            else self.connection.transport.get_extra_info(name, default)
+        )
 
     @property
     def transport(self) -> Channel:
         return self
 
-    # ---- what the reader calls ------------------------------------------------------------------
+    # ---- called by the reader --------------------------------------------------------------------
 
     def pause_reading(self) -> None:
-        if self.link is not None:
-            self.link.transport.pause_reading()
+        if self.connection is not None:
+            self.connection.transport.pause_reading()
 
     def resume_reading(self) -> None:
-        if self.link is not None:
-            self.link.transport.resume_reading()
+        if self.connection is not None:
+            self.connection.transport.resume_reading()
 
-    # ---- what the package calls -----------------------------------------------------------------
+    # ---- called by this library ------------------------------------------------------------------
 
     async def continue_session(self, state: str) -> None:
-        """See `Relay.continue_session`. Returns when the server knows the session, or refuses it."""
+        """Calls `Relay.continue_session`, and waits until the server accepts or refuses the
+        session.
+        """
         self._beginning = self._loop.create_future()
         self.relay.continue_session(state)
         self._pass_on()
@@ -147,7 +157,10 @@ class Channel:
     # ---- the connection -------------------------------------------------------------------------
 
     def _end_pause(self) -> None:
-        """A command follows. If it went to a connection that has ended, it would count as one that may have run."""
+        """Checks the connection before a command that follows a pause.
+
+        A command that is sent on a dead connection would count as a command that may have run.
+        """
         now = self._loop.time()
         pause, self._silent_since = now - self._silent_since, now
         if not self.relay.is_idle:
@@ -173,15 +186,15 @@ class Channel:
         self._pass_on()
 
     def lose(self, reason: object) -> None:
-        self.link, self._loss = None, reason
+        self.connection, self._loss = None, reason
         self._wake()
 
     def _pass_on(self) -> None:
-        """Sends what the relay wants to send."""
+        """Delivers the output of the relay to the server and to redis-py."""
         relay = self.relay
         if relay.to_server:
-            if self.link is not None:
-                self.link.transport.write(b"".join(relay.to_server))
+            if self.connection is not None:
+                self.connection.transport.write(b"".join(relay.to_server))
             relay.to_server.clear()
         answers, relay.to_client = relay.to_client, []
         for answer in answers:
@@ -200,7 +213,7 @@ class Channel:
         self._wake()
 
     def _end(self) -> None:
-        """The library is disconnected."""
+        """Disconnects redis-py."""
         if self.relay.is_idle or self.relay.is_listening:
             self.reader.feed_eof()
         else:
@@ -208,7 +221,7 @@ class Channel:
         self.close()
 
     def _wake(self) -> None:
-        """Begins what needs time."""
+        """Starts the task for connecting and the timer for silence, if they are needed."""
         if self._is_closed:
             return
         if self._task is None and (self._loss is not None or self.relay.needs_connection):
@@ -224,8 +237,11 @@ class Channel:
 
     @property
     def _is_watched(self) -> bool:
-        """Whether the server must not be silent. A client that caches depends on its messages, also without a command."""
-        return self.relay.is_waiting or self.relay.caches and self.link is not None
+        """Whether a silent server needs a health check.
+
+        A client that caches keys depends on invalidations, even without a command.
+        """
+        return self.relay.is_waiting or self.relay.caches and self.connection is not None
 
     @property
     def _is_silent(self) -> bool:
@@ -266,16 +282,16 @@ class Channel:
             attempts.failed(error)
             attempts.use_next()
             return
-        self.link, self._replies = Link(self, writer), Replies()
+        self.connection, self._replies = ServerConnection(self, writer), Replies()
         self._silent_since = self._loop.time()
         attempts.connected()
         self.relay.connected()
         self._pass_on()
 
     def _disconnect(self, is_alive: bool = False, has_crashed: bool = False) -> None:
-        link, self.link, self._loss = self.link, None, None
-        if link is not None:
-            link.transport.abort()
+        connection, self.connection, self._loss = self.connection, None, None
+        if connection is not None:
+            connection.transport.abort()
         if has_crashed:
             self.relay.crashed(self._attempts.is_soon)
         else:
@@ -284,13 +300,13 @@ class Channel:
         self._pass_on()
 
     def _leave(self, reason: object) -> None:
-        """This server cannot go on."""
+        """Leaves a server that cannot serve this client."""
         self._attempts.refused(reason)
         self._attempts.use_next()
         self._disconnect()
 
     async def _continue_elsewhere(self) -> None:
-        """The connection has ended."""
+        """Handles the end of the connection, and finds out whether the server has crashed."""
         reason, is_alive, has_crashed = self._loss, False, False
         attempts = self._attempts
         if not self.relay.is_idle:
@@ -305,27 +321,28 @@ class Channel:
         self._disconnect(is_alive, has_crashed)
 
     async def _look_after_the_server(self) -> None:
-        """The server is silent although it owes an answer. Another one is used only if that is better."""
+        """Checks a silent server, and moves to another server only if its condition is better."""
         attempts = self._attempts
         condition = await self._check(attempts.at)
-        if not self._is_silent or self.link is None:
+        if not self._is_silent or self.connection is None:
             return
         attempts.checked(condition, self.relay)
         for place in [] if condition is Condition.WELL else attempts.others():
             is_better = await self._check(place) > condition
-            if not self._is_silent or self.link is None:
+            if not self._is_silent or self.connection is None:
                 return
             if is_better:
                 attempts.at = place
                 self._disconnect()
                 return
-        # The other servers may go on without this client, which would not hear of their changes.
+        # The other servers may go on without this server, and a client that caches keys would miss
+        # their invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
         self._silent_since = self._loop.time()
 
     async def _check(self, place: int) -> Condition:
-        """Asks on a second connection."""
+        """Runs a health check on a second connection."""
         is_new = self._second is None or self._second[0] != place
         try:
             return await asyncio.wait_for(self._ask(place, is_new), SILENCE)

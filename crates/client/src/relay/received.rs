@@ -1,31 +1,40 @@
-//! What a relay does with what a server sends.
+//! Handles what a server sends. `received` passes each reply to the handler of the connection state, and then
+//! sends whatever the reply has unblocked. The parent module has a diagram of the states.
+//!
+//! Two rules keep writes exactly-once here:
+//!
+//! - A temporary error is not an answer. The command stays in the queue with its sequence number, and the
+//!   relay leaves the server.
+//! - After `SESSIONEXPIRED`, a command moves to a new session only if no attempt can have run. Otherwise, the
+//!   client gets the error.
 
 use bytes::Bytes;
 
 use super::crashes::STOPPED;
 use super::reply::Reply;
-use super::request::{Request, Role, words};
-use super::{Answer, ConnectionState, Leave, Output, Relay, Setting, UNSENT};
+use super::request::{Request, Role};
+use super::state::{ClientTransaction, ConnectionState, Watch};
+use super::{Answer, Leave, Output, Relay, UNSENT};
 
-/// A proxy knows that no attempt has run, because the session has no part in the group of the command.
+/// A proxy's error if the session has no part in the command's group, so that no attempt can have run.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
 
 impl Relay {
-    /// The server has sent this.
+    /// Handles a reply or a push message from the server.
     ///
     /// # Errors
-    /// If it cannot go on.
+    /// If the relay must leave this server.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        if reply.is_push() && !matches!(self.state, ConnectionState::Listening { .. }) {
-            // Before the connection is prepared, it is for the client that has used it before.
-            if !matches!(self.state, ConnectionState::Preparing(_)) {
+        if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
+            // During the setup, a push message is meant for the client that used the connection before.
+            if !matches!(self.state, ConnectionState::AwaitingSetup(_)) {
                 self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));
             }
             return Ok(());
         }
         if let Some(error) = reply.error().filter(|error| self.tries_again(error)) {
-            let is_last = self.state == ConnectionState::Talking && self.answered + 1 == self.sent;
+            let is_last = self.state == ConnectionState::AwaitingReplies && self.answered + 1 == self.sent;
             if is_last && self.is_counted && error.starts_with(UNSENT.as_bytes()) {
                 // This attempt has not reached a server.
                 self.commands[self.answered].sends -= 1;
@@ -33,60 +42,89 @@ impl Relay {
             return Err(Leave(Bytes::copy_from_slice(error)));
         }
         match self.state {
-            // Late, or not asked for.
-            ConnectionState::Closed => {}
-            ConnectionState::Preparing(count) => {
-                // Its own login, or that of the client, which was accepted before.
+            // The reply is late, or belongs to no command.
+            ConnectionState::Disconnected => {}
+            ConnectionState::AwaitingSetup(count) => {
+                // The caller's login was refused, or a login of the client that an earlier connection has
+                // accepted.
                 if let Some(error) = reply.error().filter(|error| is_refused_login(error)) {
                     return Err(Leave(Bytes::copy_from_slice(error)));
                 }
-                self.state =
-                    if count > 1 { ConnectionState::Preparing(count - 1) } else { ConnectionState::Talking };
+                self.state = if count > 1 {
+                    ConnectionState::AwaitingSetup(count - 1)
+                } else {
+                    ConnectionState::AwaitingReplies
+                };
             }
             // If the session could not be closed, it expires.
-            ConnectionState::Replacing => self.state = ConnectionState::Opening,
-            ConnectionState::Opening => self.opened(reply, out),
-            ConnectionState::Using => self.used(reply, out)?,
-            ConnectionState::Looking => {
+            ConnectionState::AwaitingSessionClose => self.state = ConnectionState::AwaitingSessionOpen,
+            ConnectionState::AwaitingSessionOpen => self.on_session_open(reply, out),
+            ConnectionState::AwaitingSessionUse => self.on_session_use(reply, out)?,
+            ConnectionState::AwaitingLastEntry => {
                 self.commands[self.sent].request.start_after(&reply);
-                self.state = ConnectionState::Talking;
+                self.state = ConnectionState::AwaitingReplies;
             }
-            ConnectionState::Settling(question) => self.settled(reply, question, out),
-            ConnectionState::Talking => self.talked(reply, out)?,
-            ConnectionState::Listening { has_begun, is_ending } => {
-                self.heard(reply, has_begun, is_ending, out)
+            ConnectionState::AwaitingOutcome(probe) => self.on_outcome(reply, probe, out),
+            ConnectionState::AwaitingReplies => self.on_reply(reply, out)?,
+            ConnectionState::AwaitingMessages { has_first_reply, is_unsubscribing } => {
+                self.on_message(reply, has_first_reply, is_unsubscribing, out);
             }
-            ConnectionState::Ending => self.heard_last(reply, out),
+            ConnectionState::AwaitingPong => self.on_pong_or_message(reply, out),
         }
         self.send(out);
         Ok(())
     }
 
-    fn opened<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
-        self.state = ConnectionState::Talking;
+    /// Whether the relay retries the command that gets this error.
+    fn tries_again(&self, error: &[u8]) -> bool {
+        let is_unsent = error.starts_with(UNSENT.as_bytes());
+        !self.is_listening() && (Self::is_temporary(error) || is_unsent && !self.may_be_overtaken())
+    }
+
+    /// Whether the next reply belongs to a write after which more commands were sent. A proxy of version 0.2
+    /// runs those commands after answering with [`UNSENT`], so a retry of the write would change the order.
+    /// Later proxies answer with `CLUSTERDOWN`, and run nothing more.
+    fn may_be_overtaken(&self) -> bool {
+        // A transaction is always retried, because its other commands must not run without this one.
+        let is_write = |request: &Request| {
+            !request.is_read() && !request.changes_settings() && request.role != Role::Multi
+        };
+        self.state == ConnectionState::AwaitingReplies
+            && !self.is_queueing
+            && self.answered + 1 < self.sent
+            && is_write(&self.commands[self.answered].request)
+    }
+
+    fn on_session_open<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+        self.state = ConnectionState::AwaitingReplies;
         if let Some(session) = reply.text() {
             // A copy: a slice would keep the whole input in memory.
             self.session = Some(Bytes::copy_from_slice(&session));
             self.latest = 0;
         } else {
-            // Without a session, the command is not sent. It gets this error.
-            self.take_next(reply, out);
+            // Without a session, the command is not sent. The client gets this error as the answer.
+            self.answer_next_with(reply, out);
         }
     }
 
-    fn used<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
-        self.state = ConnectionState::Talking;
+    fn on_session_use<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
+        self.state = ConnectionState::AwaitingReplies;
         match reply.error() {
-            None => (self.is_counted, self.has_moved, self.kept) = (true, false, 0),
-            Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.take_next(reply, out),
-            Some(_) if self.has_perhaps_run(self.sent) => self.take_next(reply, out),
+            None => {
+                (self.is_counted, self.has_lost_connection, self.kept) = (true, false, 0);
+                if self.watch == Watch::Lost {
+                    self.watch = Watch::Active;
+                }
+            }
+            Some(error) if !error.starts_with(b"SESSIONEXPIRED") => self.answer_next_with(reply, out),
+            Some(_) if self.has_perhaps_run(self.sent) => self.answer_next_with(reply, out),
             Some(_) => self.forget_session(),
         }
         Ok(())
     }
 
-    /// Whether the command at this place was sent before, so that it can have run. Those of a transaction run
-    /// with its end.
+    /// Whether the command at this place in the queue was sent before, so that it may have run. For `MULTI`,
+    /// the end of the transaction decides.
     fn has_perhaps_run(&self, place: usize) -> bool {
         let mut commands = self.commands.range(place.min(self.commands.len())..);
         let Some(first) = commands.next() else { return false };
@@ -99,8 +137,8 @@ impl Relay {
         decisive.is_some_and(|command| command.sends > 0)
     }
 
-    /// The next command gets this answer instead of being sent.
-    pub(super) fn take_next<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
+    /// Removes the next command from the queue unsent, and gives this reply to the client as its answer.
+    pub(super) fn answer_next_with<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         let Some(command) = self.commands.remove(self.sent) else { return };
         if let Some(error) = reply.error().filter(|_| command.request.role == Role::Multi) {
             self.refuse_transaction(&Bytes::copy_from_slice(error), command.is_answered);
@@ -110,8 +148,8 @@ impl Relay {
         }
     }
 
-    /// `MULTI` could not be sent, so the rest of its transaction gets the same error. Otherwise, those
-    /// commands would run one by one.
+    /// Refuses the rest of a transaction whose `MULTI` could not be sent. Otherwise, those commands would run
+    /// one by one. `has_begun` means that the client got `OK` for `MULTI` on an earlier connection.
     fn refuse_transaction(&mut self, error: &Bytes, has_begun: bool) {
         let end = self.end_of_transaction(0);
         let count = end.map_or(self.commands.len(), |end| end + 1);
@@ -120,22 +158,22 @@ impl Relay {
         }
         self.commands.retain(|command| !command.is_answered);
         if end.is_some() {
-            self.has_watched = false;
+            self.watch = Watch::None;
         } else if has_begun || count > 0 {
-            self.is_aborted = true;
+            self.client_transaction = ClientTransaction::Aborted;
         } else {
-            self.is_in_transaction = false;
+            self.client_transaction = ClientTransaction::None;
         }
     }
 
-    /// The place of the first command from this place on that ends a transaction.
+    /// The place in the queue of the first command that ends a transaction, from `place` on.
     pub(super) fn end_of_transaction(&self, place: usize) -> Option<usize> {
         let ends = |request: &Request| request.ends_transaction() || request.role == Role::Reset;
         (place..self.commands.len()).find(|place| ends(&self.commands[*place].request))
     }
 
-    /// An answer to a command.
-    fn talked<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
+    /// Handles the reply to the oldest command in flight.
+    fn on_reply<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         if self.answered == self.sent {
             return Ok(());
         }
@@ -144,10 +182,11 @@ impl Relay {
         if let Some(error) = reply.error().filter(|error| error.starts_with(b"SESSIONEXPIRED"))
             && !command.request.names_session()
             && (command.sends == 1
-                || self.is_collecting && command.request.role != Role::Exec
+                || self.is_queueing && command.request.role != Role::Exec
                 || error.starts_with(NEVER_RUN))
         {
-            // The session had ended before this command was sent, or nothing of its transaction has run.
+            // The session had expired before this command was sent, or nothing of its transaction has run. A
+            // retry in a new session is safe.
             let error = Leave(Bytes::copy_from_slice(error));
             self.forget_session();
             return Err(error);
@@ -160,25 +199,28 @@ impl Relay {
         command.is_answered = true;
         let role = command.request.role;
         // Without `MULTI`, a server refuses `EXEC` and `DISCARD`, and goes on watching its keys.
-        let has_ended = command.request.ends_transaction() && self.is_collecting;
+        let has_ended = command.request.ends_transaction() && self.is_queueing;
         self.answered += 1;
-        self.has_watched |= role == Role::Watch && !is_failed;
-        self.has_watched &= !has_ended && (role != Role::Unwatch || self.is_collecting);
-        self.is_collecting |= role == Role::Multi && !is_failed;
-        self.is_collecting &= !has_ended;
-        if !self.is_collecting {
+        if role == Role::Watch && !is_failed {
+            self.watch = Watch::Active;
+        } else if has_ended || role == Role::Unwatch && !self.is_queueing {
+            self.watch = Watch::None;
+        }
+        self.is_queueing |= role == Role::Multi && !is_failed;
+        self.is_queueing &= !has_ended;
+        if !self.is_queueing {
             let has_run = !is_failed && !is_nil && role != Role::Discard;
-            self.finish(has_run);
+            self.retire_answered(has_run);
             if role == Role::Multi && self.commands.iter().all(|other| other.request.role != Role::Multi) {
-                // The server has refused it, so no transaction has begun.
-                (self.is_in_transaction, self.sends_transaction) = (false, false);
+                // The server has refused `MULTI`, so no transaction has begun.
+                (self.client_transaction, self.sends_transaction) = (ClientTransaction::None, false);
             }
         }
         Ok(())
     }
 
-    /// Forgets the commands that never have to be sent again, and remembers what they have set.
-    fn finish(&mut self, has_run: bool) {
+    /// Removes the answered commands from the queue. If they have run, remembers the settings among them.
+    fn retire_answered(&mut self, has_run: bool) {
         self.sent -= self.answered;
         let is_transaction = self.answered > 1;
         for _ in 0..std::mem::take(&mut self.answered) {
@@ -187,68 +229,9 @@ impl Relay {
             }
         }
     }
-
-    /// This command has run. If it is a setting, each connection begins with it from now on.
-    pub(super) fn remember(&mut self, request: &Request, is_in_transaction: bool) {
-        let Role::Setting { is_login } = request.role else { return };
-        // Without arguments, `HELLO` only asks. It must not replace the choice of a protocol.
-        if words(&request.bytes).nth(1).is_none() {
-            return;
-        }
-        if is_in_transaction && request.selects_no_database() {
-            return;
-        }
-        let setting = Setting { name: request.setting(), bytes: request.bytes.clone(), is_login };
-        if setting.name == b"client tracking off" {
-            self.settings.retain(|other| !other.name.starts_with(b"client tracking"));
-            return;
-        }
-        if setting.name == b"hello auth" {
-            // It replaces both.
-            self.settings.retain(|other| other.name != b"hello" && other.name != b"auth");
-        }
-        match self.settings.iter_mut().find(|other| other.name == setting.name) {
-            Some(other) => *other = setting,
-            None => self.settings.push(setting),
-        }
-        if is_login {
-            // A session belongs to one user.
-            (self.session, self.latest, self.is_counted) = (None, 0, false);
-        }
-    }
-
-    /// Answers the next command itself.
-    pub(super) fn answer<R>(&mut self, out: &mut Output<R>) {
-        let Some(command) = self.commands.remove(self.sent) else { return };
-        let mut answer = Answer::Status("OK");
-        // The server would give the number of this command to the next one.
-        self.is_counted &= command.number == 0;
-        if let Some(refusal) = command.refusal {
-            answer = Answer::Refused(refusal);
-        } else if let Role::Refused(error) = command.request.role {
-            answer = Answer::Refused(Bytes::from_static(error.as_bytes()));
-        } else if matches!(command.request.role, Role::Stopped { .. }) {
-            answer = Answer::Refused(Bytes::from_static(STOPPED.as_bytes()));
-        } else if let Role::Status(text) = command.request.role {
-            answer = Answer::Status(text);
-        } else if command.request.role == Role::Quit {
-            self.is_over = true;
-        } else if command.request.role == Role::Reset {
-            // The next connection begins without any settings.
-            self.settings.clear();
-            self.commands.drain(..self.sent);
-            (self.sent, self.answered, self.has_watched) = (0, 0, false);
-            (self.state, self.is_collecting, self.is_counted) = (ConnectionState::Closed, false, false);
-            self.sends_transaction = false;
-            answer = Answer::Status("RESET");
-        }
-        if !command.is_silent {
-            out.client.push(answer);
-        }
-    }
 }
 
-/// Whether this is the answer to a login that failed, or is missing.
+/// Whether this error reports a failed or missing login.
 fn is_refused_login(error: &[u8]) -> bool {
     [&b"WRONGPASS"[..], b"NOAUTH", b"NOPERM"].iter().any(|word| error.starts_with(word))
 }

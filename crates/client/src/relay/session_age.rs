@@ -9,7 +9,8 @@
 use bytes::Bytes;
 use quorate_resp::encode_command;
 
-use super::{ConnectionState, Output, Relay, SESSION_TTL_MS};
+use super::state::{ConnectionState, Watch};
+use super::{Output, Relay, SESSION_TTL_MS};
 
 /// No write begins in a session that is older than this. The rest of the TTL is left for retries.
 const SESSION_AGE_MS_MAX: u64 = SESSION_TTL_MS / 2;
@@ -37,24 +38,24 @@ impl Relay {
     }
 
     /// Whether the next command needs a younger session. A retry must stay in its session, and a transaction
-    /// in the session in which its keys were watched.
+    /// must stay in the session in which its keys were watched.
     pub(super) fn must_replace_session(&self) -> bool {
         self.session.is_some()
             && self.now_ms.saturating_sub(self.session_since_ms) > SESSION_AGE_MS_MAX
             && !self.sends_transaction
-            && !self.has_watched
+            && self.watch == Watch::None
             && !self.commands[self.sent].request.is_read()
             && self.commands[self.sent].number == 0
             // The search waits until nothing is in flight, so a long pipeline is searched only once.
             && (self.answered < self.sent || self.commands.iter().all(|command| command.number == 0))
     }
 
-    /// Closes the session, all of whose commands are answered, and asks for another one.
+    /// Closes the session, all of whose commands are answered, and opens another session.
     pub(super) fn replace_session<R>(&mut self, out: &mut Output<R>) {
         let session = self.session.as_deref().unwrap_or_default();
         encode_command(&mut out.server, &[&b"SESSION"[..], b"CLOSE", session]);
         self.forget_session();
         self.ask_for_session(out);
-        self.state = ConnectionState::Replacing;
+        self.state = ConnectionState::AwaitingSessionClose;
     }
 }
