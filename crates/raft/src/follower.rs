@@ -75,6 +75,9 @@ pub(crate) fn on_heartbeat(node: &mut NodeState, from: NodeId, round: Round, com
     if commit > node.log.last().index {
         return Err(DropReason::BeyondLog);
     }
+    if commit < node.log.snapshot().index {
+        node.report_bare_snapshot(from);
+    }
     // The leader never sends a commit index above what this log is known to contain.
     let commit = commit.max(node.log.commit());
     node.log.commit_to(commit);

@@ -254,6 +254,20 @@ impl NodeState {
         }
     }
 
+    /// Acknowledges the snapshot if the log has no entry after it. A node that has restarted to load a
+    /// downloaded snapshot has never acknowledged it. The leader would offer its next snapshot instead of
+    /// entries, and the node would restart again, without end.
+    pub(crate) fn report_bare_snapshot(&mut self, to: NodeId) {
+        let matched = self.log.snapshot().index;
+        // If the disk is busy, the next heartbeat asks again.
+        if self.log.last().index == matched
+            && matched <= self.writes.durable()
+            && self.is_hard_state_durable()
+        {
+            self.send(to, Body::Appended { matched });
+        }
+    }
+
     /// Restarts the election timer with a new random timeout. If two nodes kept equal timeouts, they would
     /// split every vote.
     pub(crate) fn reset_timer(&mut self) {

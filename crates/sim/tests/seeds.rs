@@ -385,3 +385,10 @@ fn a_single_server_with_a_slow_disk_leads() {
 fn a_transaction_that_was_settled_keeps_its_database() {
     passes([61_226_094]);
 }
+
+/// A server restarted to load each snapshot that it had downloaded. The leader never heard of that, and
+/// offered its next snapshot instead of the entries that it had kept.
+#[test]
+fn a_server_that_restarts_for_a_snapshot_catches_up() {
+    passes([1_226_100_015]);
+}
