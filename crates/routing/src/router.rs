@@ -387,7 +387,7 @@ impl Router {
     /// refusal.
     fn cannot_use(&mut self, group: u8, refusal: Bytes, out: &mut Output) {
         let refusal = self.for_retry(self.for_session(refusal));
-        self.hold_back_after(group, &refusal);
+        self.hold_back_after(&refusal);
         if let Some(round) = &mut self.round {
             round.answered(group, refusal);
         } else if self.transaction.is_some() {

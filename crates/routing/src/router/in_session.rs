@@ -171,18 +171,21 @@ impl Router {
         (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
     }
 
-    /// Called when the next command gets `refusal` without reaching its group. If the session has no part in
-    /// that group, later commands must not run until `SESSION USE` shows that the client has received the
-    /// refusal. Otherwise a retry of the refused command could get [`NEVER_RUN`], and the later commands
-    /// would run twice.
-    pub(super) fn hold_back_after(&mut self, group: u8, refusal: &[u8]) {
+    /// The next command gets this refusal without reaching its group, and its retry may get another answer.
+    /// So the commands behind it must not run until `SESSION USE` shows that the client has the refusal.
+    /// Otherwise the retry could run after them, or get [`NEVER_RUN`], so that they would run twice.
+    pub(super) fn hold_back_after(&mut self, refusal: &[u8]) {
         sabotage!(hold_back());
         if let Some(session) = &mut self.session
             && !is_sent_again(refusal)
-            && part_of(&session.id, group).is_none()
         {
             session.note(&error(HELD_BACK));
         }
+    }
+
+    /// Whether the client has a session that was opened while this group was down.
+    pub(super) fn lacks_part(&self, group: u8) -> bool {
+        self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_none())
     }
 
     /// Replaces the error "the command was not sent" by `CLUSTERDOWN` for a client with a session. The

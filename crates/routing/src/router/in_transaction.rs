@@ -116,7 +116,10 @@ impl Router {
             .or(is_unrepeatable.then(|| error(ErrorText::CrossSlot.text())));
         if let Some(refusal) = refusal {
             out.cross_slots.extend(CommandName::of(self.next_words()).if_cross_slot(&refusal));
-            self.hold_back_after(own.unwrap_or(group), &refusal);
+            // With a part in the session, a retry gets the same refusal.
+            if self.lacks_part(own.unwrap_or(group)) {
+                self.hold_back_after(&refusal);
+            }
             self.fail_transaction(&refusal);
             return true;
         }

@@ -147,13 +147,17 @@ impl Scene {
             280..320 if self.changes_passwords => {
                 self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.4);
             }
-            320..335 if self.changes_passwords && is_faulty => {
+            320..325 if self.changes_passwords && is_faulty => {
                 // The next session has no part in this group.
                 self.groups[group].is_up = false;
                 self.end_line(group);
+                self.serving.set(group as u8 + 1, false);
                 self.groups[1 - group].close_sessions(self.now_ms);
             }
-            335..350 if self.changes_passwords && is_faulty => self.disconnect(),
+            325..330 if self.changes_passwords && is_faulty => self.disconnect(),
+            330..360 if self.changes_passwords => self.groups[group].is_up = true,
+            // With this many faults, one step for each event would get nothing done.
+            _ if self.changes_passwords => (0..16).try_for_each(|step| self.pass_on(step % 2))?,
             _ => self.pass_on(group)?,
         }
         self.application.hear().or_else(|error| {
@@ -213,6 +217,8 @@ impl Scene {
                 .pop_front()
                 .into_iter()
                 .for_each(|reply| router.received(group as u8 + 1, reply, routed)),
+            // Later writes often run before the application has read a refusal.
+            _ if self.changes_passwords && self.prng.chance(0.9) => {}
             _ => {
                 let mut decoder = ReplyDecoder::new(ReplyLimits::default());
                 while !leaves
