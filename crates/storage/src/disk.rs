@@ -10,7 +10,7 @@ use std::io;
 /// report success before the operating system does: all guarantees of this crate depend on it.
 pub trait Disk: Send + Sync {
     /// Creates an empty file, open for reading and writing. Returns [`io::ErrorKind::AlreadyExists`] if the
-    /// name is taken. The **name** is durable only after [`Disk::sync_directory`].
+    /// name is taken. The **name** is durable only after [`Disk::sync_folder`].
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
 
     /// Opens an existing file for reading and writing. Returns [`io::ErrorKind::NotFound`] if there is none.
@@ -27,11 +27,11 @@ pub trait Disk: Send + Sync {
     /// The names of all files in the directory, in any order.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Removes a file. Durable only after [`Disk::sync_directory`].
+    /// Removes a file. Durable only after [`Disk::sync_folder`].
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
     /// Renames a file and atomically replaces an existing one: after a crash, `to` is the old file or the new
-    /// one. Durable only after [`Disk::sync_directory`]. Does not sync the content.
+    /// one. Durable only after [`Disk::sync_folder`]. Does not sync the content.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Makes all creations, removals and renames so far durable (`fsync` of the directory).
@@ -111,7 +111,7 @@ pub enum DiskOperation {
     Remove,
     /// [`Disk::rename`].
     Rename,
-    /// [`Disk::sync_directory`].
+    /// [`Disk::sync_folder`].
     SyncFolder,
     /// [`Disk::lock`].
     Lock,
