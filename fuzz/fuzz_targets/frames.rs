@@ -1,4 +1,4 @@
-//! See `quorate_sim::fuzz::frames`.
+//! Runs `quorate_sim::fuzz::frames` under libFuzzer.
 
 #![no_main]
 

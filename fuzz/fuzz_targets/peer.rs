@@ -1,4 +1,4 @@
-//! See `quorate_sim::fuzz::peer`.
+//! Runs `quorate_sim::fuzz::peer` under libFuzzer.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! See `quorate_sim::fuzz::recovery`.
+//! Runs `quorate_sim::fuzz::recovery` under libFuzzer.
 
 #![no_main]
 

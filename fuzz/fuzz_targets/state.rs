@@ -1,4 +1,4 @@
-//! See `quorate_sim::fuzz::state`.
+//! Runs `quorate_sim::fuzz::state` under libFuzzer.
 
 #![no_main]
 

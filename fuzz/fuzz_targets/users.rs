@@ -1,4 +1,4 @@
-//! See `quorate_sim::fuzz::users`.
+//! Runs `quorate_sim::fuzz::users` under libFuzzer.
 
 #![no_main]
 

@@ -9,15 +9,19 @@
 )]
 #![allow(clippy::print_stdout, reason = "a failing input is printed")]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_sim::fuzz;
 use quorate_sim::world::prng::Prng;
 
-/// Sorted by file name.
+fn fuzz_directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz")
+}
+
+/// The inputs of a target, sorted by file name.
 fn corpus(target: &str) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target);
+    let folder = fuzz_directory().join("corpus").join(target);
     let files = std::fs::read_dir(&folder).expect("a corpus");
     let mut paths: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
     paths.sort();
@@ -50,7 +54,16 @@ fn changed(prng: &mut Prng, corpus: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
+/// `./check` does not compile `fuzz/`, so this checks that libFuzzer runs the same body as the test.
+fn check_registration(target: &str) {
+    let read = |path: &str| std::fs::read_to_string(fuzz_directory().join(path)).expect(path);
+    let path = format!("fuzz_targets/{target}.rs");
+    assert!(read("Cargo.toml").contains(&path), "add {path} to fuzz/Cargo.toml");
+    assert!(read(&path).contains(&format!("quorate_sim::fuzz::{target}(data)")), "{path} has another body");
+}
+
 fn smoke(target: &str, body: fn(&[u8]), count: usize) {
+    check_registration(target);
     let corpus = corpus(target);
     corpus.iter().for_each(|input| body(input));
     let seconds =
@@ -102,4 +115,24 @@ fn state() {
 #[test]
 fn users() {
     smoke("users", fuzz::users, 3_000);
+}
+
+#[test]
+fn rdb() {
+    smoke("rdb", fuzz::rdb, 300);
+}
+
+#[test]
+fn restore() {
+    smoke("restore", fuzz::restore, 10_000);
+}
+
+#[test]
+fn lua() {
+    smoke("lua", fuzz::lua, 10_000);
+}
+
+#[test]
+fn archive() {
+    smoke("archive", fuzz::archive, 300);
 }

@@ -1,15 +1,26 @@
 //! The bodies of the fuzz targets. Each accepts any bytes and must not panic. `fuzz/` runs them under
-//! libFuzzer; a test runs them on the committed corpus and on random changes of it.
+//! libFuzzer; the test `fuzz_smoke` runs them on the committed corpus and on random changes of it.
 
+#[cfg(feature = "fuzz-archive")]
+mod archive;
+mod database;
 mod frames;
 mod input;
+mod lua;
 mod peer;
+mod rdb;
 mod recovery;
+mod restore;
 mod state;
 mod users;
 
+#[cfg(feature = "fuzz-archive")]
+pub use archive::archive;
 pub use frames::frames;
+pub use lua::lua;
 pub use peer::peer;
+pub use rdb::rdb;
 pub use recovery::recovery;
+pub use restore::restore;
 pub use state::state;
 pub use users::users;
