@@ -84,7 +84,7 @@ pub fn load(file: &SnapshotFile, progress: &mut Progress<'_>) -> anyhow::Result<
     loader.finish().with_context(|| format!("at the end of its {} bytes", file.bytes()))
 }
 
-/// Rewords a storage error for a backup, because the original text speaks of a server's data directory.
+/// Rewords a storage error for a backup, because the original text refers to a server's data directory.
 pub fn describe_damage(error: SnapshotError) -> anyhow::Error {
     match error {
         SnapshotError::Damaged { file, offset, what, .. } => {
@@ -97,7 +97,7 @@ pub fn describe_damage(error: SnapshotError) -> anyhow::Error {
     }
 }
 
-/// One line about a state.
+/// Describes a state in one line: its position, the number of keys, and its digests.
 pub fn describe(machine: &Machine) -> String {
     let group =
         Some(machine.keyspace().placement()).filter(|it| !it.is_alone()).map(|it| format!(" of {it}"));

@@ -67,7 +67,7 @@ impl Place {
         Ok(bytes)
     }
 
-    /// Stores a file with this many bytes. Durable when it returns.
+    /// Stores a file with this many bytes. The result is durable on return.
     pub(crate) fn store(&self, name: &str, source: impl Read, bytes: u64) -> anyhow::Result<()> {
         match self {
             Self::Folder(folder) => store_in(folder, name, &format!("{name}.part"), source),

@@ -3,7 +3,8 @@
 use quorate_resp::Frame;
 use serde_json::{Map, Value, json};
 
-/// A reply as JSON. A key of a map that is no text becomes the text of its JSON.
+/// A reply as JSON. JSON allows only strings as keys, so any other key of a map becomes its JSON text: 1
+/// becomes `"1"`.
 pub fn to_json(frame: &Frame) -> Value {
     match frame {
         Frame::Simple(text)

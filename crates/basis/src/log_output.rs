@@ -43,7 +43,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Starts the log. `QUORATE_LOG` sets the level, as `RUST_LOG` does elsewhere: `debug`, or
+/// Starts the log. `QUORATE_LOG` sets the log level, as `RUST_LOG` does elsewhere: `debug`, or
 /// `info,quorate::peers=debug`.
 pub fn start(format: LogFormat) {
     write_on_thread();

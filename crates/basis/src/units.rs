@@ -1,9 +1,9 @@
 //! Sizes and durations, as people write them.
 //!
 //! A number without a unit is a number of bytes or milliseconds. But a user who writes `request-timeout = 5`
-//! means seconds, and `memory-max = 8` means gigabytes. No useful setting is that small, so such numbers are
-//! errors. Larger numbers keep their meaning, because existing configuration files contain them, and cause a
-//! warning.
+//! means seconds, and `memory-max = 8` means gigabytes. No useful setting is as small as 5 ms or 8 bytes, so
+//! such numbers are errors. Larger numbers are accepted, because existing configuration files contain them.
+//! They cause a warning, except for sizes of at least 1 MiB.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::wording::Bytes;
 
 /// The longest duration of a setting. A longer one is a typing error.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Milliseconds from which a duration needs no unit.
+/// The shortest duration, in milliseconds, that is accepted without a unit.
 const PLAIN_MS_MIN: u64 = 100;
-/// Bytes from which a size needs no unit.
+/// The smallest size that is accepted without a unit.
 const PLAIN_BYTES_MIN: u64 = 1 << 10;
-/// Bytes from which a size without a unit causes no warning.
+/// The smallest size that causes no warning without a unit.
 const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 
-/// `16MiB`, `1.5gb`, `512Mi`, or a plain number of bytes. The units are those of `redis.conf`, where `1k` is
-/// 1000 and `1kb` is 1024, and those with an `i`.
+/// Parses a size: `16MiB`, `1.5gb`, `512Mi`, or a plain number of bytes. The units are those of `redis.conf`,
+/// where `1k` is 1000 and `1kb` is 1024, and the binary units such as `Ki` and `KiB`.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
@@ -87,7 +87,7 @@ pub fn parse_delay(text: &str) -> Result<Duration, String> {
     if is_zero { Ok(Duration::ZERO) } else { parse_duration(text) }
 }
 
-/// `3s`, `500ms`, `2m`, or a plain number of milliseconds.
+/// Parses a duration: `3s`, `500ms`, `2m`, or a plain number of milliseconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let milliseconds = text.parse::<u64>().ok();
     if let Some(number @ 1..PLAIN_MS_MIN) = milliseconds {

@@ -4,7 +4,7 @@
 //!
 //! | field | meaning |
 //! |---|---|
-//! | `program`, `started` | version of the program; start time in UTC |
+//! | `program`, `started` | version of the binary; start time in UTC |
 //! | `server`, `servers` | what the first server calls itself, such as `Redis 7.0.15`; all addresses |
 //! | `machine` | the machine that sent the requests |
 //! | `settings` | `protocol`, `connections`, `pipeline`, `rate`, `keys`, `value_size`, `wait`, `requests` |

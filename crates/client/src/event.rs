@@ -1,4 +1,4 @@
-//! The events and actions of the pure Clerk, and its configuration.
+//! The events and actions of the pure Clerk (the Clerk without I/O), and its configuration.
 
 use std::fmt;
 use std::io;

@@ -1,5 +1,5 @@
-//! The Clerk for programs on tokio. It gives the pure Clerk a clock, a seed and sockets, and decides nothing
-//! itself.
+//! The Clerk for programs on tokio. The Clerk in `clerk.rs` makes all decisions and has no I/O. This module
+//! gives it a clock, a random seed and sockets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +27,7 @@ use crate::tls::Tls;
 /// other take effect in that order; overlapping calls take effect in any order. A call continues if its
 /// future is dropped.
 ///
-/// A background task on the current runtime does the work. It ends with the last clone.
+/// A background task on the current runtime does the work. The task ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Clerk {
     calls: UnboundedSender<Call>,
@@ -128,7 +128,7 @@ impl Clerk {
     /// Does nothing if a write is in flight or in doubt.
     ///
     /// # Errors
-    /// The session remains until it expires.
+    /// If the session could not be closed. It then remains until it expires.
     pub async fn close(&self, timeout: Duration) -> Result<(), Failure> {
         self.call(Operation::Close, timeout).await.map(|_| ())
     }
@@ -142,7 +142,7 @@ impl Clerk {
         if self.calls.send(Call { operation, timeout, answer }).is_err() {
             return Err(Failure::NotExecuted { why: Why::Closed });
         }
-        // The runtime was shut down during the call.
+        // The channel closes without an outcome if the runtime was shut down during the call.
         outcome.await.unwrap_or(Err(Failure::InDoubt { why: Why::Closed }))
     }
 }
@@ -258,8 +258,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The seed only spreads the pauses and the first server. Without entropy, several Clerks may retry at the
-/// same time.
+/// The seed only randomizes the pauses between retries and the choice of the first server. Without entropy,
+/// several Clerks may retry at the same time.
 #[expect(clippy::disallowed_methods, reason = "the driver seeds the pure Clerk")]
 pub(crate) fn seed() -> u64 {
     getrandom::u64().unwrap_or_default()

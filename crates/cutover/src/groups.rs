@@ -1,10 +1,12 @@
 //! A migration into a sharded cluster. **The log of the first group decides**, as if there were no other
 //! group. After each reply of the first group, the run brings every other group to the same phase, and only
-//! then continues. So no group opens before the first group has taken over, and a repeated command finishes
-//! what an earlier command began.
+//! then continues. So no group accepts the writes of applications before the first group has taken over from
+//! the source, and a repeated command finishes what an earlier command began.
 //!
-//! A run must read the state of the other group before that of the first group. Otherwise it could undo the
-//! steps of a run that has superseded it.
+//! A *run* is one execution of `quorate import` or `quorate export`.
+//!
+//! A run must read the state of any other group before it reads the state of the first group. Otherwise the
+//! run could undo the steps of a later run that has superseded it.
 
 use crate::phase::{Migration, Phase};
 
@@ -82,10 +84,10 @@ impl GroupStep {
 /// because no transaction spans two groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Everything up to this position has run.
+    /// The group has applied all changes up to this position.
     pub to: u64,
-    /// Some keys may already contain changes up to this position. Keys that change before it must therefore
-    /// be read again.
+    /// Some keys may already contain changes up to this position. A key that the stream changes before this
+    /// position must therefore be read from the source again.
     pub ahead: u64,
 }
 

@@ -1,4 +1,6 @@
 //! The state of a migration, as the cluster stores it.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 /// The phase of a migration. The phase decides which side may accept writes.
 ///

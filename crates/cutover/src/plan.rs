@@ -1,4 +1,6 @@
 //! The steps of each command. Their order protects the data, so it is defined only here.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use crate::phase::Phase;
 

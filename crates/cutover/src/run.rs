@@ -1,4 +1,5 @@
-//! One execution of a migration command, as a state machine without I/O.
+//! A *run* is one execution of a migration command. It is a state machine without I/O, which asks its caller
+//! for one action (`Act`) after another.
 
 use std::collections::VecDeque;
 
@@ -65,7 +66,7 @@ pub struct Run {
     has_waited: bool,
     /// The step to `TakenOver` was sent, so the cluster may take over at any time.
     has_sent_last: bool,
-    /// The failure because of which this run is rolling back.
+    /// The failure that has made this run roll back.
     failure: Option<String>,
     ending: Option<Ending>,
 }

@@ -1,5 +1,7 @@
 //! Decides which users an import writes or deletes.
 //!
+//! A *run* is one execution of `quorate import` or `quorate export`.
+//!
 //! The cluster remembers each user that a migration has copied, with a version: a checksum of the user's
 //! rules on the source. So a later run can tell which users have changed or disappeared on the source, and
 //! leaves alone the users that were created in the cluster.

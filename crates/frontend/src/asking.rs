@@ -50,7 +50,7 @@ impl Client {
         Request { connection: call.from, tag, caller, operation }
     }
 
-    /// `EXEC`. `counts`: see [`Executed::counts`]. Returns the answer if it is known already.
+    /// Runs `EXEC`. `counts` is stored in [`Executed::counts`]. Returns the answer if it is known already.
     pub(crate) fn exec(
         &mut self,
         call: &ClientCommand<'_>,

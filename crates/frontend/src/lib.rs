@@ -6,9 +6,9 @@
 //! shared cell, so the simulator runs the same code as the server.
 //!
 //! A command of a client becomes a [`ClientRequest`]. If the replica has to answer it, the command gets a
-//! slot among the client's answers. The slot is identified by a *tag*, which counts the answers of that
-//! client. The [`Then`] in the slot says what happens with the answer. A new kind of command is a new variant
-//! of `ClientRequest` and of `Then`.
+//! *slot*: a place in the queue of the client's answers, unrelated to hash slots. A slot is identified by its
+//! *tag*, the running number of the answer on that connection. The [`Then`] in the slot says what happens
+//! with the answer. A new kind of command is a new variant of `ClientRequest` and of `Then`.
 //!
 //! | module | contents |
 //! |---|---|

@@ -20,10 +20,11 @@ pub(crate) const TOLD_KEY_BYTES: usize = 100;
 pub(crate) struct Notices<'a> {
     pub(crate) clients: &'a mut ById,
     pub(crate) channels: &'a Channels,
-    /// Keys that clients have changed themselves, each with the tag after that of the write.
+    /// Keys that clients have changed themselves, each with the tag of the command after the write. A tag is
+    /// the running number of a command's answer on its connection.
     pub(crate) written: BTreeMap<(ConnectionId, Bytes), u64>,
-    /// Keys for single clients, each with the tag of the first command whose answer comes later. `None`: any
-    /// key may have changed.
+    /// The invalidated keys, by client and by the tag of the first answer that must follow the message.
+    /// `None`: any key may have changed.
     pub(crate) single: BTreeMap<(ConnectionId, u64), Option<BTreeSet<Bytes>>>,
     /// The memory that messages may still use in this step, see
     /// [`Clients::limit_messages`](crate::Clients::limit_messages).
@@ -44,7 +45,7 @@ impl<'a> Notices<'a> {
         Self { clients, channels, written, single, bytes_left, told, out }
     }
 
-    /// Whether this client waits for answers, or has not read all.
+    /// Whether this client waits for answers, or has answers that it has not read.
     pub(crate) fn waits(&self, client: ConnectionId) -> bool {
         self.clients.get(&client).is_some_and(|client| !client.outbox.is_empty())
     }
@@ -56,8 +57,8 @@ impl<'a> Notices<'a> {
         left.is_some()
     }
 
-    /// Adds an invalidation of this key for this client; `None` invalidates all keys. The message comes
-    /// before the answers to the commands from the tag `after` on.
+    /// Adds an invalidation of this key for this client; `None` invalidates all keys. The message is sent
+    /// before the answer with the tag `after`, and before all later answers.
     pub(crate) fn add(&mut self, client: ConnectionId, after: u64, key: Option<&Bytes>) {
         let has_room = key.is_some_and(|key| self.takes(TOLD_KEY_BYTES + key.len()));
         let keys = self.single.entry((client, after)).or_insert_with(|| Some(BTreeSet::new()));
@@ -76,7 +77,7 @@ impl<'a> Notices<'a> {
     }
 }
 
-/// Says that these keys have changed; `None` if it can be any.
+/// Builds the message that these keys have changed. `None` means that any key may have changed.
 pub(crate) fn invalidation(protocol: Protocol, keys: Option<&BTreeSet<&Bytes>>) -> Message {
     Message::new(protocol, |reply| {
         if protocol == Protocol::Resp3 {

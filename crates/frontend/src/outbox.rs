@@ -130,7 +130,7 @@ impl Outbox {
         self.first_tag + self.slots.len() as u64
     }
 
-    /// The tag from which on no command has an answer.
+    /// The first tag after the last command that has an answer.
     pub(crate) fn answered(&self) -> u64 {
         self.answered
     }

@@ -9,14 +9,15 @@ use quorate_resp::{Encoder, Protocol};
 use crate::message::Message;
 use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_value_bytes};
 
-/// Bytes that are encoded before the socket has taken them. Larger values are not encoded at all.
+/// Encoding pauses while this number of encoded bytes waits for the socket.
 const ENCODED_BYTES_MAX: usize = 64 << 10;
 /// Bytes of answers that a client may leave unread. Above this, its commands pause as long as it is reading
 /// its answers.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// Bytes of answers and messages that a client may leave unread when another message comes.
 pub const MESSAGES_UNREAD_BYTES_MAX: usize = 32 << 20;
-/// Values up to this size are copied into the encoded bytes. Larger ones are written from where they are.
+/// Values up to this size are copied into the encoded bytes. Larger values are written to the socket without
+/// a copy.
 const VALUE_COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// One piece of a client's output.
@@ -42,7 +43,7 @@ impl Part {
         }
     }
 
-    /// The memory that other holders of the same values account for.
+    /// The memory that is attributed to other holders of the same values, such as the keyspace.
     fn shared_bytes(&self) -> usize {
         match self {
             Self::Encoded(_) => 0,
@@ -72,7 +73,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Adds something at the end.
+    /// Appends a part to the output.
     pub fn put(&mut self, part: Part) {
         if self.is_within_answer() || !self.later.is_empty() || self.encoded.len() >= ENCODED_BYTES_MAX {
             self.held_bytes += part.cost();

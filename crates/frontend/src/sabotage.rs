@@ -20,7 +20,7 @@ pub(crate) fn first(waiting: &Waiting, numbers: &BTreeSet<u64>, kind: Kind) -> O
     is_on("last-waiter-first").then(last)
 }
 
-/// A client that has gone gets elements until its socket thread has reported that.
+/// A disconnected client gets elements until its socket thread has reported the disconnect.
 pub(crate) fn is_connected() -> Option<bool> {
     is_on("element-for-the-gone").then_some(true)
 }
@@ -46,7 +46,7 @@ pub(crate) fn push_message(outbox: &Outbox) -> Option<()> {
     (is_on("message-dropped") && outbox.held_bytes() > 0).then_some(())
 }
 
-/// The other servers are not told of every tenth subscription.
+/// The other servers are not told of about one in ten subscriptions, chosen by the length of the name.
 pub(crate) fn changes(name: &Name) -> Option<()> {
     (is_on("subscription-untold") && name.1.len() % 10 == 4).then_some(())
 }

@@ -1,4 +1,4 @@
-//! Memory of answers.
+//! Estimates the memory that answers to clients use.
 
 use quorate_keyspace::{Reply as Data, Value};
 
@@ -33,7 +33,8 @@ pub(crate) fn data_bytes(data: &Data) -> usize {
     }
 }
 
-/// The part of [`data_bytes`] that other holders of the same values account for.
+/// The part of [`data_bytes`] that is attributed to other holders of the same values, such as the keyspace or
+/// other clients.
 pub(crate) fn shared_bytes(data: &Data) -> usize {
     match data {
         Data::Value(value) => shared_value_bytes(value),

@@ -42,7 +42,8 @@ pub const DEBUGGER_REFUSED: &str =
 /// The answer to the first script after `SCRIPT DEBUG YES`, from a server or a proxy.
 pub const SCRIPT_FOR_DEBUGGER: &str = "ERR the script was not executed: this connection has sent SCRIPT DEBUG, but there is no debugger that could \
                                roll its writes back. To run it for real, send it again without --ldb";
-/// Memory of a script besides its text: its compiled form is about as long as the text.
+/// The fixed part of a script's accounted memory. The text counts twice in addition, because the compiled
+/// form is about as long as the text.
 const OVERHEAD_BYTES: u64 = 500;
 /// A use of a script is noted at most once in this many writes. Noting each use would cost as much as a short
 /// script.
@@ -53,8 +54,8 @@ const TEXT_MARK: u64 = u64::MAX;
 const LIBRARY_MARK: u64 = u64::MAX - 1;
 /// Bytes before a text in a snapshot.
 const HEAD_BYTES: u64 = 12;
-/// Nanoseconds for copying one script or library when all are copied, and for asking one library for a
-/// function.
+/// Nanoseconds for copying one script or library when all are copied, and for looking up a function in one
+/// library.
 const COPIED_NS: u64 = 40;
 
 /// SHA-1 of the text, which is the name of the script.
@@ -209,8 +210,8 @@ impl Scripts {
         self.by_name.get(name).map(|known| &known.script)
     }
 
-    /// Whether this script is known and changes nothing. Such a script runs as a read, which always has the
-    /// exact edition.
+    /// Whether this script is known and changes nothing. Such a script runs as a read, which always uses
+    /// `Edition::Exact`.
     pub(crate) fn has_no_writes(&self, name: &Name) -> bool {
         let compiled = self.get(name).and_then(|script| script.compiled(Edition::Exact).ok());
         compiled.and_then(|compiled| compiled.flags).is_some_and(|flags| flags.no_writes)

@@ -59,7 +59,7 @@ struct Local<'a> {
     register: u8,
     /// The number of its declaration in the source.
     declaration: usize,
-    /// Its index in [`Prototype::variables`].
+    /// The variable's index in [`Prototype::variables`].
     variable: usize,
 }
 

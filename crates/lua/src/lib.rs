@@ -1,10 +1,10 @@
-//! A deterministic Lua 5.1 interpreter with the libraries of Redis 7.0, for scripts that every server of a
-//! cluster runs itself.
+//! A deterministic Lua 5.1 interpreter with the Lua libraries of Redis 7.0. Every server of a group runs each
+//! script itself.
 //!
-//! A script has the same result, the same order of tables and the same number of steps on every machine. No
-//! script can crash the process, use more than its [`Budget`], or read what another script has left. The
-//! crate has no `unsafe` code and no garbage collector, and exposes no memory addresses. Everything that a
-//! script creates lives in vectors that are truncated when the script ends.
+//! A script has the same result, the same iteration order of tables and the same number of steps on every
+//! server. No script can crash the process, use more than its [`Budget`], or read what another script has
+//! left. The crate has no `unsafe` code and no garbage collector, and exposes no memory addresses. Everything
+//! that a script creates lives in vectors that are truncated when the script ends.
 //!
 //! The crate knows neither keys nor servers. A script reaches them through a [`Host`].
 //!

@@ -25,7 +25,7 @@ pub(crate) use math::{FIRST_RANDOM, random_from};
 /// A library function. It leaves its results on the stack, from the place of the function on, and returns
 /// their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
-/// A call is charged one cost unit for this many arguments, because many functions look at all their
+/// A call is charged one cost unit per this number of arguments, because many functions look at all their
 /// arguments.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
 /// The message of `expect` during setup, when no script runs and so no budget applies.
@@ -66,7 +66,7 @@ pub(crate) struct Events {
     pub(crate) metatable: Text,
 }
 
-/// The fields of a table that is a reply of a certain kind.
+/// The field names that mark a Lua table as a certain kind of reply, such as `ok` in `{ok = "fine"}`.
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyNames {
     pub(crate) status: Text,
@@ -85,7 +85,8 @@ pub(crate) struct Libraries {
     functions: Vec<Function>,
     pub(crate) globals: u32,
     pub(crate) string_metatable: u32,
-    /// The name `redis`, its table, and the table that replaces it while a library is loaded.
+    /// The name `redis`, its table, and the table that replaces it while `FUNCTION LOAD` runs the code of a
+    /// library.
     pub(crate) redis: (Text, u32, u32),
     pub(crate) keys: Text,
     pub(crate) arguments: Text,

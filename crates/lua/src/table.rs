@@ -315,8 +315,8 @@ impl Table {
         }
         let (mut low, mut high) = (size, size + 1);
         while !self.at(high, strings)?.is_nil() {
-            // In the first edition, indexes beyond 2^64 wrap around to 0, and logs depend on that. From 0,
-            // doubling would never end.
+            // In the first edition, indexes beyond 2^64 wrap around to 0, and the replay of existing log
+            // entries depends on that. From 0, doubling would never end.
             (low, high) = (high, high.wrapping_mul(2));
             if high == 0 || edition.is_exact() && high > i32::MAX as usize {
                 return Ok(None);

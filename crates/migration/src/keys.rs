@@ -7,7 +7,7 @@ use quorate_keyspace::{self as keyspace, dump};
 use quorate_rdb::Key;
 use quorate_resp::{Frame, encode_command};
 
-/// Names that are asked for at once.
+/// The `COUNT` of each `SCAN`.
 const SCAN_COUNT: &[u8] = b"1000";
 /// Larger values are written in pieces of this size.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
@@ -64,7 +64,7 @@ impl Scan {
 
     /// The names in the answers to [`Self::question`].
     pub(crate) fn names(&mut self, answers: Vec<Frame>) -> anyhow::Result<Vec<Name>> {
-        // Only errors of the cluster get here. Those of a source have already failed the query.
+        // Only errors of the cluster get here. An error of a source has already made the query fail.
         if let Some(text) = error_in(&answers) {
             bail!("the cluster refuses SCAN: {text}");
         }
@@ -99,7 +99,7 @@ impl Value {
     }
 }
 
-/// A value, or none, or why it cannot be read.
+/// The value of a key, `None` if the key does not exist, or the reason why it cannot be read.
 pub(crate) type Content = Result<Option<Value>, String>;
 
 /// Parses the replies to `DUMP` and `PTTL`. `now_ms` is the time of the server, or 0 if the second reply is

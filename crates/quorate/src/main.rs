@@ -1,8 +1,8 @@
 //! The `quorate` binary: the server, the proxy, a demo cluster, and the command-line tools. The tools use a
 //! cluster like any other client.
 //!
-//! This file defines the subcommands and dispatches them. The modules under `cli` implement those that no
-//! other crate does:
+//! This file defines the subcommands and dispatches them. The modules under `cli` implement the subcommands
+//! that have no crate of their own:
 //!
 //! | module | subcommands |
 //! |---|---|
@@ -108,7 +108,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let (command, notes) = parse(std::env::args_os().collect()).unwrap_or_else(|error| error.exit());
-    // A server and a proxy write the warnings to their log.
+    // A server and a proxy write the warnings to their log output.
     if !matches!(command, Command::Serve(_) | Command::Proxy(_)) {
         notes.warnings().for_each(|warning| quorate_tool::complain(&format!("warning: {warning}")));
     }

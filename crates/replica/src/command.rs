@@ -30,7 +30,7 @@ pub struct SessionId {
 pub struct SessionKey {
     /// The index of the entry that opened it.
     pub index: u64,
-    /// Its ordinal among the sessions that this entry opened, from 0.
+    /// The session's ordinal among the sessions that this entry opened, from 0.
     pub ordinal: u32,
 }
 

@@ -97,9 +97,9 @@ pub enum Event {
 pub struct PeerReport {
     /// The server.
     pub node: NodeId,
-    /// Its `--memory-max` in bytes; 0 = no limit.
+    /// The server's `--memory-max` in bytes; 0 = no limit.
     pub memory_bytes_max: u64,
-    /// Its latest [`Event::MemoryLeft`].
+    /// The server's latest [`Event::MemoryLeft`].
     pub memory_left_bytes: Option<u64>,
     /// Whether it has applied its log since its start. Until then, it should not lead.
     pub has_caught_up: bool,
@@ -189,7 +189,7 @@ pub enum Shutdown {
 /// One write to the log. Writes complete in the order of their numbers.
 #[derive(Debug)]
 pub struct DiskWrite {
-    /// Its number, for [`Event::Persisted`].
+    /// The write's number, for [`Event::Persisted`].
     pub write: WriteId,
     /// Term and vote, if they have changed.
     pub hard_state: Option<HardState>,

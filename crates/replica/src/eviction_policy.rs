@@ -32,7 +32,7 @@ const POLICIES: [(EvictionPolicy, &str); 6] = [
 ];
 
 impl EvictionPolicy {
-    /// Its name in Redis.
+    /// The policy's name in Redis.
     pub fn name(self) -> &'static str {
         POLICIES.iter().find(|(policy, _)| *policy == self).map_or("", |(_, name)| name)
     }

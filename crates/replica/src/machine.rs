@@ -94,7 +94,7 @@ pub struct CannotApply {
 #[derive(Clone)]
 pub struct Machine {
     cluster: ClusterId,
-    /// Also knows the replicated time.
+    /// The keyspace also holds the replicated time.
     pub(crate) keyspace: Keyspace,
     sessions: Sessions,
     /// `None` until the founding entry is applied.

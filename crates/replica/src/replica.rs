@@ -61,20 +61,20 @@ pub enum Standing {
         /// Why the cluster cannot be founded, and what to do about it.
         conflict: Option<String>,
     },
-    /// It waits until a cluster accepts it.
+    /// The server waits until a cluster accepts it.
     Joining {
         /// What it waits for.
         why: Exclusion,
     },
-    /// It votes and serves clients.
+    /// The server votes and serves clients.
     Member,
-    /// Its state differs from that of a majority, or no majority agrees. It votes and stores the log, but
-    /// serves no clients.
+    /// The server's state differs from that of a majority, or no majority agrees. It votes and stores the
+    /// log, but serves no clients.
     InDoubt {
         /// The states that differ.
         why: Agreement,
     },
-    /// It has stopped at a quarantined write. It votes and stores the log, but serves no clients.
+    /// The server has stopped at a quarantined write. It votes and stores the log, but serves no clients.
     Holding {
         /// The write, and what happens next.
         why: String,
@@ -139,15 +139,15 @@ enum Stage {
         /// The identity that is being stored.
         storing: Option<Box<Identity>>,
     },
-    /// It waits until a cluster accepts it.
+    /// The server waits until a cluster accepts it.
     Joining(Box<Joining>),
-    /// Its data directory is obsolete. It can only join again with a new one.
+    /// The server's data directory is obsolete. It can only join again with a new directory.
     Refused {
         why: Exclusion,
         /// The incarnation of the new directory; `None` if that is being created, or not possible.
         fresh: Option<Incarnation>,
     },
-    /// It votes and serves clients.
+    /// The server votes and serves clients.
     Member(Box<Member>),
 }
 

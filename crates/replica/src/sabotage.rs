@@ -113,7 +113,7 @@ pub(crate) fn first_seq() -> Option<u64> {
     is_on("gateway-floor").then_some(2)
 }
 
-/// The leader raises the level although no operator has asked for it.
+/// The leader raises the format level although no operator has asked for it.
 pub(crate) fn greeted(replica: &mut Replica, greeted: &Greeted) -> Option<()> {
     is_on("level-without-request").then(|| {
         correctly(|| replica.greeted(greeted.clone()));

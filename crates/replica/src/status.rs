@@ -26,11 +26,11 @@ pub struct Status {
     pub incarnation: Incarnation,
     /// The boot of the current process.
     pub boot: Boot,
-    /// Its status in the cluster.
+    /// The server's status in the cluster.
     pub standing: Standing,
-    /// Its role in consensus.
+    /// The server's role in consensus.
     pub role: Role,
-    /// Its term.
+    /// The server's term.
     pub term: Term,
     /// The leader that it knows.
     pub leader: Option<NodeId>,
@@ -66,7 +66,7 @@ pub struct Status {
     pub memory: Memory,
     /// This server's limit for the accounted memory, in bytes; 0 = no limit.
     pub memory_bytes_max: u64,
-    /// Its disk, if it is a member.
+    /// The server's disk, if it is a member.
     pub disk: Option<DiskRoom>,
     /// Bytes of log entries that wait for free space on the disk.
     pub disk_held_bytes: u64,

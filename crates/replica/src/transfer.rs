@@ -51,7 +51,7 @@ const BYTES_PER_WORK: u64 = 10;
 /// What applied entries cost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogCost {
-    /// Their size in the log.
+    /// The size of the entries in the log.
     pub(crate) bytes: u64,
     /// The work of applying them again after a start, in the units of
     /// [`WORK_MAX`](quorate_keyspace::view::WORK_MAX).

@@ -6,7 +6,8 @@ use std::fmt::Debug;
 use quorate_raft::Position;
 use quorate_storage::WritePlace;
 
-/// Is called before and after each write. Must not block, because these calls are on the path of every write.
+/// Callbacks that run before and after each write. They must not block, because these calls are on the path
+/// of every write.
 pub trait WriteMarks: Debug + Send + Sync {
     /// The writes of this log entry run next, at this format level.
     fn applies(&self, position: Position, level: u16);

@@ -1,10 +1,10 @@
 //! Decides which groups get a command. The decision depends only on the command and its database, so a retry
 //! reaches the same group.
 //!
-//! A command on data is routed by its row in `quorate-keyspace`, which says where its keys are. The rows of
-//! the other commands are in `quorate-server`, on which this crate cannot depend, so their rules are here. A
-//! command without a rule goes to any one group. Its row must declare that with `in_any_group`, or a test in
-//! `server/src/commands/table/rows.rs` fails.
+//! A command on data is routed by its row in the command table of `quorate-keyspace`, which says where its
+//! keys are. The rows of the other commands are in `quorate-server`, on which this crate cannot depend, so
+//! their rules are here. A command without a rule goes to any one group. Its row must declare that with
+//! `in_any_group`, or a test in `server/src/commands/table/rows.rs` fails.
 
 use bytes::Bytes;
 use quorate_keyspace::commands::{self, is_word};
@@ -29,8 +29,9 @@ const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single com
 const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS with this key";
 const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER are for proxies";
 /// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or
-/// `quorate` if it has none. With these words, it may be a command for all groups, of which one answer cannot
-/// say that it has run everywhere. After a refusal, the relay reports `INDOUBT`.
+/// `quorate` if the command has no second word. The words in this list may belong to a command for all
+/// groups, such as `SCRIPT LOAD`. One answer cannot say that such a command has run in every group. So the
+/// router refuses the question, and the relay reports `INDOUBT`.
 const WORDS_OF_ROUNDS: [&str; 9] =
     ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
@@ -58,7 +59,8 @@ pub(crate) enum Target {
     Script(u8),
     /// Any one group, because all groups give an equally good answer.
     Any,
-    /// The group of the node, for a client of Redis Cluster. The node adapts the reply.
+    /// For a client of Redis Cluster: the group whose cluster node the proxy plays on this connection. The
+    /// module `node` adapts the reply.
     OfNode(u8),
     /// An invalid command, which any group refuses with the right error.
     Invalid,
@@ -76,7 +78,7 @@ pub(crate) enum Target {
         group: u8,
         cursor: u64,
     },
-    /// `ONCE`, whose session has a part for this group.
+    /// `ONCE` for this group. A client's session consists of one session, or *part*, in each group.
     Once {
         group: u8,
     },
@@ -91,7 +93,8 @@ pub(crate) enum Target {
     Discard,
     /// `CLIENT CACHING`, which belongs to the next command.
     Caching,
-    /// `CLIENT REPLY`: whether the client wants no answers, or only not the next one.
+    /// `CLIENT REPLY`: `is_on` means that answers are suppressed. `lasts` is false if that applies only to
+    /// the next answer (`SKIP`).
     Silence {
         is_on: bool,
         lasts: bool,
@@ -135,7 +138,8 @@ impl Target {
             _ if is_for_whole_group(spec, arguments) => Self::Refused(OF_ONE_GROUP),
             _ if spec.runs_script() && database == 0 => Self::Script(home.group(groups)),
             _ if spec.runs_script() => own,
-            // An application in a whole database must not depend on other groups.
+            // A database above 0 lies entirely in one group, and its applications must not depend on other
+            // groups.
             _ if spec.sends.is_some() && database != 0 => Self::Channel(home.group(groups)),
             (_, [channel, ..]) if spec.sends.is_some() => {
                 Self::Channel(Home::Slot(slot_of(channel)).group(groups))
@@ -160,7 +164,7 @@ impl Target {
             ("swapdb", _) => Self::Refused(ErrorText::CrossSlot.text()),
             ("flushdb" | "flushall", _) => Self::All(Merge::Written),
             _ if spec.is_write() && spec.group == "scripting" => Self::All(Merge::Written),
-            // A write needs its number in a session, and the same group each time.
+            // A write needs a sequence number in a session, and each retry must reach the same group.
             _ if spec.is_write() => own,
             _ => Self::Any,
         }
@@ -236,7 +240,7 @@ impl Target {
             (b"reply", b"skip") => return Self::Silence { is_on: true, lasts: false },
             (b"caching", b"yes" | b"no") => return Self::Caching,
             (b"tracking", b"on") if has("redirect") => return Self::Refused(NO_REDIRECT),
-            // It must hear of keys in groups that it never uses.
+            // With `BCAST`, the client must also get invalidations from groups that it never uses.
             (b"tracking", b"on") if has("bcast") => return Self::All(Merge::Changed),
             (b"tracking", b"on") => Setting::TrackingOn,
             (b"tracking", _) => Setting::TrackingOff,

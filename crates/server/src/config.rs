@@ -26,7 +26,7 @@ mod threads;
 
 /// The smallest `--log-max`: with less, a server does little but take snapshots.
 const LOG_MAX_BYTES_MIN: u64 = 1 << 20;
-/// By default, `--log-tail` is this part (1/n) of `--log-max`.
+/// By default, `--log-tail` is `--log-max` divided by this number.
 const LOG_TAIL_PART: u64 = 32;
 /// The most addresses in `--join`.
 const JOIN_MAX: usize = 16;
@@ -269,7 +269,8 @@ impl ServeConfig {
     /// Fills in the values that depend on several settings, and checks the settings against each other.
     /// `matches` are the arguments of `cli`, which has the command `serve`.
     ///
-    /// # Errors Settings that do not fit together.
+    /// # Errors
+    /// If the settings do not fit together.
     pub fn complete(
         &mut self,
         cli: &mut Command,
@@ -354,7 +355,7 @@ impl ServeConfig {
         self.peers.values().chain(&self.join).chain(&self.peer_listen).chain(&self.peer_advertise)
     }
 
-    /// The address that this server listens on for the others.
+    /// The address that this server listens on for the other servers.
     pub(crate) fn peer_listen(&self) -> &Address {
         self.peer_listen.as_ref().or_else(|| self.peers.get(&self.id)).expect("checked at the start")
     }

@@ -22,7 +22,8 @@ macro_rules! kinds {
             /// In the order of their importance.
             pub const ALL: &[Self] = &[$(Self::$kind),*];
 
-            /// The name of the problem in metrics, in the log and in the documentation. It never changes.
+            /// The name of the problem in metrics, in the log output and in the documentation. It never
+            /// changes.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$kind => $name,)*

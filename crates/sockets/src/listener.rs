@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 /// Connections that the kernel keeps until they are accepted.
 pub const BACKLOG: u32 = 4_096;
-/// The pause after accepting has failed, usually because there are no files or memory left.
+/// The pause after accepting has failed, usually because the process has no file descriptors or memory left.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Listens on the first address of the host that can be bound.
@@ -43,10 +43,11 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpSocket> {
 
 /// Sets the options of a client's socket: no delay, and TCP keepalive.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
-    /// Idle time before the kernel checks whether the client still exists. Redis uses the same, and so a dead
-    /// client is noticed after ten minutes.
+    /// Idle time before the kernel checks whether the client still exists. Redis uses the same value.
+    /// Together with the probes, a dead client is noticed after ten minutes.
     const KEEPALIVE: Duration = Duration::from_secs(300);
-    /// Checks without an answer, and the time between them.
+    /// The number of unanswered probes after which the kernel closes the connection, and the time between two
+    /// probes.
     const PROBES: u32 = 3;
     const PROBE_EVERY: Duration = Duration::from_secs(100);
     stream.set_nodelay(true)?;

@@ -27,7 +27,7 @@ pub(crate) struct Newcomer {
     pub(crate) number: ClientNumber,
     pub(crate) stream: ClientStream,
     pub(crate) reading: Reading,
-    /// The thread drops this when it has closed the socket.
+    /// The thread drops this sender when it has closed the socket.
     pub(crate) is_open: oneshot::Sender<()>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum ClientOrder {
 pub(crate) enum Report {
     Of(ClientNumber, ClientReport),
     /// The thread has passed on many bytes of commands, and reads from no client until the main loop answers
-    /// this.
+    /// with `GoOn`.
     Pauses,
 }
 
@@ -53,7 +53,7 @@ pub(crate) enum Report {
 pub(crate) enum ClientReport {
     Command(SentCommand),
     TurnEnds,
-    /// The thread does not read from this client until the main loop answers this.
+    /// The thread does not read from this client until the main loop answers with `GoOn`.
     Pauses,
     Ended,
     Reads(Pace),

@@ -186,7 +186,7 @@ impl MemberFolder {
     }
 
     /// Turns the directory into that of a new cluster with this server as its only member. `incarnation` must
-    /// be random. `write` must write a complete snapshot of the state. Durable when it returns.
+    /// be random. `write` must write a complete snapshot of the state. The result is durable on return.
     ///
     /// # Errors
     /// If the disk failed or is full. The directory is then completely the old one or the new one, and you

@@ -198,8 +198,8 @@ pub fn load(disk: &dyn Disk) -> Result<Option<Identity>, FileError> {
     FILE.load(disk, decode)
 }
 
-/// Stores the identity. Durable when it returns: otherwise a power failure could remove the server from its
-/// cluster, and it would join again without its votes.
+/// Stores the identity. The result is durable on return: otherwise a power failure could remove the server
+/// from its cluster, and it would join again without its votes.
 pub fn store(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     FILE.store(disk, &encode(identity))
 }

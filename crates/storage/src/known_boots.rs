@@ -115,7 +115,7 @@ impl KnownBoots {
         Ok(FILE.load(disk, decode)?.unwrap_or_default())
     }
 
-    /// Stores the known boots. Durable when it returns.
+    /// Stores the known boots. The result is durable on return.
     pub fn store(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         let folders = self
             .latest

@@ -42,7 +42,7 @@ impl QuarantinedWrites {
         Ok(FILE.load(disk, decode)?.unwrap_or_default())
     }
 
-    /// Stores the file. Durable when it returns.
+    /// Stores the file. The result is durable on return.
     pub fn store(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         let mut content = Vec::new();
         put_u64(&mut content, self.promised.len() as u64);

@@ -94,7 +94,7 @@ pub(crate) struct Recovered {
 /// A segment without valid records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unused {
-    /// It contains only zeros.
+    /// The segment contains only zeros.
     pub(crate) is_blank: bool,
     /// Size of its file.
     pub(crate) bytes: u64,

@@ -30,7 +30,7 @@ pub enum RestoreFolderError {
         /// The name of one of the files.
         file: String,
     },
-    /// The backup has changed since it was verified. Try again with an intact one.
+    /// The backup has changed since it was verified. Try again with an intact backup.
     #[error(transparent)]
     Backup(SnapshotError),
     /// The disk failed or is full. You can try again.
@@ -53,7 +53,7 @@ impl From<SnapshotError> for RestoreFolderError {
 /// Checks that the directory is empty or contains an interrupted restore.
 ///
 /// # Errors
-/// If it does not.
+/// If the directory contains other files, or cannot be read.
 pub fn check(disk: &dyn Disk) -> Result<(), RestoreFolderError> {
     if disk.exists(RESTORING_FILE)? {
         return Ok(());
@@ -64,9 +64,9 @@ pub fn check(disk: &dyn Disk) -> Result<(), RestoreFolderError> {
     }
 }
 
-/// Restores `backup` into the directory of this server, which is in no cluster yet. Durable when it returns.
-/// Verify the whole backup before: damage that is found here is found after the directory was changed.
-/// `progress` receives the number of bytes copied so far and in total.
+/// Restores `backup` into the directory of this server, which is in no cluster yet. The result is durable on
+/// return. Verify the whole backup first, because this function notices damage only after it has changed the
+/// directory. `progress` receives the number of bytes copied so far and in total.
 ///
 /// # Errors
 /// If the directory is in use, contains files, or could not be written.
@@ -76,7 +76,8 @@ pub fn restore(
     (node, incarnation): (NodeId, Incarnation),
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<(Origin, Box<dyn FolderLock>), RestoreFolderError> {
-    // Before the lock, which creates a file; and again after it, when no other process can write.
+    // The check runs before locking, because locking creates a file. It runs again afterwards, when no other
+    // process can write.
     check(&**disk)?;
     let lock = disk.lock().map_err(|error| match error.is_in_use() {
         true => RestoreFolderError::InUse,
@@ -103,7 +104,7 @@ pub fn restore(
     Ok((origin, lock))
 }
 
-/// Copies the backup and returns the digest of its state. Durable when it returns.
+/// Copies the backup and returns the digest of its state. The result is durable on return.
 fn copy(
     disk: &Arc<dyn Disk>,
     backup: &SnapshotFile,

@@ -28,7 +28,7 @@ pub enum FileError {
     /// The content is not what was written.
     #[error("the file {file} is damaged ({what})")]
     Damaged {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
         /// The problem.
         what: &'static str,
@@ -38,9 +38,9 @@ pub enum FileError {
         "the file {file} has format {found}, but this version reads only up to {FORMAT}: start a newer version"
     )]
     NewerFormat {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
-        /// Its format version.
+        /// The file's format version.
         found: u32,
     },
     /// A binary of commit 8ad3ecf wrote the file.
@@ -50,7 +50,7 @@ pub enum FileError {
          binary (`quorate restore --from FILE --data DIR --id 1`)"
     )]
     OlderProgram {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
     },
 }
@@ -67,8 +67,8 @@ impl SmallFile {
         format!("{}.new", self.name)
     }
 
-    /// Replaces the file. Durable when it returns. After an error or a crash, the old or the new content
-    /// exists.
+    /// Replaces the file. The result is durable on return. After an error or a crash, the old or the new
+    /// content exists.
     pub(crate) fn store(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         self.rename_new(disk, content)?;
         disk.sync_folder()

@@ -37,8 +37,8 @@ pub const SYNC_STEP_BYTES: u64 = 4 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The disk failed. If it is full, the snapshot can be abandoned, because nothing depends on it yet.
-    /// After any other failure end the process: a failed sync is reported only once, and may concern other
-    /// files.
+    /// After any other failure, the caller must exit: a failed sync is reported only once, and may concern
+    /// other files.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The snapshot is damaged. A server must not start with it. While receiving, continue at the offset that
@@ -48,7 +48,7 @@ pub enum SnapshotError {
         .position.index.0, snapshot_lost()
     )]
     Damaged {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The damaged place.
         offset: u64,
@@ -62,9 +62,9 @@ pub enum SnapshotError {
         "{file} has format {found}, and this binary reads format {SNAPSHOT_FORMAT}: start a newer version"
     )]
     NewerFormat {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its format version.
+        /// The snapshot's format version.
         found: u32,
     },
     /// The snapshot belongs to another cluster.
@@ -73,9 +73,9 @@ pub enum SnapshotError {
          Replace it with a snapshot of this cluster before you start a server", of(*.expected)
     )]
     Foreign {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its cluster.
+        /// The snapshot's cluster.
         found: u128,
         /// The cluster of the directory, if any.
         expected: Option<ClusterId>,
@@ -86,7 +86,7 @@ pub enum SnapshotError {
          {origin}: replace the file with that backup before you start a server"
     )]
     OtherOrigin {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The digest of its state.
         digest: u64,

@@ -1,10 +1,10 @@
-//! Writes the log. Records go into segments that were filled with zeros before. The caller decides when to
-//! sync, and on which thread.
+//! Writes the log. Records go into segments, which are files that were filled with zeros in advance. The
+//! caller decides when to sync, and on which thread.
 //!
-//! The caller passes each waiting write to [`Wal::write`], which adds it to a buffer. Then it calls
-//! [`Wal::sync`] once, which writes the buffer to the disk, and only then sends votes and acknowledgements.
-//! When idle, it calls [`Wal::mark_synced`] and [`Wal::prepare_next`]; under constant load,
-//! [`Wal::prepare_step`].
+//! The caller passes each waiting write to [`Wal::write`], which adds it to a buffer. Then the caller calls
+//! [`Wal::sync`] once, which writes the buffer to the disk. Only afterwards may the caller send votes and
+//! acknowledgements. When idle, the caller calls [`Wal::mark_synced`] and [`Wal::prepare_next`]. Under
+//! constant load, it calls [`Wal::prepare_step`] instead.
 
 mod compaction;
 mod rotation;
@@ -30,7 +30,8 @@ use rotation::{first_segment_bytes, next_segment_bytes};
 pub const SEGMENT_BYTES_DEFAULT: u64 = 64 << 20;
 /// Minimum size of a segment.
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 10;
-/// Reserved at the end of each segment for a marker and the seal.
+/// Reserved at the end of each segment for two records: a marker, which claims that the last write is synced,
+/// and the seal, which closes the segment.
 const CLOSING_BYTES: u64 = (MARKER_RECORD_BYTES + SEAL_RECORD_BYTES) as u64;
 /// Maximum number of zeros that one [`Wal::prepare_step`] writes.
 pub const PREPARE_STEP_BYTES: u64 = 1 << 20;
@@ -53,11 +54,11 @@ pub struct WalConfig {
     pub segment_bytes: u64,
     /// What to do if the directory has no log.
     pub if_missing: IfMissing,
-    /// The position of the newest snapshot, which must be durable; (0, 0) if there is none. Segments that it
-    /// covers may be missing. A log that does not contain this position is dropped.
+    /// The position of the newest snapshot, which must be durable; (0, 0) if there is none. Segments that the
+    /// snapshot covers may be missing. A log that does not contain this position is dropped.
     pub snapshot: Position,
-    /// Maximum size ([`Entry::cost`]) of the entries to return that the snapshot already covers. The newest
-    /// are returned.
+    /// Opening also returns the newest of the entries that the snapshot already covers, up to this total size
+    /// ([`Entry::cost`]).
     pub tail_bytes: u64,
 }
 
@@ -97,7 +98,7 @@ impl From<Stop> for OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// There is no space for the next segment. The log is still usable and nothing was promised: free some
-    /// space and repeat the call.
+    /// space and retry the call.
     #[error(
         "the disk is full: the log's next segment needs {needed} bytes and {free} are free; free some space"
     )]
@@ -113,11 +114,11 @@ pub enum WriteError {
         /// The size of its payload.
         bytes: usize,
     },
-    /// A write or a sync failed, so the content of the disk is unknown. End the process without acknowledging
-    /// anything.
+    /// A write or a sync failed, so the content of the disk is unknown. The caller must exit without
+    /// acknowledging anything.
     #[error("{0}; what is on the disk is not known any more, so this server must stop")]
     Failed(#[source] DiskError),
-    /// An earlier write or sync failed. End the process.
+    /// An earlier write or sync failed. The caller must exit.
     #[error("the log has failed before and is not used any more; this server must stop")]
     Poisoned,
 }
@@ -149,7 +150,7 @@ pub struct Wal {
     number: u64,
     checksum: u32,
     synced: LogOffset,
-    /// The highest claim that recovery would find ([`Wal::claimed`]).
+    /// The highest offset that a record on the disk claims to be synced ([`Wal::claimed`]).
     claimed: LogOffset,
     /// The log ends with a marker.
     marked: bool,
@@ -301,8 +302,8 @@ impl Wal {
     }
 
     /// Writes everything that one step of consensus needs, in an order that is safe if a crash interrupts it:
-    /// the hard state, the restart of the log ([`Wal::reset_to`]), then the entries. See also
-    /// [`Wal::append`].
+    /// the hard state, the restart of the log ([`Wal::reset_to`]), then the entries. The buffering and the
+    /// panics are those of [`Wal::append`].
     pub fn write(
         &mut self,
         hard_state: Option<HardState>,

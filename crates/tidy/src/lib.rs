@@ -20,9 +20,9 @@ const SKIPPED: [&str; 5] = ["build", "corpus", "node_modules", "target", "tidy"]
 
 /// A text file of the repository.
 pub struct TextFile {
-    /// Its path, relative to the root of the repository.
+    /// The file's path, relative to the root of the repository.
     pub path: PathBuf,
-    /// Its content.
+    /// The file's content.
     pub text: String,
 }
 
@@ -144,8 +144,8 @@ mod tests {
         assert_eq!((status, said.matches("false package").count()), (Some(1), 4), "{said}");
     }
 
-    /// Each version with the newest level of the log that it writes. A row never changes after its version is
-    /// released. (Two programs were released as 0.2.0, with the levels 10 and 11, and two as 0.1.0.)
+    /// Each version with the newest format level that it writes. A row never changes after its version is
+    /// released. (Two binaries were released as 0.2.0, with the format levels 10 and 11, and two as 0.1.0.)
     const LEVELS_OF_VERSIONS: [(&str, u16); 3] = [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12)];
 
     #[test]
@@ -167,7 +167,8 @@ mod tests {
         );
     }
 
-    /// `quorate upgrade` tells programs apart by their versions, so a released one must not come again.
+    /// `quorate upgrade` tells binaries apart by their versions, so a released version must not be used
+    /// again.
     #[test]
     fn everything_has_the_version_that_the_changelog_describes_first() {
         let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();

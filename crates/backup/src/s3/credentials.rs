@@ -1,5 +1,5 @@
-//! The credentials for a store: from the environment, or from the file that the AWS tools use. The file is
-//! read again if the store refuses the credentials, because another program may have renewed them.
+//! The credentials for an S3 object store: from the environment, or from the file that the AWS tools use. The
+//! file is read again if the store refuses the credentials, because another program may have renewed them.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -80,7 +80,7 @@ fn read() -> anyhow::Result<Credentials> {
 /// The credentials in the section of this profile.
 fn parse(text: &str, profile: &str) -> Option<Credentials> {
     let is_head = |line: &&str| line.starts_with('[');
-    // Files that were joined have a byte order mark in the middle, which would hide the start of a section.
+    // Concatenated files can have a byte order mark in the middle, which would hide the start of a section.
     let mut lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()).skip_while(|line| {
         let name = line.strip_prefix('[').and_then(|line| line.split(']').next());
         name.is_none_or(|name| name.trim() != profile)

@@ -11,7 +11,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 /// etcd accepts 64 KiB before it has processed anything, and acknowledges a quarter of them late.
 const BATCH_BYTES_MAX: usize = 48 << 10;
-/// Operations of a transaction, by etcd's default settings.
+/// The most operations in a transaction, with etcd's default settings.
 const OPERATIONS_MAX: usize = 128;
 /// Bytes of an operation besides its value.
 const OPERATION_BYTES: usize = 64;
@@ -37,7 +37,7 @@ pub(crate) fn batch_max(value_bytes: usize) -> usize {
 
 pub(crate) struct Etcd {
     authority: String,
-    /// The next stream: each call has its own, with an odd number.
+    /// The number of the next HTTP/2 stream. Each call has its own stream, with an odd number.
     stream: u32,
     /// The operations of the batch, as protobuf messages.
     operations: Vec<(Kind, Vec<u8>)>,
@@ -51,7 +51,7 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Writes what opens the connection into `out`.
+    /// Writes the HTTP/2 preface and the settings, which open the connection, into `out`.
     pub(crate) fn new(authority: String, out: &mut BytesMut) -> Self {
         out.put_slice(PREFACE);
         // Set the largest window for streams (SETTINGS_INITIAL_WINDOW_SIZE) and for the connection, so that

@@ -156,7 +156,8 @@ impl Relay {
             Probe::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
-        // The server counts the probe like any command, so its count no longer matches the relay's.
+        // The server counts the probe like any command, so its next sequence number no longer matches the
+        // relay's.
         (self.state, self.is_counted) = (ConnectionState::AwaitingOutcome(probe), false);
     }
 
@@ -188,7 +189,8 @@ impl Command {
         matches!(self.request.role, Role::Stopped { .. }) || self.request.is_for_relay()
     }
 
-    /// Every connection begins with the settings, so stopping a setting would not protect a server.
+    /// A setting is a command such as `SELECT` or `AUTH`. Every new connection begins with the settings, so
+    /// stopping a setting would not protect a server.
     fn is_setting(&self) -> bool {
         matches!(self.request.role, Role::Setting { .. })
     }

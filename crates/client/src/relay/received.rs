@@ -45,8 +45,8 @@ impl Relay {
             // The reply is late, or belongs to no command.
             ConnectionState::Disconnected => {}
             ConnectionState::AwaitingSetup(count) => {
-                // The caller's login was refused, or a login of the client that an earlier connection has
-                // accepted.
+                // The server has refused a login: either the login that the relay's caller has configured, or
+                // an `AUTH` of the client that an earlier connection accepted.
                 if let Some(error) = reply.error().filter(|error| is_refused_login(error)) {
                     return Err(Leave(Bytes::copy_from_slice(error)));
                 }

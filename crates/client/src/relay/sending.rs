@@ -59,7 +59,7 @@ impl Relay {
             // Settings go before the session, because opening a session may need the login.
             Step::Send
         } else if self.session.is_none() && self.sent + 1 == self.commands.len() && request.is_read() {
-            // A client that only reads has no session.
+            // A client that only reads needs no session.
             Step::Send
         } else if self.must_replace_session() {
             when_quiet(Step::ReplaceSession)

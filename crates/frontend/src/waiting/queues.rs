@@ -72,12 +72,12 @@ impl Queue {
 }
 
 impl Waiting {
-    /// A client begins to wait, or continues.
+    /// Notes that a client begins or continues to wait.
     pub(super) fn wait(&mut self, number: u64) {
         self.idle.push(number);
     }
 
-    /// Puts a client into the queues of its keys. Some may have elements already.
+    /// Puts a client into the queues of its keys. Adds the keys that may already have elements to `ready`.
     pub(super) fn enter_queues(&mut self, number: u64, keyspace: &Keyspace, ready: &mut BTreeSet<Key>) {
         self.note_last(number, keyspace);
         let Some(waiter) = self.waiters.get_mut(&number) else { return };
@@ -116,7 +116,7 @@ impl Waiting {
         }
     }
 
-    /// A client leaves the queue of one key.
+    /// Removes a client from the queue of one key.
     fn leave(&mut self, number: u64, key: &Key) {
         let Some(Waiter { block, .. }) = self.waiters.get_mut(&number) else { return };
         if let Some(queue) = self.queues.get_mut(key) {
@@ -165,7 +165,7 @@ impl Waiting {
         self.waiters.get(&number).is_some_and(|waiter| waiter.block.kind == kind)
     }
 
-    /// Finds out which entries of streams are the last ones, if this client waits for later ones.
+    /// If this client waits only for new stream entries, records the last entry of each of its streams.
     pub(super) fn note_last(&mut self, number: u64, keyspace: &Keyspace) {
         let Some(Waiter { request, block, .. }) = self.waiters.get_mut(&number) else { return };
         if let (Some(entries), Some(command)) = (&mut block.entries, command_of(&mut request.operation))
@@ -241,7 +241,7 @@ impl Waiting {
         }
     }
 
-    /// Wakes the clients that wait for changes which have come.
+    /// Wakes the clients that follow changes of keys, if a change for them has arrived.
     pub(super) fn offer_changes(&mut self, keyspace: &Keyspace, look: &Look<'_>, out: &mut Output) {
         for (number, seen) in self.followers.look(keyspace) {
             let waiter = &self.waiters[&number];
@@ -254,7 +254,7 @@ impl Waiting {
             let Some(Waiter { request, block, stage, .. }) = self.waiters.get_mut(&number) else { continue };
             let Some(entries) = &mut block.entries else { continue };
             if !matches!(stage, Stage::Waits) {
-                // The replica runs it already, perhaps without this change.
+                // The replica is already running the command, perhaps without this change.
                 entries.has_seen(seen);
                 continue;
             }

@@ -14,12 +14,12 @@ const PLACE_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 const PLACE_FACTOR_INVERSE: u64 = inverse(PLACE_FACTOR);
 /// If more elements than this are removed from the middle of a list, the list is rebuilt.
 ///
-/// **Part of the log format:** the two ways have different costs.
+/// **Part of the log format:** removing elements one by one and rebuilding have different costs.
 const REMOVED_SINGLY_MAX: usize = 8;
-/// Rebuilding a list takes about as long as removing one in this many of its elements from the ends. Trimming
-/// a stream and removing expired hash fields use this threshold, too.
+/// Rebuilding a list takes about as long as removing 1/16 of its elements from the ends. Trimming a stream
+/// and removing expired hash fields use this threshold, too.
 ///
-/// **Part of the log format:** the two ways have different costs.
+/// **Part of the log format:** removing elements one by one and rebuilding have different costs.
 pub(super) const REMOVED_PART: usize = 16;
 
 /// The inverse of an odd number. Each step doubles the number of correct bits.

@@ -1,4 +1,5 @@
-//! The commands that set, read and remove the TTL of a key. "Now" is the timestamp of the log entry.
+//! The commands that set, read and remove the TTL of a key. For a write, "now" is the timestamp of its log
+//! entry.
 
 use super::{integer, is_word};
 use crate::edit::Edit;

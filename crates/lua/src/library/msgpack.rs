@@ -152,8 +152,8 @@ struct Reader {
     depth: usize,
 }
 
-/// Unpacks values. `limit` has the most values to unpack, and the number of the argument with the start
-/// offset.
+/// Unpacks values. `limit` is the maximum number of values to unpack, and the position of the argument that
+/// holds the start offset.
 fn unpack(machine: &mut Machine, arguments: Arguments, limit: Option<(i64, usize)>) -> Result<usize> {
     let text = machine.text_argument(arguments, 1)?;
     let length = machine.strings.length(text);

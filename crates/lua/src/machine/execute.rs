@@ -14,7 +14,7 @@ enum Then {
     Next,
     /// Another function runs, or this one has ended.
     Frame,
-    /// The function that a library function has called has returned this many results.
+    /// The function with which `execute` was entered has returned this many results.
     Done(usize),
 }
 
@@ -245,8 +245,8 @@ impl Machine {
                     let count = frame.others;
                     self.reserve(to + count + 32)?;
                     self.charge(count as u64 / 8, 0)?;
-                    // The first edition lets surplus values overwrite the next variables, and logs depend on
-                    // that.
+                    // The first edition lets surplus values overwrite the next variables, and the replay of
+                    // existing log entries depends on that.
                     let is_short = self.edition.is_exact() && wanted != ALL;
                     let count = if is_short { count.min(wanted.into()) } else { count };
                     self.move_values(base - frame.others, to, count)?;
@@ -369,7 +369,8 @@ impl Machine {
                 self.frames[running].next = self.next;
                 self.call_library_from(host, arguments, ALL)?;
             } else {
-                // In the first edition, `__call` loses an argument here, and logs depend on that.
+                // In the first edition, `__call` loses an argument here, and the replay of existing log
+                // entries depends on that.
                 self.call_from(host, at, count, ALL)?;
             }
             return Ok(false);

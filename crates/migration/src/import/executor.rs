@@ -1,4 +1,6 @@
 //! Performs the acts that a [`Run`] asks for, on the two sides of a migration: the source and the cluster.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::io;
 use std::time::{Duration, Instant};

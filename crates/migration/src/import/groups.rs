@@ -1,4 +1,6 @@
 //! Takes a step of a migration in all groups. [`GroupStep`] decides the order.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use anyhow::anyhow;
 use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};

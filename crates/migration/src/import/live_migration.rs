@@ -1,5 +1,7 @@
 //! `quorate import redis://…`: runs a command of a live migration, and explains its outcome to the user.
 //! [`quorate_cutover`] decides the order of the steps.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::io;
 use std::net::IpAddr;

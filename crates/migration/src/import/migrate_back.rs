@@ -52,7 +52,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Promotes the source to master. It still refuses writes.
+    /// Promotes the source to master. The source still refuses writes afterwards.
     pub(super) fn promote(&mut self) -> anyhow::Result<()> {
         let old = self.old()?;
         old.promote()?;
@@ -72,7 +72,7 @@ impl Executor<'_> {
         self.exchange_marks().context("the source does not follow the cluster closely enough")
     }
 
-    /// Waits until the source has all keys and function libraries. The cluster is already closed.
+    /// Waits until the source has all keys and function libraries. The cluster already refuses writes.
     pub(super) fn await_last_change(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         self.paused = Some(begun);

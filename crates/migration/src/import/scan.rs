@@ -29,7 +29,7 @@ struct AllKeys {
 }
 
 /// Returns the function libraries, and then the keys. A key can occur twice, and may have changed since it
-/// was read. The position is the number of bytes that were read.
+/// was read. Each item comes with the number of bytes that were read so far.
 pub(super) fn all_keys(source: &Source) -> anyhow::Result<Items> {
     let mut questions = Questions::open(source)?;
     let keyspace = questions.info("keyspace")?;

@@ -1,6 +1,8 @@
 //! The connection over which a run *closes* the source (makes it refuse writes) and *opens* it again. No
 //! other connection changes the source. A run never reconnects: if this connection ends, so does the run.
 //! That fences superseded runs, because each run first kills the connections of earlier runs.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 mod cluster;
 

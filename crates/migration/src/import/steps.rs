@@ -1,5 +1,7 @@
 //! `IMPORT MOVE`: asks the cluster to take a step of a migration. Only the log decides whether the step is
 //! legal.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::fs;
 use std::sync::Arc;
@@ -31,7 +33,7 @@ pub(crate) struct Trouble {
     pub(crate) is_open: bool,
 }
 
-/// An ordinary error means that the step has had no effect.
+/// An error that is converted with `?` means that the step has had no effect.
 impl<E: Into<anyhow::Error>> From<E> for Trouble {
     fn from(error: E) -> Self {
         Self { why: error.into(), is_open: false }
@@ -65,7 +67,7 @@ pub(super) fn host_name() -> String {
     name.split_whitespace().next().unwrap_or("?").to_owned()
 }
 
-/// [`Migration::by`] for this process.
+/// Describes this run for [`Migration::by`]: the command, the process id and the host name.
 pub(crate) fn name_of_run(command: &str) -> String {
     format!("{command} {} {}", std::process::id(), host_name())
 }
@@ -85,7 +87,7 @@ impl Writer {
 }
 
 impl Writer {
-    /// Adds databases that the source has begun to use to the migration.
+    /// Extends the migration to databases that the source has begun to use.
     pub(super) fn add_databases(&self, databases: u16) -> anyhow::Result<()> {
         let (now, run) = self.position().context("there is no import")?;
         let runner = Runner { run, source: &now.source, replaces: false, aborts: false };
@@ -100,7 +102,7 @@ impl Writer {
 }
 
 impl Writer {
-    /// Stores the first record of this run. Each later write checks that it is still there.
+    /// Stores the first record of this run. Each later write checks that the record is still there.
     pub(super) fn begin_record(&self, record: &Record) -> anyhow::Result<()> {
         self.ask(&["SET", RECORD, &record.to_text()]).map(drop)
     }

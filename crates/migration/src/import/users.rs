@@ -1,5 +1,7 @@
 //! Copies the users of the source, with their permissions and password hashes. [`UserScope`] decides which
 //! users are copied.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

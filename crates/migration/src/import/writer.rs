@@ -1,4 +1,6 @@
 //! The connection of an import to the cluster.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

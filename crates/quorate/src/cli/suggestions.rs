@@ -23,7 +23,7 @@ fn sample(placeholder: &str) -> &'static str {
     }
 }
 
-/// All source files but tests and programs for developers.
+/// All source files except those of tests and of tools for developers.
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let is_skipped = |path: &PathBuf| {

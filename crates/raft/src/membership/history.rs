@@ -12,8 +12,8 @@ use crate::types::{Entry, Index, NodeId, Payload};
 ///
 /// Invariants:
 /// - Indexes ascend. The first membership is committed, so it cannot be undone.
-/// - Each one is from an entry of the log, except the first, which may be from a snapshot or the founding one
-///   at index 0.
+/// - Each membership comes from an entry of the log. Only the first may instead come from a snapshot, or be
+///   the founding membership at index 0.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
     /// Used if neither the log nor a snapshot contains a membership.
@@ -49,13 +49,13 @@ impl Memberships {
         self.known.back().expect("there is always one").0
     }
 
-    /// All that can be current: the committed one, and later ones.
+    /// All memberships that can be current: the committed membership, and the later ones.
     pub(crate) fn possible(&self) -> impl Iterator<Item = &Membership> {
         self.known.iter().map(|(_, membership)| &**membership)
     }
 
     /// Whether `id` is a voter now, or would be again if a pending change were undone. Such a node may be the
-    /// only one that has the entry of the change, and no other could win an election then (thesis §4.2.2,
+    /// only node that has the entry of the change. Then no other node could win an election (thesis §4.2.2,
     /// figure 4.6).
     pub(crate) fn has_vote(&self, id: NodeId, info: &Bytes) -> bool {
         sabotage!(has_vote(self, id, info));

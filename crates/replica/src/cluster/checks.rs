@@ -44,7 +44,7 @@ pub(crate) struct Report {
 /// The result of the comparisons for this server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Agreement {
-    /// Its state is right, as far as is known.
+    /// The server's state is right, as far as is known.
     #[default]
     Sound,
     /// The digests differ, and no majority agrees.

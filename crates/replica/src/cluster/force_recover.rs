@@ -109,7 +109,8 @@ impl Survivor {
     /// snapshot. The result is durable.
     ///
     /// # Errors
-    /// See [`force_recover::MemberFolder::found_new_cluster`].
+    /// If the disk failed or is full. The directory is then completely the old one or the new one, and the
+    /// call can be retried.
     pub fn found_again(
         self,
         incarnation: Incarnation,

@@ -55,7 +55,7 @@ pub enum Change {
     Add {
         /// The new server.
         id: NodeId,
-        /// Its address for the other members.
+        /// The server's address for the other members.
         address: Box<str>,
     },
     /// Removes a member.
@@ -96,7 +96,7 @@ pub enum Change {
     SetAddress {
         /// The member.
         id: NodeId,
-        /// Its new address for the other members.
+        /// The member's new address for the other members.
         address: Box<str>,
     },
 }
@@ -106,7 +106,7 @@ pub enum Change {
 pub struct Neighbour {
     /// The address at which this server connects to it.
     pub dialled: Box<str>,
-    /// Its address for clients.
+    /// The server's address for clients.
     pub client: Box<str>,
     /// The version of its binary.
     pub version: Box<str>,
@@ -144,26 +144,26 @@ pub enum ChangeStage {
 /// The health of a member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It is alive, and has all of the log except the newest entries.
+    /// The member is alive, and has all of the log except the newest entries.
     Up,
-    /// It is silent.
+    /// The member is silent.
     Down,
-    /// It is alive, but lacks much of the log.
+    /// The member is alive, but lacks much of the log.
     Behind,
-    /// It runs on another data directory than the one that the cluster knows.
+    /// The member runs on another data directory than the one that the cluster knows.
     Refused,
 }
 
 /// Whether a member votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteStatus {
-    /// It votes.
+    /// The member votes.
     Voter,
-    /// It votes until the current change is committed.
+    /// The member votes until the current change is committed.
     Outgoing,
-    /// It receives the log, and will vote once it has caught up.
+    /// The member receives the log, and will vote once it has caught up.
     Joining,
-    /// It receives the log and does not vote.
+    /// The member receives the log and does not vote.
     Learner,
 }
 
@@ -172,9 +172,9 @@ pub enum VoteStatus {
 pub struct MembersReport {
     /// The leader, which gives this reply.
     pub leader: NodeId,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
-    /// Its commit index.
+    /// The leader's commit index.
     pub commit: u64,
     /// The log index of the latest membership; 0 for the founding one.
     pub index: u64,
@@ -199,7 +199,7 @@ pub struct MembersReport {
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRow {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
@@ -219,9 +219,9 @@ pub struct MemberRow {
     pub seen_ms: u64,
     /// If it receives a snapshot from the leader: the bytes sent so far, and the size.
     pub snapshot: Option<(u64, u64)>,
-    /// Its address for the other members.
+    /// The member's address for the other members.
     pub address: Box<str>,
-    /// Its address for clients.
+    /// The member's address for clients.
     pub client: Box<str>,
     /// The version of its binary.
     pub version: Box<str>,
@@ -232,11 +232,11 @@ pub struct MemberRow {
 /// A server that is not a member, or not with its current data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingRow {
-    /// Its id.
+    /// The server's id.
     pub id: NodeId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// Its address for the other members, according to itself.
+    /// The server's address for the other members, according to itself.
     pub address: Box<str>,
     /// Milliseconds since its last message.
     pub seen_ms: u64,

@@ -53,11 +53,11 @@ const PROGRAMS_MAX: usize = 64;
 pub struct Greeted {
     /// The server.
     pub node: NodeId,
-    /// Its data directory.
+    /// The incarnation of the server's data directory.
     pub incarnation: Incarnation,
-    /// Its address for other servers, according to itself.
+    /// The server's address for other servers, according to itself.
     pub address: Box<str>,
-    /// Its address for clients; empty if unknown.
+    /// The server's address for clients; empty if unknown.
     pub client_address: Box<str>,
     /// The version of its binary.
     pub program: Box<str>,

@@ -194,7 +194,7 @@ impl Reads {
 /// The unanswered commands of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionOrder {
-    /// Its last write.
+    /// The connection's last write.
     pub(crate) last_write: Option<Ticket>,
     /// The reads that came after it. Some may already be answered.
     pub(crate) reads: Vec<ReadId>,

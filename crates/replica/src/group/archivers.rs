@@ -18,7 +18,7 @@ pub(super) struct HeardArchiver {
     stored_ms: u64,
     /// The replicated time in ms of the latest request.
     asked_ms: u64,
-    /// The uptime in ms from which on the progress may be written into the log again.
+    /// The earliest uptime, in ms, at which the progress may be written into the log again.
     next_note_ms: u64,
 }
 

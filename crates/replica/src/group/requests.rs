@@ -16,7 +16,7 @@ use crate::machine::session::check_ttl;
 use crate::machine::users::Caller;
 
 impl Group {
-    /// Why this server answers no requests at the moment.
+    /// Why this server currently answers no requests; `None` if it is ready.
     pub(crate) fn not_ready(&self) -> Option<ReplyError> {
         if self.is_in_doubt() { Some(self.not_serving()) } else { self.replaying() }
     }
@@ -90,7 +90,7 @@ impl Group {
         self.machine.level() >= LEVEL_OF_EXTENDED_SESSIONS
     }
 
-    /// The command as a read, if it changes nothing with these arguments: that needs no log entry.
+    /// The command as a read, if it changes nothing with these arguments. A read needs no log entry.
     pub(crate) fn as_read(&self, write: &LoggedWrite) -> Option<Command> {
         let LoggedWrite::Plain(Command::Single(call)) = write else { return None };
         let read = if call.spec.may_read() { self.machine.keyspace().as_read(call) } else { None };

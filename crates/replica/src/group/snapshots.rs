@@ -67,7 +67,7 @@ impl Group {
                 let membership = machine.membership().cloned();
                 self.transfers.loaded = Some(machine);
                 self.step(Input::Install { last, membership }, out);
-                // It was not installed if this server has already applied as much.
+                // The snapshot was not installed if this server has already applied as much.
                 let unused = self.transfers.loaded.take();
                 out.actions.snapshot_jobs.extend(unused.map(SnapshotJob::Forget));
                 // If the log already contains as much, the snapshot is not installed either. Some of these

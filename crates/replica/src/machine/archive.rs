@@ -14,7 +14,8 @@ pub struct ArchiveMark {
     pub stored_ms: u64,
     /// The replicated time in ms of the latest `BACKUP FORGET`; 0 if there was none.
     pub forgotten_ms: u64,
-    /// This cluster was restored or recovered from one with an archive, and has none of its own yet.
+    /// This cluster was restored or recovered from a cluster with an archive, and has no archive of its own
+    /// yet.
     pub is_inherited: bool,
 }
 
@@ -35,7 +36,7 @@ impl ArchiveMark {
         Self { is_inherited: self.is_expected(), ..Self::default() }
     }
 
-    /// 0 without an archive, so that states of lower levels keep their digests.
+    /// The digest is 0 without an archive, so that states of lower format levels keep their digests.
     pub(super) fn digest(self) -> u64 {
         if self == Self::default() {
             return 0;
@@ -146,7 +147,7 @@ mod tests {
         write(&mut machine, 9_000, &note(8_000));
         let mut restored = through_snapshot(&machine.into_new_cluster(other));
         assert!(restored.archive().is_inherited);
-        // Its clocks may show an earlier time.
+        // The clocks of the restored cluster may show an earlier time.
         write(&mut restored, 1_000, &note(900));
         assert_eq!(restored.archive(), ArchiveMark { stored_ms: 900, ..ArchiveMark::default() });
     }

@@ -29,7 +29,7 @@ pub struct DiskShortage {
     pub free: u64,
     /// `--disk-reserve` of that server, in bytes.
     pub reserve: u64,
-    /// Its data directory, shortened by [`folder_name`].
+    /// The server's data directory, shortened by [`folder_name`].
     pub folder: Box<str>,
 }
 

@@ -203,7 +203,7 @@ pub enum LoggedWrite {
     },
     /// Opens a client's session.
     OpenSession {
-        /// Its TTL; `None` for the default.
+        /// The session's TTL; `None` for the default.
         ttl_ms: Option<u64>,
     },
     /// Closes a client's session.

@@ -30,8 +30,8 @@ impl Machine {
         self.users.still_allow(caller, |user| user.allows(command))
     }
 
-    /// Whether the user may still do this. The server that has received the write has checked it, but perhaps
-    /// with outdated permissions.
+    /// Whether the user may still run this write. The server that received the write has already checked it,
+    /// but perhaps with outdated permissions.
     pub(super) fn is_allowed(&self, caller: &Caller, write: &LoggedWrite) -> bool {
         sabotage!(is_allowed());
         self.users.still_allow(caller, |user| user.allows_write(write))

@@ -29,9 +29,9 @@ use crate::machine::users::DEFAULT_USER;
 pub(crate) enum Admission {
     /// Run it and record its reply.
     Fresh,
-    /// It has already run, with this reply.
+    /// The command has already run, with this reply.
     Repeat(Reply),
-    /// It must not run.
+    /// The command must not run.
     Refused(ReplyError),
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Admission {
 pub(crate) enum GatewayAdmission {
     /// Run it.
     Fresh,
-    /// It has already run.
+    /// The command has already run.
     Repeat,
     /// An earlier sequence has not run yet. Skip it; the gateway will send everything again.
     Gap,

@@ -85,9 +85,9 @@ const SENT_BY_PROXIES: [(&str, &str); 2] = [("session|extend", "session|use"), (
 pub struct Action<'a> {
     /// In lower case; for a subcommand `container|name`.
     pub name: &'a str,
-    /// Its categories.
+    /// The command's categories.
     pub categories: Categories,
-    /// Its first argument after its names.
+    /// The command's first argument after its names.
     pub first_argument: Option<&'a [u8]>,
     /// The channels to which it sends, or from which the client wants to receive.
     pub channels: &'a [&'a [u8]],
@@ -122,7 +122,7 @@ const ADMIN: Categories = Categories::ADMIN.and(Categories::SLOW).and(Categories
 pub enum UserChange {
     /// Creates or changes a user.
     Set {
-        /// Its name.
+        /// The user's name.
         name: Bytes,
         /// The rules of `ACL SETUSER`, which [`Users::check`] validates.
         rules: Vec<Bytes>,

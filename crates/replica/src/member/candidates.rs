@@ -15,9 +15,9 @@ const CANDIDATE_MS: u64 = 5_000;
 /// A server that waits to be added or rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
-    /// Its data directory.
+    /// The incarnation of the server's data directory.
     pub(crate) incarnation: Incarnation,
-    /// Its address for other servers, according to itself.
+    /// The server's address for other servers, according to itself.
     pub(crate) address: Box<str>,
     /// When it last sent a message, in milliseconds of uptime.
     pub(crate) heard_ms: u64,
@@ -46,7 +46,7 @@ impl Member {
         self.candidates.hear(id, Candidate { incarnation, address, heard_ms });
     }
 
-    /// The servers that wait at the moment.
+    /// The servers that are currently waiting.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = (NodeId, &Candidate)> {
         let now_ms = self.group.uptime_ms;
         let is_new = move |candidate: &Candidate| now_ms.saturating_sub(candidate.heard_ms) < CANDIDATE_MS;

@@ -56,7 +56,7 @@ pub(crate) enum Advantage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     has_caught_up: bool,
-    /// Its disk has room, and a majority that it reaches can store something.
+    /// The server's disk has room, and a majority that it reaches can store something.
     has_room: bool,
     /// The other voters that it reaches. Those with a full disk do not count: they cannot follow a new
     /// leader.

@@ -31,7 +31,7 @@ use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, fields_bytes};
 
 /// Messages that wait until a new boot is stored. More are dropped, as any message may be.
 const WAITING_MESSAGES_MAX: usize = 1_024;
-/// Their total size; a single message may be larger.
+/// The most bytes of all waiting messages together; a single message may be larger.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// The most boots that are tracked because they do not answer at their member's address.
 const UNPROVEN_MAX: usize = 64;
@@ -53,18 +53,19 @@ pub(crate) struct PeerBoots {
 
 /// What happens to a message.
 pub(crate) enum Screening {
-    /// It counts.
+    /// The message is accepted.
     Accept(PeerEnvelope),
-    /// It waits until its boot is stored; if this contains boots, the caller stores them now.
+    /// The message waits until its sender's boot is stored. If this value contains boots, the caller stores
+    /// them now.
     Wait(Option<KnownBoots>),
-    /// It is dropped.
+    /// The message is dropped.
     Drop,
-    /// It is dropped, and its sender must introduce itself first.
+    /// The message is dropped, and its sender must introduce itself first.
     Ask {
         /// The sender has not answered for a long time: tell the operator, once.
         is_suspicious: bool,
     },
-    /// It is dropped: its sender runs on an old copy of its directory.
+    /// The message is dropped: its sender runs on an old copy of its directory.
     Outdated {
         /// The latest boot of that directory.
         known: Boot,

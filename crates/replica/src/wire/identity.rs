@@ -67,7 +67,7 @@ pub enum IdentityMessage {
     Announce {
         /// The server that waits.
         id: NodeId,
-        /// Its data directory.
+        /// The incarnation of the server's data directory.
         incarnation: Incarnation,
         /// The address at which it can be reached.
         address: Box<str>,

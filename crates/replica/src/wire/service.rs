@@ -141,14 +141,14 @@ pub enum HeldAnswer {
         /// The index of the newest membership in its log.
         members: Index,
     },
-    /// It has applied the entry.
+    /// The server has applied the entry.
     HasRun {
-        /// Its newest snapshot, which may be older than the entry.
+        /// The server's newest snapshot, which may be older than the entry.
         snapshot: Position,
     },
     /// The verdict is that all servers skip the write.
     Skipped,
-    /// It has not applied the entry since its start, but an earlier process may have.
+    /// The server has not applied the entry since its start, but an earlier process may have.
     Unknown,
 }
 

@@ -4,7 +4,7 @@ use quorate_raft::{Body, Message};
 
 use super::PeerMessage;
 
-/// The version of this layout. Two servers use the highest version that both support.
+/// The newest version that this code supports. Two servers use the highest version that both support.
 pub const PROTOCOL_VERSION: u16 = 8;
 /// The oldest version that this code supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;

@@ -116,7 +116,7 @@ impl Router {
             .or(is_unrepeatable.then(|| error(ErrorText::CrossSlot.text())));
         if let Some(refusal) = refusal {
             out.cross_slots.extend(CommandName::of(self.next_words()).if_cross_slot(&refusal));
-            // With a part in the session, a retry gets the same refusal.
+            // If the client's session has a part in that group, a retry gets the same refusal.
             if self.lacks_part(own.unwrap_or(group)) {
                 self.hold_back_after(&refusal);
             }
@@ -134,7 +134,7 @@ impl Router {
         false
     }
 
-    /// This group has answered `MULTI`.
+    /// Handles this group's reply to `MULTI`.
     pub(super) fn begun(&mut self, group: u8, reply: &[u8], out: &mut Output) {
         if !has_begun(reply) {
             // A relay that has given up `MULTI` still waits for the end of the transaction.
@@ -157,7 +157,8 @@ impl Router {
         self.transaction().stage = Stage::Failed(answer);
     }
 
-    /// The next command gets this error, and its transaction, if there is one, does not run.
+    /// Answers the next command with this error. If the command is part of a transaction, the transaction
+    /// does not run.
     pub(super) fn refuse(&mut self, refusal: Bytes, out: &mut Output) -> bool {
         match self.transaction.as_ref().map(|it| &it.stage) {
             Some(&Stage::Begun(group)) => {

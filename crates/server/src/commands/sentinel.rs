@@ -25,7 +25,8 @@ use crate::config::PortKind;
 use crate::server::{REDIS_VERSION, Server};
 use crate::topology::Switch;
 
-/// Channels and patterns that one client can subscribe to, and the bytes of each name. Clients need three.
+/// The most channels and patterns that one client can subscribe to, and the most bytes of each name. Real
+/// clients need three subscriptions.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 /// The channel that tells clients to go to another server.
@@ -146,7 +147,7 @@ fn get_master_addr_by_name(call: &mut Call<'_>) -> Result<Outcome, CommandError>
 
 type Fields = Vec<(&'static str, String)>;
 
-/// The fields that all entries have.
+/// The fields that the descriptions of masters, replicas and Sentinels have in common.
 fn entry(server: &Server, name: String, Address { host, port }: &Address, id: NodeId, flags: &str) -> Fields {
     let zero = || "0".to_owned();
     vec![
@@ -173,7 +174,7 @@ fn put(call: &mut Call<'_>, fields: &Fields) {
     }
 }
 
-/// The master under each of its names. Empty if this server knows none.
+/// The master under each of its names. Empty if this server knows no master.
 fn master_entries(server: &Server) -> Vec<Fields> {
     let master = server.topology.master().and_then(|id| Some((id, master_address(server, id)?)));
     let Some((id, address)) = master else { return Vec::new() };
@@ -222,8 +223,8 @@ fn no_majority() -> CommandError {
     CommandError::Text("TRYAGAIN this server reaches no majority of the cluster: ask another one".to_owned())
 }
 
-/// The address at which a server answers as a replica. A server of an older version has no such port, so its
-/// plain port is named, which some clients accept.
+/// The address at which a server answers as a replica. A server of an older version does not answer as a
+/// replica on its Sentinel port, so this function returns its plain port. Some clients accept that port.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
     let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
     let address = server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain });

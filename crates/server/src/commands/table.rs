@@ -42,7 +42,7 @@ pub(crate) static CONTAINERS: [Spec; 18] = [
     first_word("slowlog", "server", "Contains the commands about slow commands."),
     first_word("xgroup", "stream", "Contains the commands about consumer groups."),
     first_word("xinfo", "stream", "Contains the commands about the state of streams."),
-    // Also a command of its own.
+    // `COMMAND` also works without a subcommand.
     first_word("command", "server", "Describes all commands."),
 ];
 

@@ -1,4 +1,4 @@
-//! The last hour of this server, for `HISTORY` and the console: measurements, and what has happened.
+//! The last hour of this server, for `HISTORY` and the console: measurements and events.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 /// Time between two samples, in seconds.
 pub(crate) const SAMPLE_EVERY_S: u64 = 10;
-/// An hour.
+/// The samples of one hour.
 const SAMPLES_MAX: usize = 360;
 const EVENTS_MAX: usize = 500;
 
@@ -33,7 +33,7 @@ pub(crate) struct Sample {
 pub(crate) struct Event {
     /// Milliseconds since 1970.
     pub(crate) time_ms: u64,
-    /// The name of the event in the log.
+    /// The name of the event in the server's log output.
     pub(crate) event: &'static str,
     pub(crate) text: String,
 }

@@ -1,5 +1,5 @@
-//! Shuts the server down: waits until another server leads and all clients have their answers, but not for
-//! long.
+//! Shuts the server down: waits until another server leads and all clients have their answers, but at most
+//! for `STOP_WAIT`.
 
 use std::future::poll_fn;
 use std::io::Read;
@@ -34,8 +34,8 @@ impl StopRequests {
         // SIGHUP is ignored, because the server notices changed certificates by itself. Without a handler,
         // SIGHUP would end the process.
         drop(signal(SignalKind::hangup()).context("SIGHUP")?);
-        // SIGXFSZ: a file exceeds `ulimit -f`. With a handler, the write fails instead, and the log says why
-        // this server stops.
+        // SIGXFSZ: a file exceeds `ulimit -f`. With a handler, the write fails instead, and the log output
+        // says why this server stops.
         let file_size = SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw());
         drop(signal(file_size).context("SIGXFSZ")?);
         Ok(Self {
@@ -49,7 +49,8 @@ impl StopRequests {
     pub(crate) async fn stop(&mut self) {
         let closed = async {
             match &mut self.stdin {
-                // Only the end of the thread drops the sender.
+                // The sender is dropped only when its thread ends, so an error also means that the input has
+                // ended.
                 Some(closed) => drop(closed.await),
                 None => std::future::pending().await,
             }

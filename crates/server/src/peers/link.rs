@@ -1,4 +1,5 @@
-//! The link to one other server: the outgoing connection, the server that it reaches, and why it is down.
+//! A *link* is the state of the outgoing connection to one other server, across reconnects: the send queue,
+//! the server that has answered, and the reason if the connection is down.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -25,7 +26,7 @@ pub(crate) struct Link {
     /// The server that answered.
     found: Cell<Option<NodeId>>,
     pub(super) address: Address,
-    /// Keeps the connection open, and sends the queue.
+    /// The task that keeps the connection open, and sends the queued messages.
     task: RefCell<Option<AbortHandle>>,
     pub(super) line: SendQueue,
     /// Signals that the other server has connected here, so it is worth trying again at once.

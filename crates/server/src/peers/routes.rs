@@ -13,7 +13,7 @@ pub(super) const GUESTS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct PeerRoute {
     pub(super) incarnation: Incarnation,
-    /// Its address, if the log has one.
+    /// The member's address, if the log has one.
     pub(super) address: Option<Address>,
 }
 
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(wanted(&routes), ["2=flag:2", "7=told:7"]);
         routes.gone(id(7));
         assert_eq!(wanted(&routes), ["2=flag:2"]);
-        // It is a member now, and its connection ends later.
+        // The guest is a member now, and its connection ends later.
         assert!(heard(&mut routes, 7, Some(address("told:7"))));
         set_members(&mut routes, &[(2, ""), (7, "log:7")]);
         routes.gone(id(7));

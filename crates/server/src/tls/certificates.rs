@@ -22,7 +22,7 @@ use crate::config::ServeConfig;
 /// battery, which starts in 1970, does not lock the server out. A short validity would protect nothing: the
 /// server keeps the key with which it issues the next certificate.
 const OWN_VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-/// Days before the end of a certificate from which a server warns.
+/// A server warns if a certificate expires within this number of days.
 pub(crate) const EXPIRY_WARNING_DAYS: u64 = 14;
 pub(super) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The end of the year 9999, as the time since 1970. Certificates that never expire name this date.

@@ -25,7 +25,7 @@ pub(super) fn acceptor(certificates: Certificates, client_ca: Option<&Path>) -> 
             WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider)).build()?
         }
     };
-    // No early data: someone who has recorded it could send it again, and a write would run twice.
+    // TLS early data (0-RTT) stays off: an attacker could record and replay it, and a write would run twice.
     let server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)

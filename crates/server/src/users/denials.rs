@@ -1,4 +1,4 @@
-//! Failed logins and refused commands on this server: for `ACL LOG`, and for the log.
+//! Failed logins and refused commands on this server: for `ACL LOG`, and for the log output.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

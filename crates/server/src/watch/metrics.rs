@@ -16,7 +16,8 @@ use crate::problem::Kind;
 use crate::server::Server;
 use crate::watch::diagnosis::diagnose;
 
-/// The newer of the two text formats. Scrapers that support it ask for it.
+/// The content type of `OpenMetrics`, the successor of the classic text format. A scraper that supports it
+/// names it in its `Accept` header.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
 /// The name of a label and its value.
@@ -44,7 +45,8 @@ struct Metric {
     values: Vec<(Vec<Label>, u64)>,
 }
 
-/// All metrics as text, with its type: in the newer format if the reader accepts it.
+/// Returns the content type and the text of all metrics. The format is `OpenMetrics` if the scraper accepts
+/// it, and otherwise the classic format of Prometheus.
 pub(crate) fn page(server: &Server, accepted: &str) -> (&'static str, String) {
     let text = encode(server);
     match accepted.contains(OPEN_METRICS) {
@@ -53,8 +55,8 @@ pub(crate) fn page(server: &Server, accepted: &str) -> (&'static str, String) {
     }
 }
 
-/// In the older format, the description of a counter has the name of its samples, and the text has no end
-/// mark.
+/// Converts `OpenMetrics` to the classic format: the `# HELP` and `# TYPE` lines of a counter get the suffix
+/// `_total`, and the line `# EOF` is removed.
 fn to_classic(text: &str) -> String {
     let counters: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();

@@ -22,7 +22,7 @@ use crate::watch::own_report;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Events in the log and in the history. The names never change.
+/// Events in the log output and in the history. The names never change.
 const STARTED: &str = "started";
 const PROBLEM_BEGAN: &str = "problem-began";
 const PROBLEM_ENDED: &str = "problem-ended";

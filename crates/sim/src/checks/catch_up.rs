@@ -111,8 +111,8 @@ fn a_server_catches_up_even_if_the_transfer_cannot_get_faster() {
     assert!(taken >= 1, "{taken}");
 }
 
-/// A message to this server and its answer take 0.2 s. If it requested one piece after another, a transfer
-/// would take 20 s, and the leader's log would never reach back to the snapshot.
+/// A message to this server and its answer take 0.2 s. If the server requested one piece after another, a
+/// transfer would take 20 s, and the leader's log would never reach back to the snapshot.
 #[test]
 fn a_server_far_away_catches_up() {
     let result = catches_up_on(
@@ -127,8 +127,8 @@ fn a_server_far_away_catches_up() {
     println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
 }
 
-/// The data are much larger than a log, and while a server receives them, the others write a quarter as much.
-/// If a transfer ends too late to be of use, the leader must keep more of its log.
+/// The snapshot is much larger than the log limit. While a server receives it, the other servers write a
+/// quarter of its size. If a transfer ends too late to be of use, the leader must keep more of its log.
 #[test]
 fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     let result = catches_up(|host| {
@@ -144,7 +144,7 @@ fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
 }
 
 /// The logs are only on disk, and no snapshot exists until the server needs one. Meanwhile the others write
-/// much more than they keep in memory, so they must keep the entries behind that snapshot.
+/// much more than they keep in memory, so they must keep the entries after that snapshot.
 #[test]
 fn a_server_catches_up_even_if_no_snapshot_exists_at_first() {
     let result = catches_up(|host| {

@@ -7,7 +7,7 @@ use quorate_raft::HardState;
 use super::{View, Violation, violation};
 use crate::world::network::HostIndex;
 
-/// Each server after the last step of its current process.
+/// The state of each server after the last step of its current process.
 #[derive(Debug)]
 pub struct Monotonic {
     last: Vec<Option<View>>,
@@ -18,7 +18,7 @@ impl Monotonic {
         Self { last: vec![None; hosts] }
     }
 
-    /// A new process may begin lower, because commit and applied index are not stored.
+    /// A new process may begin with lower indexes, because commit and applied index are not stored.
     pub fn restarted(&mut self, host: HostIndex) {
         self.last[host] = None;
     }

@@ -1,4 +1,4 @@
-//! The measured values of a test, with the limit of the course and our own.
+//! The measured values of a test, with the limit of the MIT course and our own.
 
 use std::fmt;
 

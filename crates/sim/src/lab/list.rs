@@ -1,4 +1,4 @@
-//! All tests of the course, in its order.
+//! All tests of the MIT course, in its order.
 
 use crate::lab::raft::{part_2a, part_2b, part_2b_counts, part_2c, part_2c_wild, part_2d};
 use crate::lab::service::{memory, part_3a, part_3b, rsm};

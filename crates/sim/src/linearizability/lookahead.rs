@@ -1,9 +1,10 @@
 //! Uses later replies to reject impossible states early.
 //!
-//! A reply that shows a value also shows which write began that value. If the present state does not lead to
-//! the value, that write must still come, and was called before the reply. If no such write is left, the
-//! present state is wrong. Without this check the search would only notice it at that reply, after trying
-//! everything in between.
+//! A value consists of a first write, its *beginning*, and of later appends. So a reply that shows a value
+//! also shows which write began that value. If appends cannot turn the present state into the value, the
+//! search must still place that write in its order, and the write must have been called before the reply. If
+//! no such write is left, the present state is wrong. Without this check the search would only notice the
+//! contradiction at that reply, after trying everything in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,14 @@ use crate::checks::history::Stamp;
 const ANSWERS_AHEAD: usize = 32;
 
 pub(super) struct Lookahead {
-    /// The completed operations that show a value, or that there is none, and have no place yet.
+    /// The completed operations that show a value or its absence, and that the search has not placed yet.
     left: Ring,
     /// What each completed operation shows, if anything.
     shown: Vec<Option<Shown>>,
-    /// For each first write of a value: the writes with this effect that have no place yet.
+    /// For each beginning: the writes that produce it, and that the search has not placed yet.
     to_come: Vec<BTreeSet<(Stamp, Placed)>>,
-    /// For each completed and open operation: the values that it can begin.
+    /// The beginning that each operation produces, if any: for completed operations, and for writes with an
+    /// unknown outcome.
     known_beginnings: Vec<Option<Beginning>>,
     open_beginnings: Vec<Option<Beginning>>,
     /// For each value: all its possible beginnings.

@@ -1,4 +1,6 @@
 //! Runs of `quorate import` and `quorate export`: what each step does to the source and to the cluster.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run};
 use quorate_raft::sabotage::is_on;

@@ -344,7 +344,7 @@ impl Options {
         options.workload.relayed = Prng::new(prng.clone().draw() ^ RELAYED).below(3) as u32;
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
         options.host.log_memory_bytes = log_memory(&mut Prng::new(prng.clone().draw() ^ FORGETS));
-        // So that each run has many checks.
+        // This gives each run many checks.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options
     }

@@ -1,4 +1,4 @@
-//! All deliberate bugs. In brackets: other databases that had them.
+//! All deliberate bugs. If another database has had a bug, its description names that database in brackets.
 
 use quorate_storage::DiskBug;
 
@@ -6,7 +6,7 @@ use super::{Bug, Sabotage, conditions, costly_writes};
 use crate::run::options::Options;
 use crate::world::prng::Prng;
 
-/// A bug that the code knows by its name.
+/// A bug that the code under test switches on by checking this name, unlike a bug of the simulated disk.
 const fn named(name: &'static str, about: &'static str, conditions: fn(&mut Options, &mut Prng)) -> Sabotage {
     Sabotage { name, about, bug: Bug::Named, conditions }
 }

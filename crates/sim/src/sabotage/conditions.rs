@@ -24,7 +24,7 @@ pub(super) fn light(options: &mut Options, prng: &mut Prng) {
     options.host.log_memory_bytes = LOG_MEMORY_BYTES;
 }
 
-/// So few operations that almost only consensus is active.
+/// Conditions with so few operations that almost only consensus is active.
 fn quiet(options: &mut Options) {
     options.workload.clerks = 2;
     options.workload.pipelined_clients = 0;
@@ -381,7 +381,7 @@ pub(super) fn short_memory(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.memory_bytes_max = Some(prng.between(3_000, 8_000));
 }
 
-/// So little memory that keys are evicted all the time.
+/// Conditions with so little memory that keys are evicted all the time.
 pub(super) fn evictions(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.workload.transactions = 4;

@@ -38,7 +38,7 @@ const JUMP_MS: i64 = 30_000;
 pub struct WallClock {
     pub offset_ms: i64,
     pub drift_ppm: i64,
-    /// It is half a minute ahead again and again.
+    /// The clock repeatedly jumps half a minute ahead.
     pub jumps: bool,
 }
 

@@ -12,8 +12,8 @@ use crate::world::network::HostIndex;
 use crate::world::{World, poison};
 
 impl World {
-    /// Whether a server may wait to join: it has lost its data directory, no membership names its current
-    /// directory, or it still has to learn that one does.
+    /// Whether a server may wait to join: it has lost its data directory, the committed membership does not
+    /// name its incarnation, or the server has not yet learned that it is a member.
     fn has_reason_to_wait(&self, host: HostIndex) -> bool {
         let Host { incarnation, amnesia, was_member, process, .. } = &self.hosts[host];
         let (index, membership) = self.invariants.members.committed();
@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Applies the committed entries to the simulator's state machine. If the servers may skip a write of an
-    /// entry, the first server that applies the entry shows whether they do.
+    /// entry, the first server that applies the entry shows whether the write is skipped.
     fn take_effect(&mut self, host: HostIndex, applied: Index) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         while let Some(entry) = self.undecided.front() {

@@ -39,7 +39,7 @@ impl World {
         }
     }
 
-    /// The actions of a step with a long write.
+    /// Performs the delayed actions of a step when its long write has finished.
     pub(crate) fn finish_step(&mut self, host: HostIndex) -> Result<(), Violation> {
         let process = self.hosts[host].process.as_mut();
         match process.and_then(|process| process.lives.finished.take()) {

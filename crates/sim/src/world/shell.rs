@@ -48,7 +48,7 @@ type Told = (Vec<Heard>, Published, Vec<Answer>, Option<Vec<ChangedKey>>);
 /// Groups of actions of one step that may happen in any order.
 const PARTS: usize = 3;
 
-/// They evict only keys that expire. The clients that check counters and values have none.
+/// These policies evict only keys with a TTL. The clients that check counters and values use no such keys.
 const VOLATILE_POLICIES: [EvictionPolicy; 3] =
     [EvictionPolicy::VolatileLru, EvictionPolicy::VolatileRandom, EvictionPolicy::VolatileTtl];
 

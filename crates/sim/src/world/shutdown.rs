@@ -8,7 +8,7 @@ use crate::invariants::Violation;
 use crate::world::World;
 use crate::world::network::HostIndex;
 
-/// In this share of the shutdowns the leader is chosen; otherwise any server.
+/// The probability that a shutdown hits the leader instead of a random server.
 const LEADERS: f64 = 0.7;
 
 impl World {
@@ -23,8 +23,8 @@ impl World {
         self.give(host, Event::Leave);
     }
 
-    /// After the last replies of a step have left: the process stops if the replica wants that. After a clean
-    /// shutdown no client may be waiting.
+    /// Stops the process if its replica has finished shutting down. Called after the replies of a step were
+    /// sent. After a clean shutdown no client may be waiting.
     pub(crate) fn end_if_left(&mut self, host: HostIndex, left: Option<Shutdown>) -> Result<(), Violation> {
         let (Some(process), Some(left)) = (&self.hosts[host].process, left) else { return Ok(()) };
         // Requests that the replica has not processed are answered first.

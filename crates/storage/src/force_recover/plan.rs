@@ -1,5 +1,5 @@
-//! The file `recovering`: the names of the old files that the new ones replace. Its content
-//! ([`crate::small_file`]) is the old incarnation (8 bytes) and the names, each followed by a zero.
+//! The file `recovering`, which lists the old files that a forced recovery replaces. Its content
+//! ([`crate::small_file`]) is the old incarnation (8 bytes) and the file names, each followed by a zero byte.
 
 use super::RECOVERING_FILE;
 use crate::disk::{Disk, DiskError};
@@ -19,7 +19,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Confirms the replacement. Durable when it returns.
+    /// Confirms the replacement by writing the file. The file is durable when the call returns.
     pub(super) fn store(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         let names = self.names.iter().flat_map(|name| name.bytes().chain([0]));
         FILE.store(disk, &self.before.0.to_le_bytes().into_iter().chain(names).collect::<Vec<u8>>())

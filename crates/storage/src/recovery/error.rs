@@ -17,7 +17,7 @@ pub enum LogError {
     /// The file of a segment is missing, and no snapshot covers its entries.
     #[error("the file {file} of the log is missing, and no snapshot makes up for it. {}", lost(*.index))]
     MissingSegment {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The first index that may be lost.
         index: Index,
@@ -36,7 +36,7 @@ pub enum LogError {
     /// The file of a segment has the wrong size.
     #[error("{file} has {found} bytes and was made with {expected}: it is damaged. {}", lost(*.index))]
     WrongLength {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The correct size.
         expected: u64,
@@ -53,7 +53,7 @@ pub enum LogError {
     NewerFormat {
         /// The location of the record.
         at: LogOffset,
-        /// Its format version.
+        /// The log's format version.
         found: u8,
     },
     /// The file belongs to another data directory.
@@ -63,9 +63,9 @@ pub enum LogError {
          on it"
     )]
     Foreign {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its incarnation.
+        /// The incarnation that was found in the file.
         found: Incarnation,
         /// The incarnation of this directory.
         expected: Incarnation,

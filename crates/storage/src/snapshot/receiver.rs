@@ -158,8 +158,8 @@ impl SnapshotReceiver {
         Ok(SnapshotFile::open_as(&*self.disk, cluster, position, self.name.clone())?)
     }
 
-    /// Verifies the file as the disk returns it, renames it, and deletes old snapshots. Durable when it
-    /// returns. If the file is damaged, it is deleted.
+    /// Verifies the file as the disk returns it, renames it, and deletes old snapshots. The result is durable
+    /// on return. If the file is damaged, it is deleted.
     ///
     /// # Panics
     /// If it is not complete.

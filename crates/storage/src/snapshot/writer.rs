@@ -67,7 +67,7 @@ impl SnapshotWriter {
         self.walk.at()
     }
 
-    /// Completes the snapshot, and deletes old ones. Durable when it returns.
+    /// Completes the snapshot, and deletes old ones. The result is durable on return.
     pub fn finish(mut self, digest: u64) -> Result<SnapshotFile, SnapshotError> {
         self.walk.write_trailer(&mut self.buffer, digest);
         if let Err(error) = self.write().and_then(|()| self.sync_content()) {

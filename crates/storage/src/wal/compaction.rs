@@ -44,7 +44,7 @@ impl Wal {
     }
 
     /// Drops all entries and restarts the log at `position`, that of a durable snapshot. Keeps the hard
-    /// state. Durable when it returns.
+    /// state. The result is durable on return.
     ///
     /// # Panics
     /// If the log was already restarted at this position or later, or the snapshot has a later term than the

@@ -17,7 +17,7 @@ const PART: &str = ".part";
 
 pub(in super::super) struct BackupFile {
     path: PathBuf,
-    /// Its name until the backup is complete.
+    /// The file's name until the backup is complete.
     part: PathBuf,
     /// Locked, so that no other backup writes or deletes it.
     file: File,

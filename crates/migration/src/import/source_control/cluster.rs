@@ -1,5 +1,7 @@
 //! Closes and opens a source that is itself a Quorate cluster. The log of the source decides whether its
 //! servers accept writes, and which run may change that.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use anyhow::{Context as _, bail};
 use quorate_resp::Frame;

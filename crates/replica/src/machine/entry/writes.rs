@@ -1,4 +1,4 @@
-//! The writes of a bundle, byte for byte. The table is in `entry.rs`.
+//! Encodes and decodes the writes of a bundle. The header of `entry.rs` has a table of the format.
 
 mod migrations;
 
@@ -32,7 +32,8 @@ const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MIGRATION: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
-/// Tags of a refused write: outside a client's session, numbered by the client, or numbered by a server.
+/// Tags of a refused or skipped write: it has no client session, the client has given it a sequence number
+/// (`ONCE`), or a server has (`SESSION USE`).
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
 const COUNTED: u8 = 2;
@@ -45,7 +46,7 @@ pub(super) fn parse_session(reader: &mut Reader) -> Result<SessionKey, Malformed
     Ok(SessionKey { index: reader.u64()?, ordinal: reader.u32()? })
 }
 
-/// Encodes one write of [`Caller::default`].
+/// Encodes one write of the default user ([`Caller::default`]).
 pub fn encode_write(write: &LoggedWrite) -> Bytes {
     encode_write_of(&Caller::default(), write)
 }

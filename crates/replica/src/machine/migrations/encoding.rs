@@ -6,7 +6,7 @@
 //! | head | used databases (2), number of migrations (1) |
 //! | each migration | number, since, run, heard (8 each), databases (2), phase, home, whether it was complete (1 each), the texts by, source and note, number of sessions (4), their keys (8 and 4 each) |
 //! | exit, if another cluster has begun to take the place of this one or if users follow | the run of that cluster (8), whether this one is closed (1) |
-//! | users, if any migration has copied one; since level 12 | for each migration: number of users (4), then the name and the version (4) of each |
+//! | users, if any migration has copied one; since format level 12 | for each migration: number of users (4), then the name and the version (4) of each |
 
 use std::collections::BTreeSet;
 

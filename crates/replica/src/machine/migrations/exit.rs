@@ -1,5 +1,7 @@
 //! This cluster as the source of a migration to another cluster. At the cutover, a log entry stops all writes
 //! here, because pausing clients would affect only one server.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use bytes::{BufMut, BytesMut};
 use quorate_keyspace::Reply as Data;

@@ -289,7 +289,7 @@ fn the_step_for_a_user_survives_its_way_through_the_log() {
     }
 }
 
-/// Entries of the level before must keep their effect.
+/// Entries of the previous format level must keep their effect.
 #[test]
 fn an_old_server_keeps_its_one_move_from_level_12_on() {
     for (level, is_kept) in [(LEVEL_OF_MIGRATIONS, false), (LEVEL_OF_UNIQUE_MIGRATIONS, true)] {

@@ -1,6 +1,8 @@
 //! The users that an import copies. Like the keys, they can be written only by the current run of the
 //! migration, and only before the cutover. Otherwise, a run that was suspended could bring back old passwords
 //! and deleted users.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use bytes::Bytes;
 use quorate_cutover::{Migration, Phase, UserVersions};

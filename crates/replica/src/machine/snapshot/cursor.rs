@@ -25,9 +25,9 @@ use super::loader::LoadError;
 
 /// Why a record was not decoded.
 pub(super) enum Stop {
-    /// It is incomplete: the rest is in the next block.
+    /// The record is incomplete: the rest is in the next block.
     More,
-    /// It violates the format.
+    /// The record violates the format.
     Wrong(&'static str),
     Error(LoadError),
 }

@@ -20,14 +20,14 @@ use crate::machine::{ApplyObserver, Machine, NoObserver};
 const NOW_MS: u64 = 1_700_000_000_000;
 /// The databases that the random commands use.
 const DATABASES_USED: u8 = 3;
-/// So low that some commands are refused.
+/// A memory limit so low that some commands are refused.
 const MEMORY_BYTES_MAX: u64 = 2_000;
 
 fn cluster() -> ClusterId {
     ClusterId::new(0x0123_4567_89ab_cdef_0011_2233_4455_6677).unwrap()
 }
 
-/// So small that the tests reach all of them.
+/// Limits so small that the tests reach each of them.
 fn limits() -> StateLimits {
     StateLimits {
         key_bytes_max: 3,
@@ -297,7 +297,7 @@ fn any_write() -> impl Strategy<Value = Write> {
     ]
 }
 
-/// The owner of the server has no name.
+/// The empty name stands for the owner of the server.
 fn any_user() -> impl Strategy<Value = &'static str> {
     proptest::sample::select(vec!["default", "default", "", "guest"])
 }

@@ -67,7 +67,7 @@ impl std::error::Error for RuleError {}
 
 /// Names and patterns with spaces could not be read back from a text.
 pub(super) fn has_spaces(text: &[u8]) -> bool {
-    // Also the vertical tab, unlike `is_ascii_whitespace`.
+    // Unlike `is_ascii_whitespace`, this includes the vertical tab.
     text.iter().any(|byte| matches!(byte, 0 | b' ' | b'\t'..=b'\r'))
 }
 

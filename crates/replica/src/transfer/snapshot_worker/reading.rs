@@ -11,8 +11,8 @@ use quorate_storage::{ClusterId, Disk, DiskError, SnapshotCheck, SnapshotError, 
 use super::Worked;
 use crate::transfer::jobs::SnapshotNews;
 
-/// Snapshots that are open for others: those that the directory keeps, and an older one whose transfer is not
-/// finished.
+/// The most snapshots that are open for other servers: those that the directory keeps, and one older snapshot
+/// whose transfer is not finished.
 const OPEN_MAX: usize = quorate_storage::snapshot::SNAPSHOTS_KEPT + 1;
 
 /// Another server requests a piece of a snapshot.
@@ -63,8 +63,8 @@ impl Check {
 
 impl SnapshotReading {
     /// Answers at once if the file is open or does not exist. Otherwise, the file is verified first. A
-    /// request for the first byte always verifies it again: it may be a new attempt after the receiver has
-    /// found damage.
+    /// request for the first byte always verifies the file again, because the request may be a new attempt
+    /// after the receiver has found damage.
     pub(super) fn ask(&mut self, disk: &dyn Disk, request: PieceRequest) -> Result<Worked, DiskError> {
         let PieceRequest { last, offset, .. } = request;
         let open = self.open.iter().position(|file| file.position() == last);
@@ -77,7 +77,8 @@ impl SnapshotReading {
             check.waiting.push(request);
             return Ok(Worked::More);
         }
-        // A file without a name can only be verified through the open file.
+        // The file may have been deleted from the directory, and can then be verified only through its open
+        // handle.
         let file = match open {
             Some(at) => self.open.remove(at),
             None if !disk.exists(&file_name(last))? => return Ok(Worked::Done(request.answer(None))),

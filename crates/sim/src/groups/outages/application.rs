@@ -46,7 +46,7 @@ pub(super) struct Application {
     /// When the connection was last idle, and the groups of all commands since then.
     busy_since: Micros,
     busy_groups: GroupSet,
-    /// The groups of the scene.
+    /// The groups of this simulation.
     all_groups: GroupSet,
     /// If the last answer was for a subscriber command: when the connection was last idle before that.
     subscribed_since: Option<Micros>,

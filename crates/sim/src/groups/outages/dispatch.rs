@@ -1,5 +1,6 @@
 //! Turns the words of a command into a request, as a server does. The real table of commands is part of the
-//! socket code, so this is a model of the rows that the applications, relays and routers of this scene use.
+//! socket code, so this is a model of the rows that the applications, relays and routers of this simulation
+//! use.
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};

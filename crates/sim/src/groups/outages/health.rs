@@ -16,8 +16,8 @@ pub(super) const SILENCE: Micros = upstream::SILENCE.as_micros() as Micros;
 const CHECK_EVERY: Micros = 500 * MS;
 /// How long the server in use may take before a proxy checks all servers.
 const PATIENCE: Micros = 400 * MS;
-/// The command of a health check. A server needs a majority to answer it, and a proxy answers at once if it
-/// lacks a group.
+/// The command of a health check. A server needs a majority to answer it, and a proxy that cannot reach one
+/// of its groups answers at once with an error.
 pub(super) const QUESTION: &[&str] = &["DBSIZE"];
 const NEEDS_ALL_GROUPS: &[u8] = b"CLUSTERDOWN this command needs all groups";
 
@@ -89,7 +89,7 @@ pub(super) struct Health {
     group: u8,
     /// The server to use.
     pub(super) server: Process,
-    /// Since when no server answers.
+    /// The time since which no server has answered; `None` while a server is healthy.
     pub(super) down_since: Option<Micros>,
     /// The checks in progress: first the check of the server in use, and if that fails, the checks of all
     /// servers.

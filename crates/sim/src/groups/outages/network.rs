@@ -1,4 +1,4 @@
-//! The clock of the scene, and the TCP connections between its processes.
+//! The clock of this simulation, and the TCP connections between its processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};

@@ -24,10 +24,10 @@ use crate::world::schedule::{MS, Micros};
 
 /// The number of servers in a group.
 pub(super) const GROUP_SIZE: usize = 3;
-/// A replica ticks less often than in a real server by this factor, because idle ticks are most of the work
-/// of a run. The timeouts that count ticks are shortened to match.
+/// The ticks of a replica are this many times as long as in a real server, because idle ticks are most of the
+/// work of a run. The timeouts that count ticks are shortened to match.
 const TICK_FACTOR: u64 = 10;
-/// The time between two ticks of the scene.
+/// The time between two ticks of this simulation.
 pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;
 const EPOCH_MS: u64 = 1_800_000_000_000;
 
@@ -39,7 +39,7 @@ pub(super) fn servers_of(group: u8) -> [Process; GROUP_SIZE] {
 pub(super) struct Server {
     place: usize,
     placement: Placement,
-    // These three are on the disk.
+    // These three fields stand for the disk, and survive a crash.
     identity: Identity,
     boots: KnownBoots,
     log: Restored,

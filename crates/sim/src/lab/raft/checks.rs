@@ -1,4 +1,4 @@
-//! The checks of the course's own test driver: leaders, terms, and agreement on a command within a time
+//! The checks of the MIT course's own test driver: leaders, terms, and agreement on a command within a time
 //! limit. They poll more often than the course, so that they measure the cluster and not the polling.
 
 use bytes::Bytes;

@@ -21,7 +21,7 @@ use crate::world::schedule::{MS, Micros, Schedule};
 
 pub(super) const SYNC: Micros = MS / 10;
 
-/// The place of a command as the course counts it: the first command is 1, and no-ops do not count.
+/// The place of a command as the MIT course counts it: the first command is 1, and no-ops do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Started {
     pub(crate) index: usize,

@@ -1,6 +1,6 @@
-//! Parts 2A to 2D: real consensus nodes with real messages and a simple disk, on the network of the course.
-//! [`cluster`] and [`snapshots`] run the nodes, [`network`] delivers messages, and [`checks`] contains the
-//! functions of the course's test driver.
+//! Parts 2A to 2D: real consensus nodes with real messages and a simple disk, on the network of the MIT
+//! course. [`cluster`] and [`snapshots`] run the nodes, [`network`] delivers messages, and [`checks`]
+//! contains the functions of the course's test driver.
 
 pub(crate) mod checks;
 pub(crate) mod cluster;

@@ -1,5 +1,5 @@
-//! The network of the course. Servers are connected or not. An unreliable network delays and drops messages.
-//! *Long reordering* delays most replies by seconds.
+//! The network of the MIT course. Servers are connected or not. An unreliable network delays and drops
+//! messages. *Long reordering* delays most replies by seconds.
 
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros};

@@ -9,7 +9,7 @@ fn finished(cluster: &Cluster, list: Vec<Figure>) -> Verdict {
     Ok(cluster.figures(0, list))
 }
 
-/// There is one leader, and it stays. The course only warns if it does not.
+/// There is one leader, and it stays. The MIT course only warns if it does not.
 pub(crate) fn initial_election(seed: u64) -> Verdict {
     let mut cluster = Cluster::new(3, seed)?;
     let leader = cluster.one_leader()?;

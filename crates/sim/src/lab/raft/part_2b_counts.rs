@@ -26,9 +26,9 @@ pub(crate) fn rpc_bytes(seed: u64) -> Verdict {
     }
     let bytes = cluster.traffic.bytes - before;
     // Only the two followers count, not all servers. For each command and follower: an append, its reply, the
-    // news of the commit and its reply. Besides the command these are 110, 77, 85 and 93 bytes. One heartbeat
-    // and its reply (85 and 93 bytes) may fall into the 50 ms of the test. Nothing else is sent, so our limit
-    // is the exact value.
+    // message that announces the commit, and its reply. Without the command, these messages have 110, 77, 85
+    // and 93 bytes. One heartbeat and its reply (85 and 93 bytes) may fall into the 50 ms of the test.
+    // Nothing else is sent, so our limit is the exact value.
     let ours = (SERVERS - 1) * (sent + COMMANDS * (110 + 77 + 85 + 93) + (85 + 93));
     let figure = Figure::new("bytes", bytes, SERVERS * sent + 50_000, ours).at_least((SERVERS - 1) * sent);
     Ok(cluster.figures(1_010, vec![figure]))
@@ -50,13 +50,13 @@ pub(crate) fn count(seed: u64) -> Verdict {
         let idle = cluster.traffic.requests - before_idle;
         let list = vec![
             // Two pre-votes, two votes, two appends of the no-op and two messages about its commit: eight.
-            // Two heartbeats every 50 ms until the course checks after up to 550 ms: twelve. Four for a
+            // Two heartbeats every 50 ms until the MIT course checks after up to 550 ms: twelve. Four for a
             // second candidate.
             Figure::new("messages of the first election", election, 30, 24).at_least(1),
             // Twelve appends to two followers, because the commands are proposed one by one. Then one message
             // to each about the commit, and perhaps one heartbeat to each.
             Figure::new("messages for 10 commands", commands, (10 + 1 + 3) * 3, 28),
-            // Two heartbeats every 50 ms, and two more at the edge.
+            // Two heartbeats every 50 ms, and two more if a round falls on each end of the second.
             Figure::new("messages in an idle second", idle, 60, 42),
         ];
         return Ok(cluster.figures(0, list));

@@ -92,7 +92,7 @@ pub(crate) fn figure_8(seed: u64) -> Verdict {
                 leader = Some(server);
             }
         }
-        // The course waits for whole milliseconds. Here a message takes one, so shorter times matter.
+        // The MIT course waits for whole milliseconds. Here a message takes one, so shorter times matter.
         let pause = if cluster.prng.chance(0.1) { ELECTION / 2 } else { 13 * MS };
         let pause = cluster.prng.below(pause);
         cluster.run_for(pause)?;

@@ -49,7 +49,7 @@ pub(crate) fn figure_8_unreliable(seed: u64) -> Verdict {
     cluster.one(SERVERS, true)?;
     // Two thirds of the replies are 0.2 to 2.2 s late, including votes, so an election takes several
     // attempts. In 300 seeds, half of the runs agree within 1.7 s, 99 % within 5.3 s, and the slowest took
-    // 8.6 s. So our limit is close to that of the course.
+    // 8.6 s. So our limit is close to that of the MIT course.
     Ok(cluster.figures(9_500, Vec::new()))
 }
 

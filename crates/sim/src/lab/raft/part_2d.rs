@@ -44,7 +44,7 @@ fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
         }
         for _ in 0..EVERY / 2 + cluster.prng.below(EVERY as u64) as usize {
             let command = cluster.command(8);
-            // As in the course, the server need not be the leader.
+            // As in the MIT course, the server need not be the leader.
             cluster.propose(sender, &command)?;
         }
         if victims == Victim::None {

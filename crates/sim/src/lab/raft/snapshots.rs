@@ -18,7 +18,7 @@ const KEPT: usize = 2;
 /// A missing snapshot is requested again after this time.
 const ASK_AGAIN: Micros = 100 * MS;
 
-/// The state machine at one position: all commands up to there, as in the course.
+/// The state machine at one position: all commands up to there, as in the MIT course.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
     pub(super) position: Position,

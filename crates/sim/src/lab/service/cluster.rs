@@ -41,7 +41,7 @@ const DELAY_MAX: Micros = 26 * MS;
 const LOST: f64 = 0.1;
 
 /// Servers take a snapshot after this many bytes of entries. Here each entry is a separate record, whose
-/// headers take about as much space again. Together they match the course's `maxraftstate` of 1,000.
+/// headers take about as much space again. Together they match the MIT course's `maxraftstate` of 1,000.
 pub(crate) const LOG_BYTES_MAX: u64 = 500;
 
 pub(crate) struct Service {

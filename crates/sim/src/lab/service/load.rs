@@ -1,4 +1,4 @@
-//! The general test of the course: rounds of load with changing partitions, after which all servers may
+//! The general test of the MIT course: rounds of load with changing partitions, after which all servers may
 //! restart.
 
 use crate::checks::history::Condition;

@@ -68,7 +68,7 @@ pub(crate) fn thousand_appends(mut service: Service) -> Verdict {
     // The longer path: through a server that is not the leader.
     let leader = service.leader()?;
     let clerk = service.clerk(&[(leader + 1) % 3]);
-    // As in the course, session and connections exist before the time is measured.
+    // As in the MIT course, session and connections exist before the time is measured.
     let first = service.append(clerk);
     service.call(clerk, KEY, first)?;
     let messages = service.world.counts().messages;

@@ -1,5 +1,6 @@
-//! The additions of 2025: a replicated state machine with requests ("submits") that the client does not
-//! retry. Here a submit is an append on a plain connection, and its reply is the new length.
+//! The `rsm` tests, which the MIT course added in 2025: a replicated state machine with requests ("submits")
+//! that the client does not retry. Here a submit is an `APPEND` on a connection without a Clerk, and its
+//! reply is the new length of the value.
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ use crate::world::schedule::SECOND;
 const SERVERS: usize = 3;
 const KEY: Bytes = Bytes::from_static(b"counter");
 
-/// The limit of the course for each submit.
+/// The time that the course allows for each submit.
 const SUBMIT_MAX: u64 = 10 * SECOND;
 
 /// Sends this many submits on one connection at once.
@@ -69,8 +70,8 @@ pub(crate) fn basic(seed: u64) -> Verdict {
         slowest = slowest.max(submit_all(&mut service, client, leader, 1)?);
     }
     must_count(&mut service, 10)?;
-    // The first submit needs a connection (2 ms) and perhaps a session of the server, then 4 ms and the
-    // syncs.
+    // The first submit needs a connection (2 ms) and perhaps a session for the server's gateway, then 4 ms
+    // and the syncs.
     service.check(vec![Figure::ms("slowest submit, ms", slowest, 10_000, 12)])
 }
 
@@ -84,7 +85,7 @@ pub(crate) fn concurrent(seed: u64) -> Verdict {
     service.check(vec![Figure::ms("fifty submits, ms", took, 10_000, 15)])
 }
 
-/// The leader stops, the others continue, and it returns.
+/// The leader stops, the other servers keep serving, and then the former leader restarts.
 pub(crate) fn leader_failure(seed: u64) -> Verdict {
     let mut service = Service::new(SERVERS, false, seed)?;
     let leader = service.leader()?;
@@ -102,8 +103,8 @@ pub(crate) fn leader_failure(seed: u64) -> Verdict {
     service.check(vec![Figure::ms("served without its leader after, ms", took, 10_000, 1_020)])
 }
 
-/// A hundred submits to a disconnected leader: none returns a result before the repair, and all end soon
-/// after it.
+/// A hundred submits to a disconnected leader: no submit returns a result during the partition, and all
+/// submits end soon after the partition heals.
 pub(crate) fn leader_partition(seed: u64) -> Verdict {
     let mut service = Service::new(SERVERS, false, seed)?;
     let leader = service.leader()?;
@@ -199,7 +200,8 @@ pub(crate) fn restart_submit(seed: u64) -> Verdict {
 
 /// A hundred submits with snapshots: the log stays short, and the servers restart from the snapshots.
 pub(crate) fn snapshot(seed: u64) -> Verdict {
-    // The course allows twice its limit when it checks. Ours applies at any time.
+    // The course allows a log of twice its `maxraftstate`, and measures only at some points. Here the limit
+    // applies at any time.
     let limits = LogLimits { log_bytes_max: 300, lab: 2_000, ours: 2_000, ever: 2_000 };
     let mut service = Service::of_logs(SERVERS, false, Some(limits), seed)?;
     let leader = service.leader()?;

@@ -1,5 +1,7 @@
 //! One run of a command for one of the two sources, request by request. Each run copies users, as with
 //! `--users`.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::collections::VecDeque;
 

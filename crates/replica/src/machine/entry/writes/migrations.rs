@@ -1,5 +1,7 @@
 //! The steps of migrations, byte for byte. A text has 4 bytes for its length.
 //!
+//! A *run* is one execution of `quorate import` or `quorate export`.
+//!
 //! | first byte | then |
 //! |---|---|
 //! | 1, look | |
@@ -7,7 +9,7 @@
 //! | 3, join | session, number of the migration (8), the run before (8), run |
 //! | 4, change | number of the migration, run (8 each), phase, next phase or 0 (1 each), databases (2), whether a note follows (1), the note |
 //! | 5, exit | the run before, run (8 each), 0 = as it is, 1 = open, 2 = closed (1) |
-//! | 6, user; since level 12 | number of the migration, run (8 each), phase (1), name, 0 = delete or 1 = write (1); to write: version (4), number of rules (4), the rules |
+//! | 6, user; since format level 12 | number of the migration, run (8 each), phase (1), name, 0 = delete or 1 = write (1); to write: version (4), number of rules (4), the rules |
 //!
 //! In steps 2 and 3, a run is its number (8) and two texts: who runs it, and what identifies the source.
 
