@@ -4,7 +4,7 @@
 use serde::Deserialize;
 
 const STYLE: &str = include_str!("chart.css");
-/// Small, so that the text is readable when a phone scales the chart down.
+/// The width is small, so that the text is readable when a phone scales the chart down.
 const WIDTH: f64 = 400.0;
 const HEIGHT: f64 = 230.0;
 const LEFT: f64 = 52.0;
@@ -39,7 +39,7 @@ pub(crate) struct Axis {
 }
 
 impl Axis {
-    /// From 0 to this value.
+    /// A linear axis from 0 to `to`.
     pub(crate) fn linear(to: f64, unit: &str) -> Self {
         let to = if to > 0.0 { to } else { 1.0 };
         let power = 10_f64.powf((to / 5.0).log10().floor());
@@ -53,7 +53,7 @@ impl Axis {
         Self { from: 0.0, to, is_log: false, ticks }
     }
 
-    /// Logarithmic, in powers of ten that include both values.
+    /// A logarithmic axis between two powers of ten that enclose `from` and `to`.
     pub(crate) fn log(from: f64, to: f64, unit: &str) -> Self {
         let first = from.max(1e-3).log10().floor() as i32;
         let last = (to.max(1e-3).log10().ceil() as i32).max(first + 1);
@@ -63,7 +63,7 @@ impl Axis {
         Self { from: 10_f64.powi(first), to: 10_f64.powi(last), is_log: true, ticks }
     }
 
-    /// 0 at the start of the axis, 1 at its end.
+    /// The position of a value: 0 at the start of the axis, 1 at its end.
     fn share(&self, value: f64) -> f64 {
         let share = if self.is_log {
             (value.max(self.from) / self.from).ln() / (self.to / self.from).ln()
@@ -74,7 +74,7 @@ impl Axis {
     }
 }
 
-/// `25k`, `1.5M`, `0.1`.
+/// Formats a number briefly: `25k`, `1.5M`, `0.1`.
 fn short(value: f64) -> String {
     let (value, unit) = match value {
         value if value >= 1e6 => (value / 1e6, "M"),
@@ -118,7 +118,7 @@ pub(crate) struct Bars {
 #[derive(Deserialize)]
 struct Group {
     name: String,
-    /// In the order of the systems; `None` was not measured.
+    /// One value for each system, in the order of the systems; `None` if it was not measured.
     values: Vec<Option<f64>>,
 }
 

@@ -17,8 +17,8 @@ use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_val
 
 /// The answer to a command of a transaction.
 pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
-/// The `QUEUED` answers of a transaction wait for the answer to `EXEC` if they are not larger than this
-/// together. Then one write to the socket sends all of them.
+/// Up to this total size, the `QUEUED` answers of a transaction wait for the answer to `EXEC`. Then one write
+/// to the socket sends all of them.
 const QUEUED_BYTES_MAX: usize = 4 << 10;
 /// An idle connection keeps memory for this many slots.
 const SLOTS_KEPT_MAX: usize = 1_024;
@@ -27,8 +27,9 @@ const MEMBERS_COST_BYTES: usize = 8 << 10;
 
 /// The answers that one client is waiting for.
 ///
-/// Every command gets a slot when it is read. Slots are sent from the front, each as soon as it has its
-/// answer. So the answers keep the order of the commands, even if they arrive in another order.
+/// Every command gets a slot when it is read. The running number of a slot is its *tag*. Slots are sent from
+/// the front, each as soon as it has its answer. So the answers keep the order of the commands, even if they
+/// arrive in another order.
 #[derive(Debug, Default)]
 pub struct Outbox {
     slots: VecDeque<Slot>,
@@ -42,9 +43,9 @@ pub struct Outbox {
     waiting_bytes: usize,
     /// Memory of the answers in slots, and of messages.
     held_bytes: usize,
-    /// Messages that answer no command, each with the tag before whose slot it is sent.
+    /// Messages that answer no command, each with the tag of the first answer that must follow the message.
     messages: VecDeque<(u64, Message)>,
-    /// All slots from this tag on have no answer.
+    /// No slot with this or a higher tag has an answer.
     answered: u64,
 }
 
@@ -116,7 +117,7 @@ impl Outbox {
         self.answered = self.next_tag();
     }
 
-    /// Adds a message that answers no command. It comes before the answers from this tag on.
+    /// Adds a message that answers no command. The message is sent before the answer with the tag `before`.
     pub(crate) fn push_message(&mut self, before: u64, message: Message) {
         sabotage!(push_message(self));
         self.held_bytes += message.cost();

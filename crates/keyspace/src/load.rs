@@ -26,7 +26,7 @@ pub struct KeyLoader {
     /// The latest keys, and their hashes.
     keys: PageBuilder,
     places: Vec<(u64, Place)>,
-    /// A field, so that its memory is reused.
+    /// Scratch space for building a page. It is a field, so that its memory is reused.
     page: PageBuilder,
     hasher: Option<Hasher>,
     has_key_twice: bool,
@@ -37,8 +37,9 @@ pub struct KeyLoader {
 #[derive(Default)]
 struct LoadedDatabase {
     database: Database,
-    /// How many keys have a TTL, and how many have fields with a TTL. Only counted at first, because lists
-    /// that grow while the keys arrive would need four times their memory.
+    /// How many keys have a TTL, and how many have fields with a TTL. The loader only counts these keys, and
+    /// builds the lists of deadlines at the end. Lists that grow while the keys arrive would need four times
+    /// their memory.
     deadlines: usize,
     field_deadlines: usize,
 }
@@ -64,7 +65,7 @@ pub struct KeyspaceSnapshot {
     pub keys: u64,
     /// Bytes of all keys and values.
     pub data_bytes: u64,
-    /// One for each database that was ever used.
+    /// One head for each database that was ever emptied, or from which a key was removed.
     pub heads: Vec<DatabaseHead>,
     /// The scripts that the servers know.
     pub scripts: Arc<Scripts>,
@@ -74,7 +75,8 @@ pub struct KeyspaceSnapshot {
     pub key_tables: Vec<KeyTableSnapshot>,
 }
 
-/// A key table in a snapshot. As long as this exists, a write to the key table has to copy the table first.
+/// A key table in a snapshot. As long as this value exists, a write to the key table has to copy the table
+/// first.
 pub struct KeyTableSnapshot {
     /// The number of the database.
     pub database: u8,

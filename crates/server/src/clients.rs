@@ -37,9 +37,9 @@ pub(crate) struct ClientSide {
     states: RefCell<Clients>,
     /// The effects that `states` has produced, and that the server must still perform.
     pub(crate) output: RefCell<Output>,
-    /// The clients that were answered in this loop iteration. A field, so that its memory is reused.
+    /// The clients that were answered in this loop iteration. It is a field, so that its memory is reused.
     pub(crate) answered: RefCell<Vec<ConnectionId>>,
-    /// The answer to the current command. A field, so that its memory is reused.
+    /// The answer to the current command. It is a field, so that its memory is reused.
     answer: RefCell<BytesMut>,
 }
 

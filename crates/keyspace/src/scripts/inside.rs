@@ -26,7 +26,7 @@ const COPIES: usize = 3;
 const WRITE_WORK: u64 = 30;
 const READ_WORK: u64 = 6;
 
-/// Bytes of arguments for one unit of work, whatever becomes of the command.
+/// One unit of work is charged per this number of bytes of arguments, even if the command is refused.
 const BYTES_PER_WORK: usize = 100;
 /// From [`LEVEL_OF_REAL_WORK`] on: the costs of finding a command, of each of its words, and of the text of
 /// an error.
@@ -111,7 +111,7 @@ const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match data
 
 /// Whether this word, in lower case, begins a command that the server answers itself.
 pub fn is_for_server(name: &[u8]) -> bool {
-    // Some of their subcommands are commands on keys.
+    // Commands with subcommands, of which only some are commands on keys.
     const CONTAINERS: &[&str] = &["function", "memory", "object", "script", "xgroup", "xinfo"];
     let lists = [NOT_FOR_SCRIPTS, ALSO_NOT_FOR_SCRIPTS, NEWEST_NOT_FOR_SCRIPTS, CONTAINERS];
     let mut names = lists.into_iter().flatten().copied().chain(WITHOUT_DATA.iter().map(|spec| spec.name));

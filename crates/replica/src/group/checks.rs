@@ -1,5 +1,5 @@
-//! Compares the state of a member with that of the others, and stops serving clients if it may be wrong. The
-//! rules are in [`crate::cluster::checks`].
+//! Compares the state of a member with the states of the other members, and stops serving clients if the
+//! state may be wrong. The rules are in [`crate::cluster::checks`].
 
 use quorate_raft::{Input, NodeId};
 
@@ -11,8 +11,8 @@ use crate::machine::entry;
 use crate::wire::ServiceMessage;
 
 impl Group {
-    /// Whether a majority has another state. Then this server applies no more entries, because they could
-    /// violate any invariant of a wrong state. It still stores the log and votes.
+    /// Whether a majority has another state. Then this server applies no more entries, because applying them
+    /// to a wrong state could violate any invariant. It still stores the log and votes.
     pub(super) fn has_diverged(&self) -> bool {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }
@@ -49,7 +49,7 @@ impl Group {
         }
     }
 
-    /// At the end of each step: sends new digests to the others, and acts on their reports.
+    /// At the end of each step: sends new digests to the other members, and acts on their reports.
     pub(super) fn compare(&mut self, out: &mut Outbox) {
         sabotage!(compare(&mut self.checks, &self.machine));
         let council = Voters { own: out.id, membership: self.node.membership() };

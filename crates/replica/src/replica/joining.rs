@@ -85,14 +85,14 @@ impl Replica {
             self.become_member();
         } else if self.config.joins || self.peer_boots.has_any() {
             // Only members store boots, so this directory was reset. If all founders were reset and founded a
-            // cluster, it would be another one with the same ids.
+            // cluster, that would be a different cluster with the same node ids.
             self.join(Cause::NoAnswer);
         } else {
             self.finish_founding();
         }
     }
 
-    /// Tells the servers that can be reached that this one waits to become a member.
+    /// Tells all reachable servers that this server waits to become a member.
     pub(super) fn announce(&mut self) {
         let incarnation = match &self.stage {
             Stage::Founding { founding, .. } => {
@@ -350,8 +350,9 @@ impl Replica {
         incarnation_of(membership, self.config.id) == Some(self.identity.incarnation)
     }
 
-    /// The membership before the first one in the log or snapshot. A server that has joined later has no vote
-    /// in it, even if its id was a founder's: that was another directory.
+    /// The membership that applies until the log or a snapshot contains a membership. A server that has
+    /// joined later has no vote in it, even if a founder had its node id, because that founder had another
+    /// data directory.
     fn first_membership(&self) -> Membership {
         sabotage!(first_membership(&self.identity));
         let founding = founding_membership(&self.identity.founding);

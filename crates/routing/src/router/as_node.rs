@@ -1,5 +1,6 @@
-//! Routing for a client of Redis Cluster. Such a client sends a command without keys to every node that the
-//! command concerns, and combines the answers. So each node must run the command only in its own group.
+//! Routing for a client of Redis Cluster, to which the proxy shows each group as one *node* with its own
+//! port. Such a client sends a command without keys to every node that the command concerns, and combines the
+//! answers. So each node must run the command only in its own group.
 
 use std::sync::Arc;
 

@@ -37,8 +37,8 @@ pub(crate) fn is_known(server: &Server, client: &mut Client) -> bool {
     client.identity.is_valid(&server.users.current()) && (needs_no_password || client.identity.has_password())
 }
 
-/// Fails if the client may not run this command. The command in `ONCE` is checked by the replica: if that
-/// command has run before, the client must get the reply.
+/// Fails if the client may not run this command. The replica checks the command inside `ONCE`, because a
+/// client must get the stored reply if that command has run before.
 pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandError> {
     if spec.has(Flags::NO_LOGIN) {
         return Ok(());

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The upper limits of the buckets, in microseconds. Another bucket has no limit.
+/// The upper limits of the buckets, in microseconds. One more bucket holds all longer durations.
 pub(crate) const LIMITS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
@@ -75,7 +75,7 @@ impl Latencies {
         self.asked.borrow_mut().entry(command).or_default().note(took);
     }
 
-    /// This server has answered a command alone.
+    /// Records a command that this server has answered without the replica.
     pub(crate) fn note_own(&self, command: &'static str, took: Duration) {
         self.own.borrow_mut().entry(command).or_default().note(took);
     }

@@ -45,7 +45,7 @@ pub(crate) struct ReplicaLoop<'a> {
     slow_log: SlowLog,
     /// The replica must be stepped again even if there are no events.
     has_more_work: bool,
-    /// The events of this loop iteration. A field, so that its memory is reused.
+    /// The events of this loop iteration. It is a field, so that its memory is reused.
     events: Vec<Event>,
     /// More commands of clients could run now.
     has_more_commands: bool,

@@ -49,7 +49,8 @@ impl Events {
             let Reply::Array(parts) = entry else { panic!("an entry: {entry:?}") };
             let Reply::Array(fields) = &parts[1] else { panic!("fields: {parts:?}") };
             let (id, event) = (text_of(&parts[0]), text_of(&fields[1]));
-            // If all servers were off, the time may have jumped.
+            // A duplicate is allowed once the stream has forgotten the first entry. That can happen because
+            // the replicated time may jump if all servers were down.
             let first = found.insert(event.clone(), id.clone());
             if let Some(first) = first.filter(|first| time_of(&id) < time_of(first) + REMEMBERED_MS) {
                 return violation("sent twice, stored once", format!("{event} is there as {first} and {id}"));

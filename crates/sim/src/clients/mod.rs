@@ -11,7 +11,7 @@
 //! | `guests` | a user whose permissions are granted and revoked |
 //! | `visitors` | a Redis client without a session: blocking reads, subscriptions, caching and streams |
 //! | `regulars` | a Redis client with a session, which retries on other servers |
-//! | `relayed`, `line` | an application behind the proxy, and its connection |
+//! | `relayed`, `relayed_connection` | an application behind the proxy, and its connection |
 //! | `messages` | the check of the messages that a subscriber receives |
 //! | `backups` | downloads of backups |
 //! | `archivists` | an archiver that fetches the log |
@@ -134,7 +134,7 @@ impl Client {
         }
     }
 
-    /// The client dies, and no one will see the replies to its requests. A new one takes its place.
+    /// The client dies, and no one will see the replies to its requests. A new client takes its place.
     pub fn replace(&mut self, world: &mut World) {
         match self {
             Self::Clerk(clerk) => clerk.replace(world),
@@ -180,7 +180,7 @@ impl Client {
         }
     }
 
-    /// Bytes have arrived.
+    /// Gives the client the bytes that have arrived on a connection.
     pub fn reads(&mut self, world: &mut World, connection: u64, bytes: &[u8]) -> Result<(), Violation> {
         match self {
             Self::Visitor(client) => client.reads(world, connection, bytes),

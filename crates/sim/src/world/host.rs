@@ -38,7 +38,7 @@ const JUMP_MS: i64 = 30_000;
 pub struct WallClock {
     pub offset_ms: i64,
     pub drift_ppm: i64,
-    /// The clock repeatedly jumps half a minute ahead.
+    /// The clock repeatedly jumps half a minute ahead and back.
     pub jumps: bool,
 }
 
@@ -56,7 +56,7 @@ impl WallClock {
     }
 }
 
-/// The clock repeatedly jumps half a minute ahead and back.
+/// A client's connection as its server sees it. Replies leave in the order of the requests.
 #[derive(Debug, Default)]
 pub struct Accepted {
     /// How many requests have arrived.
