@@ -16,8 +16,8 @@ const KEEP_ALIVE_MS = 10_000;
  */
 const READ = encode(["DBSIZE"]);
 /**
- * If the user may not run `READ`, a server reports that even without a majority. This command needs no
- * permission.
+ * The fallback check for a user who may not run `READ`. A server refuses `READ` for such a user even without
+ * a majority, so the refusal shows nothing. This command needs no permission.
  */
 const VERDICT = encode(["GROUP", "VERDICT"]);
 /** How a proxy begins its answer to `READ` while one of its groups is down. */

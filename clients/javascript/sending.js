@@ -49,7 +49,7 @@ function nextStep(relay) {
   const needsSession = !relay.isCounted || (isFull && !relay.sendsTransaction);
   switch (command.role) {
     case Role.ORDINARY:
-      // A client that only reads has no session.
+      // A client that only reads needs no session.
       if (!relay.session && !relay.isSaved && relay.sent + 1 === relay.commands.length && isRead(command.frame)) return Step.SEND;
       break;
     case Role.RESET:

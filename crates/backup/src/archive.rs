@@ -228,8 +228,8 @@ mod tests {
         for ahead in [0, -10_000] {
             let (_folder, place) = month(ahead);
             prune(&place, 10 * DAY, now_ms()).unwrap();
-            // The snapshot of the last day before that, and everything since. With a wrong clock, it may be
-            // the next one.
+            // The last snapshot that is at least ten days old stays, and everything since. With a wrong
+            // clock, the oldest snapshot that stays may be one day younger.
             let (snapshots, logs) = left(&place);
             assert!((9..=12).contains(&snapshots) && logs >= snapshots, "{ahead}: {snapshots}, {logs}");
         }

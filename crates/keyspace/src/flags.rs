@@ -1,4 +1,4 @@
-//! The flags in the row of a command, which say how the servers treat the command.
+//! The flags in a command's row of the command table. They say how the servers treat the command.
 
 /// A set of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

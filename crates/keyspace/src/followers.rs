@@ -1,4 +1,4 @@
-//! Finds the waiting readers of feeds that a change concerns.
+//! Finds the clients that wait on a change feed, and that a given change concerns.
 //!
 //! A *follower* in this file is a blocked `XREAD` on a [`Feed`](crate::feed::Feed), not a Raft follower. The
 //! work for a change depends only on the number of followers that it concerns.
@@ -14,8 +14,8 @@ use crate::keyspace::Keyspace;
 use crate::prefixes::Prefixes;
 use crate::wanted_entries::WantedEntries;
 
-/// For the followers of one feed, by the number of each command: the id of the last change that the client
-/// knows.
+/// The followers of one feed: maps the number of each blocked command to the id of the last change that its
+/// client knows.
 type Known = BTreeMap<u64, Id>;
 
 /// An index of the blocked commands that wait for changes, by the keys and prefixes that they follow.

@@ -12,7 +12,7 @@ use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 
 /// The largest encoded reply. No `DUMP` returns more.
 const REPLY_BYTES_MAX: usize = 512 << 20;
-/// Bytes of values that are read at once, unless a single value is larger.
+/// The most bytes of values that are read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
 
 /// A pipelined connection to one group. Clones share the connection.

@@ -115,8 +115,8 @@ struct Client {
     used_at: Instant,
     /// No server has passed the last health check.
     is_down: bool,
-    /// The client has asked for `CLIENT TRACKING`. The relay does not know that while it only forwards
-    /// commands.
+    /// The client has asked for `CLIENT TRACKING`. The relay does not notice that command while it only
+    /// forwards commands.
     may_cache: bool,
     /// Why the last attempt has failed.
     reason: String,
@@ -260,8 +260,8 @@ impl Client {
             Some(server) if choice.is_well && server != choice.server => self.end_link(End::Left),
             Some(_) if choice.is_well && self.is_down => self.limit.server_is_well(),
             Some(_) if choice.is_well => {}
-            // The other servers may continue without this proxy, and a caching client would miss the
-            // invalidations.
+            // The servers may keep running although this proxy cannot reach them, and a caching client would
+            // then miss invalidations.
             Some(_) if self.may_cache => self.end_link(End::Left),
             Some(_) => self.credit_link(),
         }

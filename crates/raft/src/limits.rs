@@ -1,37 +1,39 @@
 //! Timeouts and limits of a node.
 
 /// Timeouts in ticks and limits in bytes. All members should use the same values, but safety does not depend
-/// on it.
+/// on equal values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Ticks between two heartbeats.
     pub heartbeat_ticks: u32,
     /// The shortest election timeout.
     pub election_ticks_min: u32,
-    /// The longest election timeout. Each timeout is a random value between the two.
+    /// The longest election timeout. Each timeout is a random value between `election_ticks_min` and this
+    /// value.
     pub election_ticks_max: u32,
     /// Election timeouts double with each failed election, up to this factor.
     pub election_backoff_max: u32,
-    /// The shortest rest of an election timeout if waiting is probably useless: the leader's connection was
-    /// closed ([`crate::Input::Unreachable`]) or the votes were split. Longer than a heartbeat interval, so
-    /// that a leader that is alive is heard first.
+    /// If waiting for the whole election timeout is probably useless, the remaining time is cut short, to at
+    /// least this number of ticks. That happens if the leader's connection was closed
+    /// ([`crate::Input::Unreachable`]) or the votes were split. The value is longer than a heartbeat
+    /// interval, so that a leader that is alive is heard first.
     pub retry_ticks_min: u32,
-    /// The longest rest of an election timeout if waiting is probably useless. Each rest is a random value
-    /// between `retry_ticks_min` and this.
+    /// The upper bound for an election timeout that was cut short. The remaining time is a random value
+    /// between `retry_ticks_min` and this value.
     pub retry_ticks_max: u32,
-    /// Bytes of one proposal.
+    /// The most bytes of one proposal.
     pub entry_bytes_max: usize,
-    /// Bytes of entries in one append message. A single entry may be larger.
+    /// The most bytes of entries in one append message. A single entry may be larger.
     pub append_bytes_max: usize,
-    /// Bytes of entries sent to one follower and not acknowledged.
+    /// The most bytes of entries sent to one follower and not acknowledged.
     pub inflight_bytes_max: usize,
-    /// Append messages sent to one follower and not acknowledged.
+    /// The most append messages sent to one follower and not acknowledged.
     pub inflight_messages_max: usize,
-    /// Bytes of uncommitted entries. Further proposals get `Busy`.
+    /// The most bytes of uncommitted entries. Further proposals get `Busy`.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of committed entries in the effects of one step. A single entry may be larger.
+    /// The most bytes of committed entries in the effects of one step. A single entry may be larger.
     pub apply_bytes_max: usize,
-    /// Reads without an answer. Further reads get `Busy`.
+    /// The most reads without an answer. Further reads get `Busy`.
     pub reads_waiting_max: usize,
     /// After an [`crate::Input::ClientWaiting`], the leader sends the commit index to this follower
     /// immediately for this many ticks. Otherwise, the follower gets it with the next append or heartbeat.

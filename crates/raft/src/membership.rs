@@ -184,7 +184,7 @@ impl Membership {
     /// Removes `id`.
     ///
     /// # Panics
-    /// If it is the last voter.
+    /// If `id` is the last voter.
     #[must_use]
     pub fn without(mut self, id: NodeId) -> Self {
         self.voters.remove(&id);
@@ -198,7 +198,7 @@ impl Membership {
     /// Turns the voter `id` into a learner.
     ///
     /// # Panics
-    /// If it is not a voter, or the last one.
+    /// If `id` is not a voter, or is the last voter.
     #[must_use]
     pub fn with_demoted(mut self, id: NodeId) -> Self {
         assert!(self.voters.remove(&id), "{id} is no voter");

@@ -321,7 +321,7 @@ impl Machine {
     /// If this version does not understand the entry. The state has not changed then.
     ///
     /// # Panics
-    /// If it is not the next entry.
+    /// If `entry` is not the next entry.
     pub fn apply(
         &mut self,
         entry: &Entry,
@@ -483,7 +483,7 @@ impl Machine {
         }
         let is_allowed = self.is_allowed(caller, write);
         match write {
-            // If it has already run, its client must get the reply.
+            // If the command has already run, its client must get the reply.
             LoggedWrite::Once { session, seq, acknowledged, is_counted, command } => {
                 let (session, seq, acknowledged, is_counted) = (*session, *seq, *acknowledged, *is_counted);
                 let run = |machine: &mut Self| {

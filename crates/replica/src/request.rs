@@ -7,8 +7,8 @@ use crate::machine::users::Caller;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// One request of a client connection. The requests of a connection are stepped in the order in which they
-/// were sent.
+/// One request of a client connection. The requests of a connection reach the replica in the order in which
+/// they were sent.
 #[derive(Clone, Debug)]
 pub struct Request {
     /// The connection that asks.

@@ -46,8 +46,8 @@ impl ClusterMap {
             .filter_map(move |(group, nodes)| Some((Placement::new(group, groups)?.slots(), &nodes[..])))
     }
 
-    /// The master and the replicas in the shard of the node that answers. A server that is missing from the
-    /// map is a replica of the only master.
+    /// The master and the replicas in the shard of the node that answers. A node that is missing from the map
+    /// counts as a replica in the first shard.
     fn own_shard(&self) -> Option<(&ClusterNode, &[ClusterNode])> {
         let own = self.shards.iter().find(|nodes| nodes.iter().any(|node| node.id == self.myself));
         own.or(self.shards.first())?.split_first()

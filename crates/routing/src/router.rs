@@ -99,7 +99,8 @@ enum Expected {
     Exec(Vec<Change>),
     /// Any group could answer this command. The changes take effect if the reply is no error.
     Any(Waiting, Vec<Change>),
-    /// The client gets the reply. If `WATCH` has succeeded, the group has watched keys.
+    /// The client gets the reply. If `WATCH` has succeeded, the router notes that keys are watched in this
+    /// group.
     Watch,
     Scan,
     /// The client gets these bytes instead of the reply.
@@ -108,7 +109,7 @@ enum Expected {
     Setting(Setting),
     Use,
     Number,
-    /// The router has sent `DBSIZE` to a group that has no part in the session. The reply shows when that
+    /// The router has sent `DBSIZE` to a group that has no part of the session yet. The reply shows when that
     /// group serves.
     Probe,
     Multi,

@@ -89,7 +89,7 @@ impl Server {
 
 /// Facts about this process.
 pub(crate) struct Process {
-    /// A random number.
+    /// A random number that identifies this process.
     pub(crate) number: u64,
     pub(crate) started: Instant,
     /// Memory before there is any data, in bytes.

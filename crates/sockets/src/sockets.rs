@@ -85,7 +85,7 @@ impl Sockets {
     /// Starts socket threads. They end with the runtime of the caller.
     ///
     /// # Panics
-    /// If it was called before.
+    /// If this function was called before.
     pub fn start_threads(self: &Rc<Self>, count: usize) -> io::Result<()> {
         let threads = (0..count).map(|_| SocketThread::start(self)).collect::<io::Result<_>>()?;
         assert!(self.threads.set(threads).is_ok(), "socket threads are started once");

@@ -92,7 +92,7 @@ impl SmallFile {
         }
         let mut file = disk.create(&new_name)?;
         file.write_at(0, &self.encode(content))?;
-        // Before the rename, so that the final name never belongs to an incomplete file.
+        // The sync comes before the rename, so that the final name never belongs to an incomplete file.
         file.sync_data()
     }
 

@@ -1,7 +1,7 @@
 //! The databases into which a migration imports data. Only the import writes to them.
 //!
-//! Until the import ends, nothing in these databases expires or is evicted, because the commands that extend
-//! the TTL of a key arrive late.
+//! Until the import ends, nothing in these databases expires or is evicted, because a command that has
+//! extended the TTL of a key on the source may arrive late.
 
 use super::Keyspace;
 use crate::command::Command;

@@ -22,7 +22,7 @@ pub struct Function {
     pub flags: Vec<&'static str>,
 }
 
-/// The host while a library is loaded, when there is no `redis.call`.
+/// The host during the loading of a library, when `redis.call` is not available.
 struct Nothing;
 
 impl Host for Nothing {

@@ -8,7 +8,7 @@ use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 use super::steps::{Known, Trouble, change, join};
 use super::writer::Writer;
 
-/// No group needs more steps, unless other runs keep interfering.
+/// The most steps for one group. No group needs more, unless other runs keep interfering.
 const STEPS_MAX: usize = 16;
 
 /// A run, and the options that the user has given it.

@@ -223,7 +223,8 @@ pub(super) struct Questions {
 
 /// The values of keys at one instant. In a Redis Cluster, each key is read at its own instant.
 pub(super) struct Found {
-    /// The position of the stream at the last read. `now_ms` is the time of the source at that read.
+    /// The position of the replication stream at the last read. `now_ms` is the time of the source at that
+    /// read.
     pub(super) offset: u64,
     pub(super) now_ms: u64,
     /// `None` for a key that does not exist.
@@ -239,7 +240,8 @@ impl Questions {
         Ok(questions)
     }
 
-    /// Connects without checking that the source is supported. It may have only a part of the keys.
+    /// Connects without checking that the source is supported. Such a source may have only a part of the
+    /// keys.
     pub(super) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
         let connect = || {
             let (login, tls) = (source.login.as_ref(), source.tls.as_ref());
@@ -403,7 +405,7 @@ impl Questions {
     pub(super) fn has_database(&mut self, database: u8) -> anyhow::Result<bool> {
         let select = ["SELECT".to_owned(), database.to_string()];
         let answer = self.try_all(&[select.to_vec()])?.pop().context("no answer")?;
-        // A Redis Cluster has one database, and others have as many as their settings say.
+        // A Redis Cluster has one database, and other sources have as many databases as their settings say.
         let is_missing = matches!(&answer, Frame::Error(text) if text.starts_with(b"ERR "));
         Ok(!is_missing && self.accepted(&select, answer).map(|_| true)?)
     }

@@ -217,7 +217,7 @@ pub struct MemberRow {
     pub lag: u64,
     /// Milliseconds since its last message.
     pub seen_ms: u64,
-    /// If it receives a snapshot from the leader: the bytes sent so far, and the size.
+    /// If the member is receiving a snapshot from the leader: the bytes sent so far, and the size.
     pub snapshot: Option<(u64, u64)>,
     /// The member's address for the other members.
     pub address: Box<str>,

@@ -24,11 +24,11 @@ pub(crate) struct Piece {
 /// Offsets in the file of a snapshot: `stored <= arrived <= asked`.
 #[derive(Debug)]
 pub(super) struct Pieces {
-    /// The bytes before this are stored.
+    /// The bytes before this offset are stored.
     stored: u64,
-    /// The bytes before this have arrived.
+    /// The bytes before this offset have arrived.
     arrived: u64,
-    /// The bytes before this are requested.
+    /// The bytes before this offset are requested.
     asked: u64,
     /// Pieces that have arrived before an earlier one.
     early: BTreeMap<u64, Bytes>,
@@ -49,7 +49,7 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
-    /// This many bytes are stored already.
+    /// Starts a download of which `stored` bytes are stored already.
     pub(super) fn new(stored: u64, now_ms: u64) -> Self {
         Self {
             stored,
@@ -101,8 +101,8 @@ impl Pieces {
         Some(offset)
     }
 
-    /// A piece has arrived. Returns those that can be stored, in their order. Those that were not requested
-    /// do not count.
+    /// Takes a piece that has arrived, and returns the pieces that can now be stored, in their order. A piece
+    /// that was not requested is dropped.
     pub(super) fn arrive(&mut self, piece: Piece, now_ms: u64) -> Vec<(u64, Bytes)> {
         let Piece { offset, total, bytes } = piece;
         let is_requested = (self.arrived..self.asked).contains(&offset);
@@ -129,7 +129,8 @@ impl Pieces {
         ready
     }
 
-    /// A piece was stored, and now there are this many bytes. They are fewer than expected if it was damaged.
+    /// Records that a piece was stored, and that the file now has `stored` bytes. That number is lower than
+    /// expected if the piece was damaged.
     pub(super) fn store(&mut self, stored: u64) {
         self.storing = self.storing.saturating_sub(1);
         self.stored = stored;
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(ask_all(&mut pieces, 0)[..2], [270, 340]);
     }
 
-    /// Otherwise, another server could fill the memory of one with a slow disk.
+    /// If such pieces were kept, a sender could fill the memory of a server with a slow disk.
     #[test]
     fn pieces_that_nobody_has_requested_are_dropped() {
         let mut pieces = Pieces::new(0, 0);

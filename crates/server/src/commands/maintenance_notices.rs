@@ -15,8 +15,8 @@ use crate::config::{PortKind, ServeConfig};
 use crate::server::Server;
 
 /// The time for a restart that is added to the announced time. redis-py returns to this server after the
-/// announced time, so the server must run again by then. The time is no longer than this, because a program
-/// that uses redis-py cannot exit before it has passed.
+/// announced time, so the server must run again by then. The value is kept short, because a program that uses
+/// redis-py cannot exit before the announced time has passed.
 const RESTART: Duration = Duration::from_secs(30);
 
 const ENDPOINTS: [(&str, Notice); 5] = [
@@ -83,7 +83,8 @@ pub(crate) fn stop_messages(server: &Server, delay: Duration) -> Vec<(Connection
         return Vec::new();
     }
     let destinations = destinations(server);
-    // Clients ignore a number that they know already, also from before a restart.
+    // Clients ignore a notification whose number they have already seen. The current time gives a fresh
+    // number even after a restart.
     let number = i64::try_from(now_ms()).unwrap_or(i64::MAX);
     let message = |client: &Client| {
         let (after, to) = match client.notice? {

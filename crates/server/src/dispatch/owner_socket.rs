@@ -41,7 +41,7 @@ pub(crate) async fn accept(server: Rc<Server>) {
             }
             Err(error) => {
                 warn!("refused a connection to {}: {error}", path.display());
-                // If there are too many open files, it takes a while until one is closed.
+                // If there are too many open files, it takes a while until a file is closed.
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -9,9 +9,10 @@ use quorate_raft::{Node, Role};
 
 use crate::figures::latencies::Latency;
 
-/// Marks that are closer together become one.
+/// Marks that are closer together than this are merged.
 const MARK_EVERY: Duration = Duration::from_millis(1);
-/// At least 10 s, which is longer than a request may take by default.
+/// The most marks that are kept. They cover at least 10 s, which is longer than a request may take by
+/// default.
 const MARKS_MAX: usize = 10_000;
 
 /// The progress of this server's log at one point in time, as indexes.

@@ -36,10 +36,10 @@ impl Range {
 pub(super) struct Versions {
     /// Versions of the peer protocol.
     pub(super) protocol: Range,
-    /// Format levels of log and snapshots that it can read and write
+    /// Format levels of log and snapshots that the binary can read and write
     /// ([`quorate_replica::cluster::versions`]).
     pub(super) levels: Range,
-    /// The format level of its cluster, if known.
+    /// The format level of the server's cluster, if known.
     pub(super) acts_at: Option<u16>,
     /// The version of the binary.
     pub(super) program: String,
@@ -62,10 +62,10 @@ impl Versions {
         }
     }
 
-    /// The version of the peer protocol that both use.
+    /// The version of the peer protocol that both servers use.
     ///
     /// # Errors
-    /// A message for the operator if they cannot work together. `other` names the other server.
+    /// A message for the operator if the servers cannot work together. `other` names the other server.
     pub(super) fn meet(&self, theirs: &Self, other: &str) -> Result<u16, String> {
         let (own, their) = (&self.program, &theirs.program);
         let Some(spoken) = self.protocol.common(theirs.protocol) else {

@@ -16,7 +16,7 @@ const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1
 const COUNTING_SCRIPT: &str = "return redis.call('dbsize')";
 /// Keys with this prefix are written only in transactions.
 pub(super) const OF_TRANSACTIONS: &str = "t";
-/// The limit for commands without an answer.
+/// The most commands that may wait for an answer.
 const AHEAD_MAX: usize = 12;
 
 /// What an answer means if it is no error.

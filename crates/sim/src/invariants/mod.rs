@@ -11,7 +11,7 @@
 //! | `members` | majorities of successive memberships overlap (thesis §4, §3.10) |
 //! | `monotonic` | commit index, applied index, term and vote never go back (thesis §3.8) |
 //! | `promise` | votes, acknowledgements and terms are durable before they are sent (thesis §3.8) |
-//! | `recovery` | a disk returns everything that was synced (thesis §3.8) |
+//! | `mod` (violation `recovery`) | a disk returns everything that was synced (thesis §3.8) |
 //! | `replicated_time` | replicated time passes as true time does, so no deadline is early or late |
 //! | `time_handover` | a leader does not leave the cluster while it alone knows the replicated time |
 //! | `amnesia` | no server counts replies of a server that has lost its data directory |

@@ -1,4 +1,4 @@
-//! The links between servers: what a server notices when one opens or closes.
+//! The links (connections) between servers: what a server notices when a link opens or closes.
 
 use quorate_replica::Event;
 

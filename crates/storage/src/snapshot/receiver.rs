@@ -151,7 +151,7 @@ impl SnapshotReceiver {
     /// The complete file before it gets its final name, to check that its state can be loaded.
     ///
     /// # Panics
-    /// If it is not complete.
+    /// If the snapshot is not complete.
     pub fn file(&self) -> Result<SnapshotFile, SnapshotError> {
         assert!(self.is_complete(), "a snapshot is used before it is complete");
         let (cluster, position) = (self.walk.cluster(), self.walk.position());
@@ -162,7 +162,7 @@ impl SnapshotReceiver {
     /// on return. If the file is damaged, it is deleted.
     ///
     /// # Panics
-    /// If it is not complete.
+    /// If the snapshot is not complete.
     pub fn finish(mut self) -> Result<SnapshotFile, SnapshotError> {
         assert!(self.is_complete(), "a snapshot is used before it is complete");
         if let Err(error) = self.file.sync_data() {

@@ -26,7 +26,7 @@ impl SnapshotWriter {
     /// Creates the file for the state at this position.
     ///
     /// # Panics
-    /// If the position is before the log.
+    /// If no log entry can have this position.
     pub fn create(
         disk: Arc<dyn Disk>,
         cluster: ClusterId,
@@ -51,7 +51,7 @@ impl SnapshotWriter {
     /// Adds a block.
     ///
     /// # Panics
-    /// If it is empty or larger than [`super::BLOCK_BYTES_MAX`].
+    /// If the block is empty or larger than [`super::BLOCK_BYTES_MAX`].
     pub fn block(&mut self, content: &[u8]) -> Result<(), SnapshotError> {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
@@ -77,7 +77,7 @@ impl SnapshotWriter {
         complete(&self.disk, self.walk.cluster(), self.walk.position(), &self.name)
     }
 
-    /// Before the file gets its final name, so that a file with this name is always complete.
+    /// Syncs the file before it gets its final name, so that a file with this name is always complete.
     fn sync_content(&mut self) -> Result<(), DiskError> {
         sabotage!(sync_content());
         self.file.sync_data()

@@ -102,7 +102,7 @@ pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()>
     let is_part = |name: &&String| name.strip_suffix(PART).is_some_and(series::is_name);
     for name in names.iter().filter(is_part) {
         let part = folder.join(name);
-        // If it is locked, another process writes it.
+        // If the file is locked, another process is writing it.
         if let Ok(file) = OpenOptions::new().write(true).open(&part)
             && file.try_lock().is_ok()
             && is_at(&file, &part)

@@ -60,11 +60,11 @@ pub(crate) struct Service {
 pub(crate) struct LogLimits {
     /// A server takes a snapshot after this many bytes of entries.
     pub(crate) log_bytes_max: u64,
-    /// The limit of the course when it checks.
+    /// The course's limit. It applies at the points at which the course measures the log.
     pub(crate) lab: u64,
-    /// Our limit when the course checks.
+    /// Quorate's stricter limit at those points.
     pub(crate) ours: u64,
-    /// Our limit at any time.
+    /// Quorate's limit at any time.
     pub(crate) ever: u64,
 }
 
@@ -137,8 +137,8 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
             connection_cut: None,
             delay_min: WAY,
             delay_max,
-            // Clients use streams. If the course loses a message, here the connection breaks.
             death: None,
+            // Clients use streams. If the course loses a message, here the connection breaks.
             request_loss: lost,
             answer_loss: lost,
         },
