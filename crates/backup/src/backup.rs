@@ -291,7 +291,7 @@ fn followers_first(servers: &[Address], patience: Duration) -> Vec<&Address> {
     servers
 }
 
-/// Begins a backup at this server, or continues it, up to the end.
+/// Begins or continues a backup at this server, and downloads it to the end.
 fn fetch<'a>(
     server: &'a Address,
     begun: &mut Option<Begun<'a>>,

@@ -1,4 +1,5 @@
-//! The log of a server: on standard error as text or JSON, and the latest lines in memory for `LOG`.
+//! The log output of a server (not the Raft log): on standard error as text or JSON, and the latest lines in
+//! memory for `LOG`.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Keeps remote peers from flooding the log: logs at most one warning a second, and counts the omitted
+//! Keeps remote peers from flooding the log output: logs at most one warning a second, and counts the omitted
 //! warnings.
 
 use std::cell::Cell;

@@ -105,7 +105,7 @@ impl Chunk {
         out.extend_from_slice(&self.bytes);
     }
 
-    /// The inverse of [`Chunk::encode`]. `None` if it is malformed.
+    /// The inverse of [`Chunk::encode`]. `None` if the bytes are malformed.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut number = || take_length(&mut bytes).map(|number| number as u64);
         let cluster = u32::try_from(number()?).ok()?;
@@ -182,7 +182,7 @@ impl History {
         loaded
     }
 
-    /// Remembers this many bytes from now on, rounded up to 4 KiB; nothing if it is 0.
+    /// Sets the size of the history in bytes, rounded up to 4 KiB. With 0, no changes are kept.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         if bytes_max == 0 {
@@ -314,12 +314,12 @@ impl History {
         (is_own && (self.start..=self.last).contains(&place)).then_some(place)
     }
 
-    /// Whether all changes after this one are known.
+    /// Whether all changes after this id are known.
     pub(crate) fn knows(&self, id: Id) -> bool {
         self.place(id).is_some()
     }
 
-    /// The changes after this one. `None` if they are not all known, or the id belongs to another cluster.
+    /// The changes after this id. `None` if they are not all known, or the id belongs to another cluster.
     pub fn after(&self, id: Id) -> Option<impl Iterator<Item = Change<'_>>> {
         let after = self.place(id)?;
         let first = self.chunks.partition_point(|chunk| chunk.before <= after).saturating_sub(1);

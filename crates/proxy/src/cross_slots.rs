@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// The log has at most one line for each command in this time.
+/// The log output has at most one line for each command in this time.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// The limit for the number of command names. Fewer commands than this take keys.
 const NAMES_MAX: usize = 500;

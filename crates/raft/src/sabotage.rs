@@ -37,7 +37,7 @@ pub fn is_on(bug: &str) -> bool {
     BUG.get() == Some(bug)
 }
 
-/// Calls correct code from a wrong version of it.
+/// Runs `call` with the bug switched off, so that a bug can call the correct function that it replaces.
 pub fn correctly<R>(call: impl FnOnce() -> R) -> R {
     let bug = BUG.take();
     let result = call();
@@ -180,12 +180,12 @@ pub(crate) fn waits_for_disk() -> Option<bool> {
     is_on("impatient-alone").then_some(true)
 }
 
-/// The time that only a leaving leader knows is forgotten.
+/// A leader leaves although it alone knows how much time has passed.
 pub(crate) fn keeps_time() -> Option<bool> {
     is_on("time-leaves-with-leader").then_some(true)
 }
 
-/// The time that only a leaving member knows is forgotten.
+/// A member is removed although it alone knows how much time has passed.
 pub(crate) fn has_asked_for_time() -> Option<bool> {
     is_on("time-leaves-with-member").then_some(true)
 }

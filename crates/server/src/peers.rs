@@ -1,8 +1,9 @@
-//! Connections to the other servers. Any message may be lost; the protocols above recover from that.
+//! Connections to the other servers. Any message may be lost; the higher layers, such as Raft, recover from
+//! that.
 //!
-//! A server connects to each other server and sends on that connection, which is called a *link*. It receives
-//! on the connections that it has accepted. Both sides first send a greeting. Then the connecting side sends
-//! frames: a length of 4 bytes (little-endian), and that many bytes of `quorate_replica::wire`.
+//! A server connects to every other server and sends on that connection, which is called a *link*. It
+//! receives on the connections that it has accepted. Both sides first send a greeting. Then the connecting
+//! side sends frames: a length of 4 bytes (little-endian), and that many bytes of `quorate_replica::wire`.
 
 mod acceptor;
 mod callers;
@@ -226,7 +227,7 @@ impl Peers {
         state.routes.overridden().into_iter().map(|(id, address)| (id, address.clone())).collect()
     }
 
-    /// Waits until this server has tried to connect to each other one.
+    /// Waits until this server has tried to connect to every other server.
     pub(crate) async fn all_tried(&self) {
         while !self.state.borrow().all_tried() {
             self.tried.notified().await;
@@ -239,7 +240,7 @@ impl Peers {
         self.redial();
     }
 
-    /// The other members of the cluster have changed.
+    /// Updates the links after the other members of the cluster have changed.
     pub(crate) fn set_members(self: &Rc<Self>, members: &BTreeMap<NodeId, MemberInfo>) {
         let mut state = self.state.borrow_mut();
         let read = |(id, info): (&NodeId, &MemberInfo)| {

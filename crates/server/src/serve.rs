@@ -58,7 +58,7 @@ const ANSWER_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Polls of tasks between two checks of timers and sockets. Each poll is short, but a busy server must not
 /// miss its ticks, because they tell it whether it is still the leader.
 const TURNS_PER_LOOK: u32 = 16;
-/// Set for a process that replaces one which has already printed `ready`.
+/// Set for a process that replaces a process which has already printed `ready`.
 const READY_PRINTED: &str = "QUORATE_READY_SAID";
 /// Exit code: the server cannot start, or cannot continue.
 const EXIT_REFUSED: u8 = 1;
@@ -111,7 +111,8 @@ fn replace_process(why: &str) -> ExitCode {
 /// After a panic the memory of this process cannot be trusted, so no task may continue.
 fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
-        // Not directly to standard error: if nothing reads that, this process would not end.
+        // The message goes through the log output. A direct write to standard error would block if nothing
+        // reads it, and this process would not end.
         error!("{panic}");
         running_write::note_panic();
         let trace = Backtrace::capture();
@@ -146,11 +147,11 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         .build_local(LocalOptions::default())
         .context("the runtime")?;
     let result = runtime.block_on(async {
-        // In a task of its own, so that the main loop is polled after all connections that have received
-        // something.
+        // The server runs in a task of its own, so that the main loop is polled after all connections that
+        // have received something.
         tokio::task::spawn_local(live(config)).await.expect("a panic ends the process")
     });
-    // Does not wait for a name that is being resolved.
+    // This shutdown does not wait for a DNS lookup in progress.
     runtime.shutdown_background();
     result
 }
@@ -158,7 +159,7 @@ fn run(mut config: ServeConfig) -> anyhow::Result<Option<Ended>> {
 /// Runs the server, from opening the ports to the end. Clients can connect from the beginning, and are told
 /// the progress of loading.
 async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
-    // First of all, so that a signal after `ready` always finds its handler.
+    // The signal handlers are installed first, so that a signal after `ready` always finds its handler.
     let mut orders = StopRequests::new(config.exit_on_stdin_close)?;
     // The peer port is reserved here, so that a port in use is reported before anything is read. It listens
     // only later. Until then, the other servers consider this server down.
@@ -398,7 +399,8 @@ fn print_ready(server: &Server) {
         line.push_str(&format!(" waits for: {}", why.command.unwrap_or_else(add)));
     }
     if std::env::var_os(READY_PRINTED).is_none() {
-        // In a thread of its own: the server must not stop because nothing reads this line.
+        // A separate thread prints the line, so that the server does not block if nothing reads standard
+        // output.
         std::thread::spawn(move || {
             let mut out = io::stdout().lock();
             if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {

@@ -148,7 +148,8 @@ impl Files {
 
     fn read(&self) -> anyhow::Result<Current> {
         let Self { source, client_source, config } = self;
-        // This comes before the files are read, so that the next check notices a change in between.
+        // The modification times are taken before the files are read, so that the next check notices a change
+        // in between.
         let modified = self.modified();
         let for_peers = source.read(config).context("the certificates for connections between servers")?;
         for_peers.check(&config.peer_name)?;

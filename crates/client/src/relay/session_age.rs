@@ -46,7 +46,8 @@ impl Relay {
             && self.watch == Watch::None
             && !self.commands[self.sent].request.is_read()
             && self.commands[self.sent].number == 0
-            // The search waits until nothing is in flight, so a long pipeline is searched only once.
+            // The queue is scanned only when nothing is in flight, so that a long pipeline is scanned only
+            // once.
             && (self.answered < self.sent || self.commands.iter().all(|command| command.number == 0))
     }
 

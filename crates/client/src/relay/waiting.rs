@@ -14,7 +14,7 @@ impl Relay {
 
     /// Reports that the connection was idle for a while: it may have ended unnoticed, and the session may
     /// have expired. The relay sends the next command only after the server has confirmed the session.
-    /// Otherwise, nothing would show that the command has not run.
+    /// Otherwise, if the session had expired, the relay could not tell whether the command has run.
     pub fn was_idle(&mut self) {
         sabotage!(was_idle());
         if self.state == ConnectionState::AwaitingReplies && self.commands.is_empty() {

@@ -1,5 +1,6 @@
 //! The blocking commands, such as `BLPOP`. The server makes the client wait. The functions in this file never
-//! wait: they take an element if there is one, and so do these commands in transactions and sessions.
+//! wait: they take an element if there is one. In transactions and sessions, the commands behave in that way
+//! too.
 
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};
@@ -89,7 +90,7 @@ pub(crate) fn timeout_ms(argument: &[u8]) -> Result<u64, CommandError> {
     if seconds < 0.0 {
         return Err(ErrorText::TimeoutIsNegative.into());
     }
-    // Not 0, which would be forever.
+    // Round up, so that a tiny timeout does not become 0, which means forever.
     Ok((seconds * 1_000.0).ceil() as u64)
 }
 

@@ -194,7 +194,7 @@ fn change(leader: &mut Leader, request: &[String], goal: &Goal, patience: Durati
         wait::await_new_folder(leader, *id, patience)?;
     }
     let begun = send(leader, request, goal, &before)?;
-    // The change goes on even if this cannot be written.
+    // The change goes on even if the output cannot be written.
     let _ = print(begun.says.iter().map(|line| format!("{line}\n")).collect::<String>());
     if begun.state == "done" {
         let _ = print("done: nothing to change\n");

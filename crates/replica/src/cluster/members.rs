@@ -63,7 +63,7 @@ pub enum Change {
         /// The member.
         id: NodeId,
     },
-    /// Replaces a voter by a new one in a single step, once the new one has caught up.
+    /// Replaces a voter by a new server in a single step, once the new server has caught up.
     Replace {
         /// The member to remove.
         old: NodeId,
@@ -104,7 +104,7 @@ pub enum Change {
 /// Information about a server besides the membership in the log. Unknown texts are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The address at which this server connects to it.
+    /// The address at which this server connects to that server.
     pub dialled: Box<str>,
     /// The server's address for clients.
     pub client: Box<str>,
@@ -211,7 +211,7 @@ pub struct MemberRow {
     pub replaces: Option<NodeId>,
     /// Whether it is alive and caught up.
     pub health: Health,
-    /// The last index that is known to be durable there.
+    /// The last index that is known to be durable on the member.
     pub matched: u64,
     /// The number of committed entries that it lacks.
     pub lag: u64,

@@ -74,10 +74,10 @@ impl Replies {
         }
     }
 
-    /// Keeps a reply under a sequence that has none.
+    /// Stores a reply under a sequence number that has no reply yet.
     ///
     /// # Panics
-    /// If it has one: a command was applied twice.
+    /// If the number already has a reply, which means that a command was applied twice.
     pub(crate) fn insert(&mut self, seq: Seq, recorded: Recorded) {
         match self {
             Self::None => *self = Self::One(seq, recorded),

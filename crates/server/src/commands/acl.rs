@@ -32,7 +32,7 @@ use crate::users::passwords::{self, Guesser, HashJob};
 /// `ACL GENPASS`: bits of a random password.
 const PASSWORD_BITS: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = 4_096;
-/// `ACL LOG`: entries by default.
+/// The number of entries that `ACL LOG` returns by default.
 const DENIALS_SHOWN: usize = 10;
 /// Time between two attempts to create the first user, until the cluster has a leader.
 const TRY_EVERY: Duration = Duration::from_millis(200);
@@ -55,8 +55,8 @@ impl Call<'_> {
         }
     }
 
-    /// Must be called before a login is refused. Returns another error if this server may not know the user
-    /// yet.
+    /// Must be called before a login is refused. Returns an error to use instead of the refusal if this
+    /// server may not know the user yet.
     fn check_login(&self) -> Result<(), CommandError> {
         self.check_users()?;
         match &self.known.has_latest_users {

@@ -60,7 +60,7 @@ pub(super) fn flags(spec: &Spec, is_first: bool, access: Access) -> KeyFlags {
     let known = known(spec, is_first);
     match known.filter(|flags| !flags.contains(&VARIABLE)) {
         Some(flags) => flags.clone(),
-        // Nothing of the old value matters.
+        // This call does not read the old value, so it only overwrites the key.
         None if known.is_some() && !access.reads => vec!["OW", "update"],
         None => flags_of(access),
     }

@@ -162,7 +162,7 @@ pub(super) fn history(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     answer(call, &page)
 }
 
-/// `LOG [count]`: the latest lines of the log, the oldest first.
+/// `LOG [count]`: the latest lines of the log output, the oldest first.
 pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let count = match &call.arguments[1..] {
         [] => usize::MAX,

@@ -11,7 +11,8 @@ const NO_MODULES: &str = "there are no modules; scripts and functions run on all
 const FOR_TESTS: &str = "it is for the tests of Redis";
 const JOINS: &str = "use MEMBERS ADD";
 
-/// Sorted. The error of a container is also that of its subcommands.
+/// The missing commands, sorted by name, each with its advice. The entry of a command such as `CLUSTER` also
+/// applies to its subcommands.
 #[rustfmt::skip]
 pub(super) const MISSING: &[(&str, &str)] = &[
     ("ASKING", ALL_KEYS),
@@ -46,7 +47,7 @@ pub(super) fn is_known(name: &str) -> bool {
     error(name.as_bytes()).is_some() || error(container.as_bytes()).is_some()
 }
 
-/// The error, if this is such a command.
+/// The error for a Redis command that does not exist here; `None` for any other name.
 pub(super) fn error(name: &[u8]) -> Option<CommandError> {
     let (name, instead) = row(name)?;
     Some(match name {

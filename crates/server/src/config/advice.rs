@@ -29,7 +29,7 @@ impl ServeConfig {
         warnings.iter().map(|warning| self.notes.locate(warning)).collect()
     }
 
-    /// Writes all warnings about the settings to the log.
+    /// Writes all warnings about the settings to the log output.
     pub(crate) fn log_warnings(&self) {
         self.notes.warnings().for_each(|warning| warn!(name: "setting", "{warning}"));
         if let Ok(folder) = std::path::absolute(&self.data)

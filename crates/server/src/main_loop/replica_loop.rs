@@ -196,7 +196,7 @@ impl<'a> ReplicaLoop<'a> {
             self.snapshots.submit(job);
         }
         actions.long_reads.into_iter().for_each(|read| self.reads.submit(read));
-        // The routes first, because the messages below may need them.
+        // The routes are updated first, because the messages below may need them.
         if let Some(members) = &actions.routes {
             self.server.peers.set_members(members);
         }

@@ -42,7 +42,7 @@ impl PeerTls {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(Arc::new(verifier))
             .with_single_cert(certificates.chain.clone(), certificates.key.clone_key())?;
-        // With a ticket, a server could connect after its certificate is no longer accepted.
+        // With a session ticket, a server could connect after its certificate is no longer accepted.
         server.send_tls13_tickets = 0;
         let verifier = WebPkiServerVerifier::builder_with_provider(trusted, Arc::clone(&provider)).build()?;
         let client = ClientConfig::builder_with_provider(provider)
@@ -124,7 +124,7 @@ fn with_slow_clock<V>(
     }
 }
 
-/// Checks the certificate of a server to which this one connects.
+/// Checks the certificate of a server to which this server connects.
 #[derive(Debug)]
 struct AnyClock(Arc<WebPkiServerVerifier>);
 

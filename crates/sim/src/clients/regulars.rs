@@ -40,7 +40,8 @@ pub struct Regular {
     jobs: u64,
     /// Whether the client has created the consumer group, or found that it exists.
     has_group: bool,
-    /// The value of the client's own counter in each pair; `None` if the client no longer knows it.
+    /// The value of the client's own counter in each pair of counters (`SUMS`); `None` if the client no
+    /// longer knows it.
     counted: [Option<i64>; SUMS.len()],
 }
 
@@ -234,8 +235,8 @@ impl Regular {
         let mut answers = match received {
             Received::Nothing => return Ok(()),
             Received::Answers { answers, .. } => answers,
-            // If the cluster was founded at a format level without sessions for connections, there are none
-            // until an operator raises the level.
+            // If the cluster was founded at a format level without `SESSION USE`, that command fails until an
+            // operator raises the level.
             Received::Unavailable(error)
                 if world.phase == Phase::Draining && error.ends_with(b"the level yet") =>
             {
@@ -330,7 +331,7 @@ impl Regular {
         }
     }
 
-    /// The connection has ended. Commands without an answer are sent again on the next one.
+    /// The connection has ended. Commands without an answer are sent again on the next connection.
     pub(crate) fn lost(&mut self, connection: u64) {
         if self.connection == Some(connection) {
             self.connection = None;

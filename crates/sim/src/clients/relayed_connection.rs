@@ -39,9 +39,9 @@ pub(super) struct RelayedConnection {
 struct Bugs {
     /// The transaction has begun on some connection.
     has_begun: bool,
-    /// A command that describes the connection has no answer yet.
+    /// A `SELECT` has no answer yet.
     is_choosing: bool,
-    /// The session, and its last number.
+    /// The session, and its last sequence number.
     session: Option<(String, u64)>,
 }
 
@@ -212,8 +212,8 @@ impl RelayedConnection {
             if let Err(Leave(reason)) = result {
                 world.hang_up(connection);
                 answers.extend(self.lost(connection));
-                // If the cluster was founded at a format level without sessions for connections, there are
-                // none until an operator raises the level.
+                // If the cluster was founded at a format level without `SESSION USE`, that command fails
+                // until an operator raises the level.
                 if world.phase == Phase::Draining && reason.ends_with(b"the level yet") {
                     answers.extend(self.give_up(world));
                 }

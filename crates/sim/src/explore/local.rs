@@ -81,7 +81,7 @@ impl Disk {
     }
 }
 
-/// An event that does not involve a message.
+/// An event other than the delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Act {
     /// The election timer expires.
@@ -94,7 +94,7 @@ pub(super) enum Act {
     Propose(u8),
     Read,
     Compact,
-    /// The snapshot that it requested has arrived.
+    /// The snapshot that the node requested has arrived.
     Install,
 }
 

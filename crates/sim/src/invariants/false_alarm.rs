@@ -1,4 +1,4 @@
-//! Servers compare their states, and one that differs from the majority stops serving
+//! Servers compare their states, and a server that differs from the majority stops serving
 //! (`docs/internals/architecture.md`). That must never happen to a server with a correct state, regardless of
 //! lost or late reports, restarts, snapshots and leader changes.
 
@@ -7,7 +7,8 @@ use quorate_replica::Agreement;
 use super::{Violation, violation};
 use crate::world::network::HostIndex;
 
-/// `is_corrupted`: the run has corrupted this server's state. `any_corrupted`: or that of any server.
+/// `is_corrupted` means that the run has corrupted this server's state, and `any_corrupted` that it has
+/// corrupted the state of any server.
 pub fn check(
     host: HostIndex,
     agreement: Option<&Agreement>,

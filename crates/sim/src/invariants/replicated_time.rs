@@ -2,9 +2,9 @@
 //! is late by more than an election and the drift of one clock: a deadline is a timestamp plus a TTL. Wall
 //! clocks may slow the time down a little, but never speed it up.
 //!
-//! The exception: if a majority of the servers has just started, only the wall clocks know for how long they
-//! were off. Then the time may jump, but not beyond what a majority of these clocks has reached, so that one
-//! clock that is years ahead cannot expire all sessions.
+//! The exception: if a majority of the servers has just started, only the wall clocks know for how long the
+//! servers were down. Then the time may jump, but not beyond what a majority of these clocks has reached, so
+//! that one clock that is years ahead cannot expire all sessions.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use crate::world::schedule::{MS, Micros};
 
 /// Timestamps are whole milliseconds, and the difference of two of them is compared.
 const ROUNDING: Micros = 2 * MS;
-/// How much earlier than true time a deadline may be by timestamps. Keys expire one millisecond after their
-/// deadline.
+/// How far the timestamps may run ahead of true time, which makes a deadline early. Keys expire one
+/// millisecond after their deadline.
 const EARLY_MAX: Micros = MS;
 /// How much the wall clocks may slow the replicated time down, in microseconds per second.
 const CORRECTION_PPM: u64 = 500;
@@ -37,8 +37,8 @@ pub struct ReplicatedTime {
     /// The latest time that each server's wall clock has shown, and when. A clock keeps running while the
     /// server is off. A clock can jump back, but its earlier time may already have been sent.
     shown: Vec<(u64, Micros)>,
-    /// Each server's wall clock at its last step: the time that it reports to a leader. 0 before its first
-    /// one.
+    /// Each server's wall clock at its last step: the time that it reports to a leader. 0 before the server's
+    /// first step.
     stepped_ms: Vec<u64>,
     /// The servers that know how much time has passed since the latest entry.
     knows: Vec<bool>,
@@ -119,8 +119,8 @@ impl ReplicatedTime {
         let is_lost = |knows: &[bool], membership: &Membership| {
             membership.reached(|id| knows.get(host_of(id)).is_none_or(|knows| !knows))
         };
-        // A membership that is not committed may apply after a crash, but a leader must not lose the time by
-        // writing one.
+        // A membership that is not committed may apply after a crash, but a leader must not lose the elapsed
+        // time by writing such a membership.
         let latest = members.written().last();
         let latest = latest.filter(|latest| self.is_unknown || !is_lost(&self.knows, latest));
         self.knows[host] = knows;

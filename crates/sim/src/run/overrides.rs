@@ -92,7 +92,7 @@ impl Override {
 /// Applies overrides in order, so a later one wins.
 pub fn apply(overrides: &[Override], options: &mut Options) -> Result<(), Refused> {
     overrides.iter().try_for_each(|one| one.apply(options))?;
-    // Only now, because a minimum and its maximum may be set one after the other.
+    // Validate only at the end, because a minimum and its maximum may be set one after the other.
     if overrides.is_empty() { Ok(()) } else { validate(options) }
 }
 
@@ -182,7 +182,7 @@ fn pointer(path: &str) -> String {
     format!("/{}", path.replace('.', "/"))
 }
 
-/// Elements of lists cannot be set.
+/// Finds the option with this path. A path cannot name an element of a list.
 fn place_of<'a>(tree: &'a mut Value, path: &str) -> Option<&'a mut Value> {
     path.split('.').try_fold(tree, |place, name| place.as_object_mut()?.get_mut(name))
 }

@@ -1,5 +1,5 @@
-//! A server with bad memory: some of its messages contain values that no healthy server sends. The others
-//! must drop them.
+//! A server with bad memory: some of its messages contain values that no healthy server sends. The other
+//! servers must drop those messages.
 
 use bytes::Bytes;
 use quorate_raft::{Body, LogSlice, Message, Payload, Term};

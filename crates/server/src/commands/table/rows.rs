@@ -1,4 +1,5 @@
-//! The rows of the commands that this server answers itself, and of the commands about the cluster.
+//! The rows of the command table for the commands that this server answers itself, and of the commands about
+//! the cluster.
 
 use quorate_frontend::Kind;
 use quorate_keyspace::{Categories, Flags, Spec};
