@@ -63,7 +63,7 @@ pub enum Standing {
     },
     /// The server waits until a cluster accepts it.
     Joining {
-        /// What it waits for.
+        /// Why the server has not been accepted yet.
         why: Exclusion,
     },
     /// The server votes and serves clients.
@@ -79,14 +79,14 @@ pub enum Standing {
         /// The write, and what happens next.
         why: String,
     },
-    /// The other members reject it: it has no vote and serves no clients.
+    /// The other members reject the server: it has no vote and serves no clients.
     Refused {
         /// The reason.
         why: Exclusion,
     },
-    /// The cluster has removed it, according to another member. It serves no clients.
+    /// The cluster has removed the server, according to another member. The server serves no clients.
     Removed {
-        /// How to add it again.
+        /// The cause, with the command that adds the server again.
         why: Exclusion,
     },
 }
@@ -144,7 +144,8 @@ enum Stage {
     /// The server's data directory is obsolete. It can only join again with a new directory.
     Refused {
         why: Exclusion,
-        /// The incarnation of the new directory; `None` if that is being created, or not possible.
+        /// The incarnation of the new directory; `None` while the directory is being created, or if the
+        /// server cannot join with a new directory.
         fresh: Option<Incarnation>,
     },
     /// The server votes and serves clients.
@@ -295,8 +296,8 @@ impl Replica {
         self.group().map(|group| &group.machine)
     }
 
-    /// Whether the users in its state are at least as recent as its start. Until the server has applied
-    /// everything that was acknowledged before its start, its users may be outdated.
+    /// Whether this server's state has all changes to users that were acknowledged before the server started.
+    /// Until then, the users may be outdated.
     pub fn knows_users(&self) -> bool {
         match &self.stage {
             Stage::Founding { machine, .. } => machine.is_none() && self.identity.cluster().is_none(),
@@ -404,7 +405,8 @@ impl Replica {
             Stage::Member(member) => {
                 member.tick(&mut self.outbox);
                 let age_ticks = self.ticks - self.entered_tick;
-                // More often at first: the others ignore this boot until they have stored it.
+                // A new member sends `Started` more often, because the other servers ignore this boot until
+                // they have stored it.
                 let interval = if age_ticks < STARTED_TICKS { ANNOUNCE_TICKS } else { STARTED_TICKS };
                 if age_ticks % interval == 1 {
                     self.tell_started();

@@ -49,7 +49,7 @@ thread_local! {
     static READ_WORK: Cell<u64> = const { Cell::new(0) };
     /// The number of scripts that have run since the last [`take_scripts`].
     static SCRIPTS: Cell<u64> = const { Cell::new(0) };
-    /// The clock of the server that steps now.
+    /// The clock of the server whose step is running.
     static CLOCK_MS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -181,7 +181,7 @@ pub(crate) fn is_recent_ceiling() -> Option<bool> {
     is_on("memory-left-of-the-dead").then_some(true)
 }
 
-/// Each report of a server without memory allows what the data needs at that time.
+/// Each report of a server without memory raises the limit to the size of the data at that time.
 pub(crate) fn keeps_ceiling() -> Option<bool> {
     is_on("memory-limit-creeps").then_some(false)
 }
@@ -276,7 +276,7 @@ pub(crate) fn tick(member: &mut Member, out: &mut Outbox) -> Option<()> {
     })
 }
 
-/// A leader stays although another server reaches one that it does not.
+/// A leader keeps leading although another server reaches a voter that the leader does not reach.
 pub(crate) fn better_leader(member: &Member) -> Option<Option<(NodeId, Advantage)>> {
     let correct = || correctly(|| member.better_leader());
     is_on("lost-server-ignored").then(|| correct().filter(|(_, advantage)| *advantage != Advantage::Reach))

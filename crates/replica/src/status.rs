@@ -32,7 +32,7 @@ pub struct Status {
     pub role: Role,
     /// The server's term.
     pub term: Term,
-    /// The leader that it knows.
+    /// The leader that the server knows.
     pub leader: Option<NodeId>,
     /// The commit index.
     pub commit: u64,
@@ -46,9 +46,9 @@ pub struct Status {
     pub snapshots: SnapshotStatus,
     /// Whether its state agrees with that of the other servers.
     pub agreement: Agreement,
-    /// The quarantined write at which it has stopped.
+    /// The quarantined write at which the server has stopped.
     pub held: Option<WritePlace>,
-    /// The latest comparisons.
+    /// The latest comparisons of digests with the other servers.
     pub checks: CheckStatus,
     /// After a start: how much of the log is applied, in percent. `None` if it has caught up.
     pub replay_percent: Option<u64>,
@@ -107,16 +107,16 @@ pub struct Status {
 pub enum ArchiveStatus {
     /// The replicated state knows the archive.
     Remembered {
-        /// Everything until then is stored.
+        /// The archive contains everything up to this time.
         stored_ms: u64,
     },
     /// The cluster was restored or recovered from one with an archive, and has none of its own yet.
     Inherited,
     /// Only this process knows that an archiver has asked for the log.
     Heard {
-        /// Everything until then is stored, unless this is the time of the first request.
+        /// The archive contains everything up to this time, unless this is the time of the first request.
         stored_ms: u64,
-        /// The latest request.
+        /// The time of the archiver's latest request.
         asked_ms: u64,
     },
 }

@@ -123,14 +123,14 @@ pub(crate) struct Transfers {
     /// A snapshot of the current state was requested.
     is_asked_for: bool,
     history: History,
-    /// The next snapshot may be written at this time, because the last attempt failed.
+    /// After a failed attempt: the earliest time at which the next snapshot may be written.
     not_before_ms: u64,
     fetching: Option<Fetching>,
     /// The state in a downloaded snapshot, until consensus installs it.
     pub(crate) loaded: Option<Box<Machine>>,
     /// The last local snapshot that was found to be damaged.
     damaged: Option<Position>,
-    /// The next transfer may begin at this time, because the last one failed.
+    /// After a failed transfer: the earliest time at which the next transfer may begin.
     fetch_not_before_ms: u64,
     pace: Pace,
     /// [`Config::snapshot_chunk_bytes`].
@@ -298,7 +298,7 @@ impl Transfers {
         }
     }
 
-    /// This many bytes are stored.
+    /// Records that the first `bytes` bytes of the snapshot are stored, and requests more pieces.
     pub(crate) fn received(&mut self, last: Position, bytes: u64, now_ms: u64, out: &mut Outbox) {
         if let Some(fetching) = self.fetching.as_mut().filter(|fetching| fetching.last == last) {
             match &mut fetching.pieces {

@@ -27,9 +27,9 @@ use selector::Selector;
 
 /// The user of all connections that have not logged in.
 pub const DEFAULT_USER: &[u8] = b"default";
-/// Bytes of the rules of one user. All servers must have the same limit, so it never changes.
+/// The most bytes of the rules of one user. All servers must have the same limit, so it never changes.
 const USER_BYTES_MAX: usize = 16 << 10;
-/// Bytes of the name of a user.
+/// The most bytes of the name of a user.
 pub const USER_NAME_BYTES_MAX: usize = 255;
 
 /// All users. Clones share them.
@@ -47,7 +47,7 @@ pub struct Users {
 /// A user with permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// The number of the change that created it or changed it last.
+    /// The number of the change that created this user or changed it last.
     changed: u64,
     is_on: bool,
     /// Any password is accepted.
@@ -89,7 +89,7 @@ pub struct Action<'a> {
     pub categories: Categories,
     /// The command's first argument after its names.
     pub first_argument: Option<&'a [u8]>,
-    /// The channels to which it sends, or from which the client wants to receive.
+    /// The channels to which the command sends, or to which the client subscribes.
     pub channels: &'a [&'a [u8]],
     /// The channels are patterns. The user needs a permission for exactly this pattern.
     pub has_patterns: bool,
@@ -168,7 +168,7 @@ impl Users {
         self.changes
     }
 
-    /// Equal on all servers that have applied the same entries.
+    /// A checksum of all users, equal on all servers that have applied the same entries.
     pub(crate) fn digest(&self) -> u64 {
         if self.changes == 0 { 0 } else { mix(self.digest ^ mix(self.changes)) }
     }
@@ -289,7 +289,7 @@ impl Caller {
         self.0.as_ref().unwrap_or(&FIRST)
     }
 
-    /// Whether it is [`Caller::default`], which takes no room in the log.
+    /// Whether this caller is [`Caller::default`], which takes no room in the log.
     pub(crate) fn is_first(&self) -> bool {
         self.0.is_none()
     }
@@ -311,12 +311,12 @@ impl User {
         }
     }
 
-    /// The number of the change that created it or changed it last.
+    /// The number of the change that created this user or changed it last.
     pub fn changed(&self) -> u64 {
         self.changed
     }
 
-    /// Whether it may log in.
+    /// Whether the user may log in.
     pub fn is_on(&self) -> bool {
         self.is_on
     }
@@ -338,7 +338,7 @@ impl User {
         self.is_on && is_right
     }
 
-    /// Whether no permission is missing.
+    /// Whether the user has all permissions.
     pub fn may_do_everything(&self) -> bool {
         self.root.allows_everything()
     }

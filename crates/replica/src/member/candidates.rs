@@ -19,7 +19,7 @@ pub(crate) struct Candidate {
     pub(crate) incarnation: Incarnation,
     /// The server's address for other servers, according to itself.
     pub(crate) address: Box<str>,
-    /// When it last sent a message, in milliseconds of uptime.
+    /// When the server last sent a message, in milliseconds of this leader's uptime.
     pub(crate) heard_ms: u64,
 }
 

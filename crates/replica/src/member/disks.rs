@@ -17,12 +17,13 @@ const TELL_AGAIN_MS: u64 = 1_000;
 /// Milliseconds for which the report of a full disk is valid. The server may have stopped since.
 const BELIEVED_MS: u64 = 3_000;
 /// The most bytes of committed entries that may be missing on the leader's own disk, which is not needed for
-/// a majority. With more, it proposes nothing.
+/// a majority. At this limit, the leader stops proposing.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of log entries that may wait for free space on the disk of a follower before it refuses new writes.
 /// The leader stops sending at 8 MiB, so that the follower can still answer the writes that it has accepted.
 const HELD_BYTES_MAX: u64 = 4 << 20;
-/// This fraction (1/n) of `--disk-reserve` is left for deletes, even if no other majority is alive.
+/// This fraction (1/n) of `--disk-reserve` is kept for deletes, even if no majority is possible without this
+/// disk.
 const RESERVE_FOR_DELETES: u64 = 4;
 /// A server that has been silent for this many milliseconds is not expected back soon.
 const GONE_MS: u64 = 10_000;
@@ -43,7 +44,7 @@ pub(crate) struct Disks {
     is_held: bool,
     /// Bytes of log entries that wait for free space on this server's disk.
     pub(crate) held_bytes: u64,
-    /// When the others were last told that this disk is full; `None` if they know that it is not.
+    /// When the other servers were last told that this disk is full; `None` if they know that it has room.
     told_ms: Option<u64>,
     /// Full disks of other servers, and until when that information is valid.
     others: BTreeMap<NodeId, (DiskRoom, u64)>,

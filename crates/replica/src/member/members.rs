@@ -30,7 +30,7 @@ const LOOK_MS: u64 = 100;
 pub(super) struct FollowerHealth {
     /// The term of this leader, and when it began to lead.
     led: Option<(Term, u64)>,
-    /// The commit index at several times during the last [`LAG_MS`], and once before.
+    /// The commit index at several times during the last [`LAG_MS`], and at one earlier time.
     commits: VecDeque<(u64, Index)>,
     /// The latest snapshot sent to each follower: the bytes sent so far, and the size.
     pub(super) sent: BTreeMap<NodeId, (u64, u64)>,

@@ -11,8 +11,8 @@ use crate::event::Outbox;
 use crate::machine::entry::{self, EntryPayload};
 use crate::wire::{PeerMessage, ServiceMessage};
 
-/// How far a term may be ahead of this server's. With an election every 60 ms, that takes eight years, so a
-/// server that was away is never locked out.
+/// The most by which a term may be ahead of this server's term. With an election every 60 ms, such a lead
+/// takes eight years, so a server that was away is never locked out.
 const TERM_JUMP_MAX: u64 = 1 << 32;
 /// The latest time that a clock can show, in milliseconds since 1970: the end of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;

@@ -27,7 +27,7 @@ const RETURNS_MAX: u32 = 8;
 /// Milliseconds until the leader tries another handover, if no server took over.
 const HAND_OVER_AGAIN_MS: u64 = 5_000;
 
-/// Milliseconds between two looks for a better leader.
+/// Milliseconds between two searches for a better leader.
 const LOOK_EVERY_MS: u64 = 100;
 
 /// What a leader knows about possible successors, and the state of its handover.
@@ -58,8 +58,8 @@ struct Fitness {
     has_caught_up: bool,
     /// The server's disk has room, and a majority that it reaches can store something.
     has_room: bool,
-    /// The other voters that it reaches. Those with a full disk do not count: they cannot follow a new
-    /// leader.
+    /// The number of other voters that the server reaches. Voters with a full disk do not count, because they
+    /// cannot follow a new leader.
     reached: usize,
     /// A leader with a slow disk can commit quickly only if its followers alone form a majority.
     has_quick_disk: bool,

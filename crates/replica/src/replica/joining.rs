@@ -218,7 +218,8 @@ impl Replica {
         self.outbox.actions.store_identity = Some(identity);
     }
 
-    /// A cluster knows this id with another data directory. A server that belongs to a cluster ignores that.
+    /// Handles `Refused`: a cluster knows this id with another data directory. A server that belongs to a
+    /// cluster ignores the message.
     pub(super) fn on_refused(&mut self, refused: Incarnation, known: Incarnation) {
         if refused == self.identity.incarnation && self.identity.cluster().is_none() {
             self.join(Cause::OtherFolder { known, own: refused });
@@ -256,7 +257,8 @@ impl Replica {
         }
     }
 
-    /// The latest membership of a cluster names this directory, or the one that this server would create.
+    /// Handles `Welcome`: the latest membership of a cluster names this directory, or the new directory that
+    /// this server would create.
     pub(super) fn on_welcome(
         &mut self,
         cluster: Option<ClusterId>,

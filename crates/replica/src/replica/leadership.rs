@@ -6,7 +6,7 @@ use quorate_raft::NodeId;
 
 use super::{Replica, TICK_MS};
 
-/// Milliseconds without a leader until that is reported. An election takes less.
+/// Milliseconds without a leader after which a warning is logged. An election takes less time.
 const LEADERLESS_MS: u64 = 1_000;
 
 /// What the operator was told last.
@@ -27,7 +27,7 @@ pub(super) struct Leadership {
     last_leader: Option<NodeId>,
     /// When this server last knew a leader.
     led_tick: u64,
-    /// The servers that this one can send to.
+    /// The servers to which this server can send.
     connected: BTreeSet<NodeId>,
 }
 

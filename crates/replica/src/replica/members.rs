@@ -17,8 +17,8 @@ impl Replica {
             let Neighbour { dialled, version, level_max, .. } = neighbour;
             *level_max = greeted.level_max;
             version.clone_from(&greeted.program);
-            // The address that it announces works for all servers. The one in this server's settings may work
-            // only here.
+            // The address that the other server announces works for all servers. The address in this server's
+            // settings may work only here.
             if !greeted.address.is_empty() {
                 dialled.clone_from(&greeted.address);
             }

@@ -54,7 +54,8 @@ impl Replica {
             IdentityMessage::Welcome { incarnation, founders } => {
                 self.on_welcome(cluster, incarnation, &founders);
             }
-            // Without a cluster this server answers, too: it may have crashed while the cluster was founded.
+            // A server without a cluster answers, too: it may have crashed while the cluster was being
+            // founded.
             IdentityMessage::Introduce if is_same_cluster || self.outbox.cluster.is_none() => {
                 let earlier = self.identity.nonces.iter().skip(1).copied().collect();
                 self.outbox.send(from, IdentityMessage::Introduction { earlier });
@@ -90,7 +91,7 @@ impl Replica {
         }
     }
 
-    /// A message that only members of the same cluster send each other.
+    /// Handles a message that only members of the same cluster send each other.
     fn receive_from_cluster(&mut self, envelope: PeerEnvelope) {
         sabotage!(receive_from_cluster(self, &envelope));
         if matches!(self.stage, Stage::Member(_)) && envelope.cluster == self.outbox.cluster {
@@ -289,10 +290,10 @@ impl Replica {
         }
     }
 
-    /// Another member knows a membership without this server, later than any that names it here. The other
-    /// member may lag itself, and a later membership may add this server again. So this counts only after an
-    /// election timeout, and only until the log says otherwise. A server that was never named has just
-    /// joined, and waits for the log.
+    /// Handles `Removed`: another member knows a membership without this server, which is later than any
+    /// membership here that names this server. The other member may lag itself, and a later membership may
+    /// add this server again. So the removal takes effect only after an election timeout, and only until the
+    /// log contradicts it. A server that no membership has named yet has just joined, and waits for the log.
     fn on_removed(&mut self, removed: Incarnation, index: Index) {
         let Stage::Member(member) = &self.stage else { return };
         let node = member.group.node();

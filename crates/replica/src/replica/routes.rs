@@ -13,7 +13,7 @@ impl Replica {
     /// connects to the servers in its settings.
     pub(super) fn tell_routes(&mut self) {
         let Some(node) = self.raft() else { return };
-        // The index is not enough: another entry may have replaced this one at the same index.
+        // Comparing indexes is not enough: another membership may have replaced this one at the same index.
         if self.routes.as_ref() == Some(node.membership()) {
             return;
         }

@@ -29,7 +29,8 @@ use quorate_storage::{Boot, Incarnation, KnownBoots};
 
 use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, fields_bytes};
 
-/// Messages that wait until a new boot is stored. More are dropped, as any message may be.
+/// The most messages that wait until a new boot is stored. Further messages are dropped, as any message may
+/// be.
 const WAITING_MESSAGES_MAX: usize = 1_024;
 /// The most bytes of all waiting messages together; a single message may be larger.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -82,13 +83,13 @@ impl PeerBoots {
         !self.stored.is_empty()
     }
 
-    /// The latest boots. One that is still being stored already makes older ones outdated.
+    /// The latest boots. A boot that is still being stored already makes older boots outdated.
     pub(crate) fn latest(&self) -> &KnownBoots {
         self.storing.as_ref().unwrap_or(&self.stored)
     }
 
     /// Decides about a message from a server of this cluster. If there are too many directories to remember,
-    /// one for which `is_needed` is false makes room.
+    /// a directory for which `is_needed` is false is forgotten.
     pub(super) fn screen(
         &mut self,
         envelope: PeerEnvelope,

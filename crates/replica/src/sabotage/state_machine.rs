@@ -60,13 +60,13 @@ pub(crate) fn set_migrations(machine: &mut Machine, moves: &Migrations) -> Optio
     is_on("expiry-during-import").then(|| machine.moves.clone_from(moves))
 }
 
-/// The state does not know when the archive was forgotten, so a report that was on its way brings it back.
+/// The state does not record when the archive was forgotten, so a delayed report brings the archive back.
 pub(crate) fn forget_archive(machine: &mut Machine) -> Option<crate::command::Reply> {
     is_on("late-report-revives-archive")
         .then(|| crate::command::Reply::integer(std::mem::take(&mut machine.archive).is_expected().into()))
 }
 
-/// A step is legal although another run has come between.
+/// A step of a migration is accepted although another process has changed the migration meanwhile.
 pub(crate) fn may_change(it: &Migration, from: Phase, next: Option<Phase>) -> Option<bool> {
     let is_known = it.phase == from || next != Some(from);
     (is_on("step-without-phase") && is_known).then_some(true)
@@ -77,7 +77,7 @@ pub(crate) fn check_free(databases: u16) -> Option<Result<u16, String>> {
     is_on("taken-with-keys").then_some(Ok(databases))
 }
 
-/// A run can write users although another run has come between.
+/// A migration process can write users although another process has superseded it.
 pub(crate) fn may_copy_user() -> Option<bool> {
     is_on("user-of-old-run").then_some(true)
 }
@@ -169,7 +169,7 @@ pub(crate) fn take_changed(machine: &mut Machine) -> Option<Option<Vec<Changed>>
     })
 }
 
-/// Transactions without their `WATCH`.
+/// Returns the command with each watched key of a transaction replaced or removed by `watched`.
 fn unwatched(command: &Command, watched: impl Fn(&WatchedKey) -> Option<WatchedKey>) -> Command {
     let mut command = command.clone();
     if let Command::Transaction(transaction) = &mut command {
@@ -240,7 +240,7 @@ pub(crate) fn run(
     watch_by_index(machine, batch, caller, command, limits)
 }
 
-/// Some servers count changes from another beginning, so a reader that comes from there misses some.
+/// Some servers count changes from another starting point, so a reader that switches servers misses changes.
 pub(crate) fn begin_changes(machine: &mut Machine, index: u64) -> Option<()> {
     let is_wrong = is_on("changes-counted-locally") && SERVER.get().is_multiple_of(2);
     is_wrong.then(|| correctly(|| machine.begin_changes(index + 3)))
@@ -263,7 +263,7 @@ fn forget_producers(
     Some(correctly(|| machine.run(batch, caller, command, limits)))
 }
 
-/// Every tenth read of a group has no effect on what it gets next.
+/// About every tenth `XREADGROUP` resets the position of its consumer group.
 fn read_again(
     machine: &mut Machine,
     batch: &mut Batch,

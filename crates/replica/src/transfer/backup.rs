@@ -18,15 +18,15 @@ use quorate_storage::ClusterId;
 use crate::machine::users::Caller;
 use crate::request::{ConnectionId, Ticket};
 
-/// Backups at one server. Each may keep an old snapshot on the disk.
+/// The most backups in progress at one server. Each may keep an old snapshot on the disk.
 pub const BACKUPS_MAX: usize = 4;
 /// Milliseconds without a command of its client after which a backup expires.
 pub const BACKUP_IDLE_MS: u64 = 120_000;
-/// Bytes of one piece.
+/// The most bytes of one piece.
 pub const BACKUP_PIECE_BYTES_MAX: usize = 1 << 20;
-/// Clients that wait for a piece of the log at the same time.
+/// The most clients that wait for a piece of the log at the same time.
 pub const LOG_REQUESTS_MAX: usize = 16;
-/// Pieces of one backup that are read at the same time.
+/// The most pieces of one backup that are read at the same time.
 const READING_MAX: usize = 4;
 
 /// Identifies a backup: the nonce of the process start, and a counter.
@@ -96,7 +96,7 @@ pub struct LogPiece {
     /// The replicated time in milliseconds. If the piece is complete, every write that was acknowledged
     /// before this time is in this piece or in an earlier one.
     pub clock_ms: u64,
-    /// The position of the last entry, or that before the piece if it has none.
+    /// The position of the last entry, or the position before the piece if the piece is empty.
     pub last: Position,
     /// The digest of the state after the last entry, if the piece is complete, which means that no later
     /// entry is applied.
@@ -164,7 +164,7 @@ pub(crate) struct Backup {
     /// The last snapshot that was looked for. If it did not exist, it must be written again before the next
     /// attempt.
     pub(crate) looked_for: Option<Position>,
-    /// Pieces that are being read for it.
+    /// The number of pieces that are being read for this backup.
     pub(crate) reading: usize,
     touched_ms: u64,
 }
@@ -179,7 +179,7 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    /// The number of backups that have begun.
+    /// The number of backups in progress.
     pub(crate) fn count(&self) -> usize {
         self.open.len()
     }

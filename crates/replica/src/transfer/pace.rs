@@ -48,7 +48,7 @@ impl Pace {
         self.credit > 0
     }
 
-    /// A piece of this size has arrived.
+    /// Deducts a piece of this size from the credit.
     pub(super) fn spend(&mut self, bytes: usize) {
         self.credit -= i64::try_from(bytes).unwrap_or(i64::MAX);
     }

@@ -328,14 +328,15 @@ impl SnapshotWorker {
     }
 }
 
-/// A full disk only means that this snapshot was not written. Any other disk error ends the process.
+/// Reports that a snapshot could not be written because the disk is full. Any other disk error stops the
+/// server.
 fn not_taken(position: Position, error: SnapshotError) -> Result<Worked, DiskError> {
     let why = reason(error)?;
     Ok(Worked::Done(SnapshotNews::NotTaken { position, why }))
 }
 
-/// Reports that a snapshot from another server is invalid or found the disk full. Any other disk error ends
-/// the process.
+/// Reports that a snapshot from another server is invalid, or does not fit on the disk. Any other disk error
+/// stops the server.
 fn failed(last: Position, error: SnapshotError) -> Result<Worked, DiskError> {
     let why = reason(error)?;
     Ok(Worked::Done(SnapshotNews::Failed { last, why }))

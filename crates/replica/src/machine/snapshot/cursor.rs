@@ -34,7 +34,7 @@ pub(super) enum Stop {
 
 const KEY_TOO_LARGE: &str = "a key is larger than the limit";
 const VALUE_TOO_LARGE: &str = "a value is larger than the limit";
-/// Bytes of a stored reply that are not counted as its values, at most.
+/// The most bytes that the encoding of a stored reply may add to the bytes of its values.
 const REPLY_HEADS_BYTES_MAX: u64 = 64;
 const REPLY_TOO_LARGE: &str = "a stored reply is larger than the limit";
 
@@ -42,7 +42,7 @@ const REPLY_TOO_LARGE: &str = "a stored reply is larger than the limit";
 pub(super) struct Open {
     pub(super) key: SessionKey,
     pub(super) client: Client,
-    /// The last sequence that was decoded, or the floor.
+    /// The sequence number of the last decoded reply, or the session's floor before the first reply.
     pub(super) last: Seq,
     pub(super) replies: u64,
 }
@@ -111,7 +111,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A database and what was removed from it.
+    /// Decodes the head of a database: its number, and the records of removals from it.
     pub(super) fn head(&mut self) -> Result<DatabaseHead, Stop> {
         let number = Self::database(self.byte()?)?;
         let emptied = self.number()?;
@@ -128,7 +128,7 @@ impl<'a> Cursor<'a> {
         Ok(DatabaseHead { number, emptied, removed })
     }
 
-    /// The fields before the key itself: its database, type, version and deadline.
+    /// Decodes the fields before the key itself: its database, type, version and deadline.
     fn key_head(&mut self) -> Result<(u8, Option<Kind>, Meta), Stop> {
         let flags = self.byte()?;
         let database = flags & (HAS_DEADLINE - 1);
@@ -141,7 +141,7 @@ impl<'a> Cursor<'a> {
         Ok((database, kind, Meta { version, deadline_ms }))
     }
 
-    /// A key and its value.
+    /// Decodes a key and its value.
     pub(super) fn key_and_value(&mut self, limits: &StateLimits) -> Result<KeyRecord<'a>, Stop> {
         let (database, kind, meta) = self.key_head()?;
         let key = self.bytes(limits.key_bytes_max, KEY_TOO_LARGE)?;

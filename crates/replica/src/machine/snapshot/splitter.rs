@@ -51,7 +51,7 @@ pub struct Keys {
 pub struct Splitter {
     cluster: ClusterId,
     position: Position,
-    /// `None` until it is decoded.
+    /// The first record of the snapshot; `None` until that record is decoded.
     head: Option<Head>,
     gateways: u64,
     clients: u64,
@@ -221,7 +221,8 @@ impl Splitter {
         Ok(used)
     }
 
-    /// A state without limits has no records, so the default is never used for one.
+    /// The limits of the state. A state without limits has no records, so no record is checked against the
+    /// default.
     fn limits(&self) -> StateLimits {
         self.head.as_ref().and_then(|head| head.limits).unwrap_or_default()
     }

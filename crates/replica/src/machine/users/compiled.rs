@@ -15,7 +15,7 @@ pub(super) struct Compiled {
     pub(super) channels: Patterns,
     /// The channel patterns as plain strings, for a client that subscribes to a pattern.
     pub(super) channel_patterns: BTreeSet<Box<[u8]>>,
-    /// The places of the rules for commands, by name and by category.
+    /// The index of each command rule in the selector's list, by name and by category.
     names: BTreeMap<Box<str>, usize>,
     categories: Vec<(Categories, usize)>,
 }
@@ -31,7 +31,7 @@ impl Clone for Lazy {
     }
 }
 
-/// Equal rules are compiled equally.
+/// Always equal: the compiled form follows from the rules, which the selector compares itself.
 impl PartialEq for Lazy {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -85,7 +85,7 @@ impl Compiled {
         }
     }
 
-    /// The place of the last rule that matches.
+    /// The index of the last command rule that matches.
     pub(super) fn last_rule(&self, action: &Action<'_>) -> Option<usize> {
         let categories = self.categories.iter().filter(|(it, _)| it.overlaps(action.categories));
         let container = action.name.split_once('|').map(|(container, _)| container);

@@ -9,7 +9,7 @@ use quorate_keyspace::commands::is_word;
 use super::User;
 use super::selector::Selector;
 
-/// Bytes of a hashed password as text.
+/// The most bytes of a hashed password as text.
 const HASH_BYTES_MAX: usize = 256;
 
 /// Why a user was not changed.
@@ -37,7 +37,7 @@ pub enum RuleError {
     FirstArgumentOfSubcommand,
 }
 
-/// The text of Redis, if it has the same error.
+/// Uses the error text of Redis for the errors that Redis also has.
 impl fmt::Display for RuleError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -65,14 +65,15 @@ impl fmt::Display for RuleError {
 
 impl std::error::Error for RuleError {}
 
-/// Names and patterns with spaces could not be read back from a text.
+/// Whether a name or pattern contains white space or a null byte. Such a word could not be parsed back from
+/// the text of the rules.
 pub(super) fn has_spaces(text: &[u8]) -> bool {
     // Unlike `is_ascii_whitespace`, this includes the vertical tab.
     text.iter().any(|byte| matches!(byte, 0 | b' ' | b'\t'..=b'\r'))
 }
 
-/// Puts together the rules of a selector that a client has sent as several arguments: `(+get ~a)`. `None` if
-/// one has no end.
+/// Joins the rules of a selector that a client has sent as several arguments: `(+get ~a)`. Returns `None` if
+/// a selector lacks its closing parenthesis.
 pub fn joined(rules: &[impl AsRef<[u8]>]) -> Option<Vec<Vec<u8>>> {
     let mut whole: Vec<Vec<u8>> = Vec::new();
     let mut is_open = false;
@@ -89,7 +90,7 @@ pub fn joined(rules: &[impl AsRef<[u8]>]) -> Option<Vec<Vec<u8>>> {
     (!is_open).then_some(whole)
 }
 
-/// The rules inside a selector; `None` if this is not one.
+/// The rules inside a selector; `None` if `rule` is not a selector.
 pub fn inside(rule: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
     let rules = rule.strip_prefix(b"(")?.strip_suffix(b")")?;
     Some(rules.split(|byte| *byte == b' ').filter(|rule| !rule.is_empty()))
@@ -141,7 +142,7 @@ impl User {
         std::iter::once(&self.root).chain(&self.selectors).map(Selector::rules)
     }
 
-    /// The rules that make an equal user from a new one.
+    /// The rules that recreate this user when they are applied to a new user.
     pub fn rules(&self) -> Vec<Vec<u8>> {
         let flags = self.flags().map(|flag| flag.as_bytes().to_vec());
         let passwords = self.passwords.iter().map(|hash| hash.as_bytes().to_vec());

@@ -40,7 +40,7 @@ pub(super) enum Commands {
     Named(Box<str>),
 }
 
-/// Up to this many rules are tried one after the other. More rules are compiled.
+/// The most rules that are tried one after the other. Longer lists of rules are compiled.
 const FEW_RULES: usize = 8;
 /// A key or channel that is longer than this is always checked with the compiled rules.
 const SHORT_BYTES: usize = 256;
@@ -258,7 +258,7 @@ impl Selector {
         self.commands.push(rule);
     }
 
-    /// The rules for commands, keys and channels, which make an equal selector from an empty one.
+    /// The rules for commands, keys and channels that recreate this selector from an empty selector.
     pub(super) fn rules(&self) -> [Vec<Vec<u8>>; 3] {
         let first: &[u8] = if self.has_all_commands { b"+@all" } else { b"-@all" };
         let commands = self.commands.iter().map(|CommandRule { allows, commands }| {

@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{DEFAULT_USER, User, Users};
 use crate::bytes_read::{Malformed, Reader};
 
-/// Bytes of the names and rules of all users. All servers must have the same limit, so it never changes.
+/// The most bytes of the names and rules of all users. All servers must have the same limit, so it never
+/// changes.
 pub(crate) const USERS_BYTES_MAX: usize = 4 << 20;
 
 impl Users {
