@@ -14,11 +14,12 @@ use crate::page::MESSAGES_UNREAD_BYTES_MAX;
 use crate::transaction::{Multi, Once, Queued, Watched};
 
 pub(crate) const OK: &[u8] = b"+OK\r\n";
-/// Commands of one client that may wait for an answer. Above this, its connection is not read.
+/// The most commands of one client that may wait for an answer. At this limit, the client's connection is not
+/// read.
 const WAITING_MAX: usize = 8_192;
-/// Bytes of the commands that may wait for an answer. The writes of all clients share one queue, so a client
-/// that sends megabytes in advance delays all other clients. Two commands of the maximum size fit, so that
-/// one is always being processed.
+/// The most bytes of one client's commands that may wait for an answer. The writes of all clients share one
+/// queue, so a client that sends megabytes in advance delays all other clients. Two commands of the maximum
+/// size fit, so that one command is always being processed.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The connection state of one client.
@@ -77,7 +78,7 @@ impl Client {
         &self.outbox
     }
 
-    /// Whether its commands are collected for `EXEC`.
+    /// Whether the client's commands are being collected for `EXEC`.
     pub fn is_collecting(&self) -> bool {
         self.multi.is_some()
     }
@@ -112,14 +113,15 @@ impl Client {
         self.outbox.awaited_sessions()
     }
 
-    /// Whether its next command must wait for an earlier answer.
+    /// Whether the client's next command must wait for an earlier answer.
     pub(crate) fn must_wait(&self) -> bool {
         self.is_held
             || self.outbox.waiting() >= WAITING_MAX
             || self.outbox.waiting_bytes() >= WAITING_BYTES_MAX
     }
 
-    /// Adds a message that answers no command. It comes before the answers to the commands from this tag on.
+    /// Adds a message that answers no command. The message is sent before the answer with the tag `before`
+    /// (the running number of that answer on the connection).
     pub(crate) fn tell(&mut self, before: u64, message: Message) -> Result<(), Closed> {
         if self.outbox.held_bytes() > MESSAGES_UNREAD_BYTES_MAX {
             return Err(Closed::LeavesMessages(MESSAGES_UNREAD_BYTES_MAX));
@@ -128,7 +130,7 @@ impl Client {
         Ok(())
     }
 
-    /// `RESET`: the state of a new connection.
+    /// Handles `RESET`: gives the client the state of a new connection, but keeps its commands and answers.
     pub fn reset(&mut self) {
         let Self { outbox, is_held, arrived, .. } = std::mem::take(self);
         (self.outbox, self.is_held, self.arrived) = (outbox, is_held, arrived);
@@ -154,7 +156,8 @@ impl Client {
         self.numbering.filter(|_| command.is_write() && !is_unnumbered()).map(|numbering| numbering.once())
     }
 
-    /// `SESSION USE`. `has_watched`: the client has watched keys on a connection that has ended.
+    /// Handles `SESSION USE`. `has_watched` is true if the client has watched keys on a connection that has
+    /// ended.
     pub(crate) fn continue_session(&mut self, numbering: Numbering, has_watched: bool) -> Bytes {
         self.numbering = Some(numbering);
         if has_watched {

@@ -174,7 +174,7 @@ impl Clients {
         self.channels.tell_others(Some(look.now), out);
         self.begin_subscriptions(out);
         if self.wanted.changes && look.changed.is_none() && look.keyspace.is_some() {
-            // Perhaps the replica does not know yet.
+            // The replica may not have been told yet to report changes, so the request is made again.
             self.wanted = Wanted::default();
         }
         self.want(out);
@@ -185,7 +185,7 @@ impl Clients {
         run(tracking, Notices::new(by_id, channels, *message_bytes_max, out));
     }
 
-    /// Lets the replica report what the clients need.
+    /// Tells the replica which changes and events the clients need reported.
     fn want(&mut self, out: &mut Output) {
         let changes = self.waiting.wants_changes() || !self.tracking.is_empty();
         let events = if self.channels.want_events() { self.events } else { Events::default() };
@@ -210,12 +210,12 @@ impl Clients {
         self.message_bytes_max = bytes_max;
     }
 
-    /// A client.
+    /// The connection state of this client.
     pub fn get(&self, id: ConnectionId) -> Option<&Client> {
         self.by_id.get(&id)
     }
 
-    /// A client, to change its settings or to write its answers.
+    /// The connection state of this client, for changing its settings or writing its answers.
     pub fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Client> {
         self.by_id.get_mut(&id)
     }
@@ -293,7 +293,7 @@ impl Clients {
         }
     }
 
-    /// A command on the data. Returns the answer if it is known already.
+    /// Handles a command on the data. Returns the answer if it is known already.
     fn data(
         &mut self,
         call: &ClientCommand<'_>,
@@ -347,7 +347,7 @@ impl Clients {
         }
     }
 
-    /// Any other command.
+    /// Handles a command that does not run on the data. Returns the answer if it is known already.
     fn run(&mut self, call: ClientCommand<'_>, out: &mut Output) -> Result<Option<Bytes>, String> {
         let Some(client) = self.by_id.get_mut(&call.from) else { return Ok(None) };
         let ClientCommand { order, arguments, .. } = call;
@@ -469,7 +469,7 @@ impl Clients {
         finish(client, &mut self.channels, (id, tag), expected, reply, out);
     }
 
-    /// Begins the subscriptions that the other servers know.
+    /// Begins the subscriptions that the other servers have confirmed.
     fn begin_subscriptions(&mut self, out: &mut Output) {
         while let Some((id, tag)) = self.channels.take_ready() {
             self.finish(id, tag, Reply::OK, out);
@@ -491,7 +491,7 @@ pub fn up_to_date() -> Operation {
     Operation::Read(keyspace::Command::Transaction(Box::default()))
 }
 
-/// Takes a command between `MULTI` and `EXEC`.
+/// Queues a command between `MULTI` and `EXEC`.
 fn queue(client: &mut Client, queued: Queued) -> Result<Option<Bytes>, String> {
     let Some(multi) = &mut client.multi else { return Ok(None) };
     multi.push(queued).inspect_err(|_| client.fail_transaction())?;

@@ -27,13 +27,13 @@ use crate::patterns::Patterns;
 
 /// After this time without a confirmation, a message is sent again.
 const RESEND_AFTER: Duration = Duration::from_millis(200);
-/// After this many messages without a confirmation, a server no longer delays new subscriptions, and its
-/// clients are not counted.
+/// The most attempts to send a message without a confirmation. After that, the silent server no longer delays
+/// new subscriptions, and its clients are not counted.
 const TRIES_MAX: u32 = 5;
 
 /// A message with a higher number is invalid.
 const NUMBER_MAX: u64 = 1 << 60;
-/// The range of message numbers for one process. The next process of the server starts in a higher range.
+/// The size of the range of message numbers for one process. After a restart, the server uses a higher range.
 const NUMBERS: u64 = 1 << 32;
 
 const STARTS_OVER: u8 = 1;
@@ -76,7 +76,7 @@ struct Message {
     names: BTreeSet<Name>,
     /// The value of [`Server::known`] once this message is confirmed.
     known: u64,
-    /// How often it was sent.
+    /// How many times the message was sent.
     tries: u32,
 }
 
@@ -115,7 +115,7 @@ impl Server {
         self.last = Message { number: self.last.number, state: State::IsDue, flags, ..Message::default() };
     }
 
-    /// The next message, which also contains what was in an unconfirmed one.
+    /// Builds the next message, which also repeats the subscriptions of an unconfirmed message.
     fn next(&mut self, number: &mut u64, announced: u64, count: impl Fn(&Name) -> u32) -> Bytes {
         *number += 1;
         let last = &mut self.last;
@@ -142,7 +142,7 @@ impl Server {
         bytes.freeze()
     }
 
-    /// Takes a message from that server, and returns the confirmation.
+    /// Handles a message from that server, and returns the confirmation.
     fn hears(
         &mut self,
         mut message: Bytes,
@@ -219,7 +219,7 @@ impl Elsewhere {
         }
     }
 
-    /// Returns a number for all changes so far, see [`Elsewhere::knows`].
+    /// Returns a number that stands for all changes up to this call, see [`Elsewhere::knows`].
     pub(crate) fn announce(&mut self) -> u64 {
         self.announced += 1;
         self.announced
@@ -236,7 +236,7 @@ impl Elsewhere {
         self.servers.values().any(|server| matches!(server.last.state, State::IsSent(_)))
     }
 
-    /// Takes news about another server. `own` are the subscriptions of this server's clients.
+    /// Handles news about another server. `own` lists the subscriptions of this server's clients.
     pub(crate) fn heard(&mut self, heard: Heard, own: impl Iterator<Item = Name>, out: &mut Output) {
         match heard {
             Heard::Connected(node, boot) => {

@@ -23,7 +23,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// `put` must write at least one reply.
+    /// Builds a message from the replies that `put` writes. `put` must write at least one reply.
     pub fn new(protocol: Protocol, put: impl FnOnce(&mut Encoder<'_>)) -> Self {
         let mut bytes = BytesMut::new();
         put(&mut Encoder::new(&mut bytes, protocol));
@@ -36,7 +36,7 @@ impl Message {
         Self { head: Bytes::new(), text: Value::copy_from(text) }
     }
 
-    /// An array of these parts, and a text, whose bytes are not copied.
+    /// Builds an array of `parts` followed by `text`. The bytes of `text` are not copied.
     pub(crate) fn with_text(protocol: Protocol, parts: &[Bytes], text: &Value) -> Self {
         let mut head = BytesMut::new();
         let mut encoder = Encoder::new(&mut head, protocol);
@@ -60,7 +60,7 @@ impl Message {
         }
     }
 
-    /// Memory, if no other client holds it.
+    /// The memory of the message, if no other client holds it.
     pub(crate) fn cost(&self) -> usize {
         MESSAGE_BYTES + self.head.len() + self.text.memory_bytes()
     }

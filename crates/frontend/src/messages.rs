@@ -80,7 +80,7 @@ pub struct ClientCommand<'a> {
     pub bytes: usize,
     /// The user.
     pub caller: &'a Caller,
-    /// When the command arrived, since the start of the server.
+    /// When the command arrived, measured from the start of the server.
     pub arrived: Duration,
 }
 
@@ -152,7 +152,8 @@ pub enum Then {
     OpenSession,
     /// `SESSION CLOSE`. If a session was closed, the server gets [`News::SessionEnded`].
     CloseSession,
-    /// No command of the client: the server wants to know when it is up to date, see [`News::UpToDate`].
+    /// The request is not a command of the client. The server sends it to learn when the server is up to
+    /// date, see [`News::UpToDate`].
     Tell,
 }
 
@@ -225,7 +226,7 @@ pub struct Done {
     pub asked: Asked,
     /// The command was not executed, or its outcome is not known.
     pub is_error: bool,
-    /// The errors in its answer.
+    /// The errors in the command's answer.
     pub errors: Vec<String>,
     /// The command has found something.
     pub is_hit: bool,

@@ -12,7 +12,7 @@ pub struct Numbering {
     /// The sequence number of the next command. Every command has a number, even if it is refused, only
     /// reads, or is part of a transaction.
     next: Seq,
-    /// The client has the answers to all commands before this one.
+    /// The client has the answers to all commands before this sequence number.
     first: Seq,
     /// The commands up to this number may be retries of commands that were sent on another connection.
     repeated: Seq,
@@ -21,7 +21,7 @@ pub struct Numbering {
 impl Numbering {
     /// `first` is the number of the command after `SESSION USE`.
     pub fn new(session: SessionId, first: Seq, repeated: Seq) -> Self {
-        // `SESSION USE` itself is counted before that command.
+        // `SESSION USE` itself is counted first, which advances `next` to `first`.
         Self { session, next: Seq(first.0 - 1), first, repeated }
     }
 
@@ -41,7 +41,7 @@ impl Numbering {
         Once { session: self.session, seq: self.next, acknowledged, is_counted: true }
     }
 
-    /// The next command may have run already.
+    /// Whether the next command may have run already.
     pub(crate) fn repeats(&self) -> bool {
         self.next <= self.repeated
     }

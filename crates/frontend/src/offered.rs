@@ -26,7 +26,7 @@ pub(crate) struct Offered {
 pub(crate) struct Around<'a> {
     pub(crate) waiting: &'a Waiting,
     pub(crate) clients: &'a ById,
-    /// During a pause, nothing that waits can take an element.
+    /// Whether `CLIENT PAUSE` is in effect. During a pause, no blocked client can take an element.
     pub(crate) is_paused: bool,
 }
 
@@ -65,7 +65,7 @@ impl Offered {
         }
     }
 
-    /// This client has gone.
+    /// Drops the delayed requests of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         if self.clients.remove(&client) {
             self.requests.retain(|request| request.connection != client);

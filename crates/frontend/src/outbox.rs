@@ -20,7 +20,7 @@ pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
 /// Up to this total size, the `QUEUED` answers of a transaction wait for the answer to `EXEC`. Then one write
 /// to the socket sends all of them.
 const QUEUED_BYTES_MAX: usize = 4 << 10;
-/// An idle connection keeps memory for this many slots.
+/// The most slots for which an idle connection keeps memory.
 const SLOTS_KEPT_MAX: usize = 1_024;
 /// Memory of an answer to `MEMBERS`. Its size is bounded by the number of members.
 const MEMBERS_COST_BYTES: usize = 8 << 10;
@@ -156,7 +156,8 @@ impl Outbox {
         self.slots.iter().filter(opens).count()
     }
 
-    /// Takes what was noted about the command with this tag. [`Outbox::answer`] must follow.
+    /// Removes and returns the `Expected` record of the command with this tag. [`Outbox::answer`] must
+    /// follow.
     pub(crate) fn take(&mut self, tag: u64) -> Expected {
         let expected = std::mem::take(self.expected(tag).1);
         self.waiting_bytes -= expected.bytes;
@@ -183,7 +184,7 @@ impl Outbox {
         self.answered = self.answered.max(tag + 1);
     }
 
-    /// Whether the command with this tag gets no answer, and what was noted about it.
+    /// Whether the command with this tag gets no answer, and the command's `Expected` record.
     ///
     /// # Panics
     /// If there is no such slot, or it has an answer. The replica answers each request once.
@@ -194,7 +195,7 @@ impl Outbox {
         (slot.is_silent, expected)
     }
 
-    /// Commands without an answer.
+    /// The number of commands without an answer.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
     }
@@ -286,7 +287,7 @@ impl Slot {
         };
         match content {
             Content::Expected(_) => unreachable!("only answers are sent"),
-            // After CLIENT REPLY OFF, for example.
+            // The answer is empty after `CLIENT REPLY OFF`, for example.
             Content::Encoded(bytes) if bytes.is_empty() => {}
             Content::Encoded(bytes) => give(Part::Encoded(bytes)),
             Content::Shared(answer) => give(Part::Shared(answer)),

@@ -11,10 +11,10 @@ use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_val
 
 /// Encoding pauses while this number of encoded bytes waits for the socket.
 const ENCODED_BYTES_MAX: usize = 64 << 10;
-/// Bytes of answers that a client may leave unread. Above this, its commands pause as long as it is reading
-/// its answers.
+/// The most bytes of answers that a client may leave unread. At this limit, the client's commands pause, as
+/// long as the client is still reading its answers.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// Bytes of answers and messages that a client may leave unread when another message comes.
+/// The most bytes of answers and messages that a client may have left unread when another message comes.
 pub const MESSAGES_UNREAD_BYTES_MAX: usize = 32 << 20;
 /// Values up to this size are copied into the encoded bytes. Larger values are written to the socket without
 /// a copy.
@@ -23,7 +23,7 @@ const VALUE_COPIED_BYTES_MAX: usize = 16 << 10;
 /// One piece of a client's output.
 #[derive(Debug)]
 pub enum Part {
-    /// An answer that is encoded, or a piece of one.
+    /// An encoded answer, or a piece of an encoded answer.
     Encoded(Bytes),
     /// An answer to encode, in the protocol that the client used when it sent the command.
     Data(Protocol, Data),
@@ -120,7 +120,7 @@ impl Page {
         self.value.is_some() || !self.lists.is_empty()
     }
 
-    /// The buffer for encoded bytes. Sockets share one.
+    /// The buffer for encoded bytes. Several sockets share one buffer.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.encoded
     }
@@ -132,7 +132,7 @@ impl Page {
         (&self.encoded, value)
     }
 
-    /// The first `bytes` bytes of [`Page::pieces`] were written.
+    /// Records that the first `bytes` bytes of [`Page::pieces`] were written.
     pub fn written(&mut self, bytes: usize) {
         let encoded = bytes.min(self.encoded.len());
         self.encoded.advance(encoded);
@@ -148,7 +148,7 @@ impl Page {
         }
     }
 
-    /// Takes everything at once, as a client that reads all the time.
+    /// Removes and returns the whole output, as a client that never stops reading would get it.
     pub fn read(&mut self) -> Vec<u8> {
         let mut all = Vec::new();
         loop {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_keyspace::{Prefixes, beginning, matches, steps_per_byte};
 
-/// Steps of one comparison besides those for the name. A step takes about a nanosecond.
+/// The fixed cost of one comparison in steps, besides the cost for each byte of the name. A step is a unit of
+/// work that takes about a nanosecond.
 const COMPARISON_STEPS: usize = 50;
 
 /// Patterns by their literal prefixes, each with its cost in steps for one byte of a name.

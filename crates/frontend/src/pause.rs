@@ -34,7 +34,7 @@ impl Pause {
         &self.clients
     }
 
-    /// A second pause does not weaken the first one.
+    /// Begins a pause, or extends the current pause. A second pause never shortens or weakens the first.
     pub(crate) fn begin(&mut self, until: Duration, is_for_reads: bool) {
         self.begins = self.until.is_none();
         self.until = self.until.max(Some(until));
@@ -56,8 +56,8 @@ impl Pause {
         }
         for request in out.requests.split_off(from) {
             if self.holds(&request) {
-                // The script may change nothing. Only a look at the keyspace can tell, and then the script
-                // may run.
+                // The script may change nothing, and may then run during the pause. Only the keyspace can
+                // tell, so an `Input::Look` is requested.
                 out.looks |= !self.is_for_reads && runs_script(&request);
                 self.clients.insert(request.connection);
                 self.waiting.push(request);
@@ -105,7 +105,7 @@ impl Pause {
         }
     }
 
-    /// This client has gone.
+    /// Drops the waiting requests of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         if self.clients.remove(&client) {
             self.waiting.retain(|request| request.connection != client);

@@ -11,11 +11,11 @@ use quorate_replica::machine::entry::LoggedWrite;
 
 use crate::Key;
 
-/// Bytes of all commands of one transaction, at most. The log cannot store a larger one.
+/// The most bytes of all commands of one transaction. The log cannot store a larger transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 10 << 20;
 /// Memory of a queued command besides its arguments.
 const QUEUED_BYTES: usize = 96;
-/// Memory of all keys of `WATCH`, at most. They become part of the transaction in the log.
+/// The most memory of all keys of `WATCH`. The keys become part of the transaction in the log.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
 
 /// Identifies a command by its session and sequence number, so that it runs exactly once.
@@ -68,7 +68,7 @@ pub(crate) enum Queued {
 }
 
 impl Queued {
-    /// Memory of its arguments.
+    /// The memory of the command's arguments.
     fn bytes(&self) -> usize {
         match self {
             Self::Data(call) => call.bytes(),
@@ -83,7 +83,7 @@ impl Multi {
         Self { database, ..Self::default() }
     }
 
-    /// The transaction will not run.
+    /// Marks the transaction as failed, and drops its commands.
     pub(crate) fn fail(&mut self) {
         *self = Self { has_error: true, database: self.database, ..Self::default() };
     }
@@ -92,7 +92,7 @@ impl Multi {
         self.bytes
     }
 
-    /// Fails if the transaction is too large.
+    /// Queues a command. Fails if the transaction would become too large.
     pub(crate) fn push(&mut self, queued: Queued) -> Result<(), String> {
         if self.has_error {
             return Ok(());
@@ -121,7 +121,8 @@ pub(crate) fn operation(command: keyspace::Command, once: Option<Once>) -> Opera
 /// The keys of `WATCH`.
 #[derive(Debug)]
 pub(crate) struct Watched {
-    /// `None` if the replica could not tell their versions.
+    /// The watched keys. `None` if the next transaction must not run, for example because the replica could
+    /// not report the versions.
     keys: Option<BTreeMap<Key, Observed>>,
     bytes: usize,
 }
@@ -160,8 +161,8 @@ impl Watched {
         Ok(())
     }
 
-    /// `answer` contains the number of the last write command, and the version of each key. Returns the
-    /// answer for the client.
+    /// Starts watching these keys, and returns the answer for the client. `answer` comes from the replica,
+    /// and contains the number of the last write command and the version of each key.
     pub(crate) fn add(&mut self, keys: Vec<Key>, answer: Reply) -> Reply {
         let number = |answer: &Data| {
             if let Data::Integer(number) = answer { u64::try_from(*number).ok() } else { None }
@@ -186,12 +187,14 @@ impl Watched {
         Reply::OK
     }
 
-    /// The keys were watched on another connection, so the next transaction does not run.
+    /// Makes sure that the next transaction does not run, because its keys were watched on another
+    /// connection.
     pub(crate) fn lose(&mut self) {
         self.keys = None;
     }
 
-    /// The keys for the transaction. Nothing is watched any more.
+    /// Returns the watched keys for the transaction, and stops watching them. `None` if the transaction must
+    /// not run.
     pub(crate) fn take(&mut self) -> Option<Vec<WatchedKey>> {
         sabotage!(take(self));
         let watched = std::mem::take(self).keys?;

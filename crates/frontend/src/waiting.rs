@@ -30,12 +30,12 @@ use crate::numbering::Numbering;
 use queues::Queue;
 use sessions::Extended;
 
-/// Different keys that clients of one server may wait for.
+/// The most different keys that the clients of one server may wait for.
 const KEYS_MAX: usize = 100_000;
 /// Memory of a key for each client that waits for it, besides its name.
 const KEY_BYTES: usize = 400;
-/// After the last client has stopped waiting, the replica reports changed keys for this long. Workers come
-/// back soon.
+/// After the last client has stopped waiting, the replica continues to report changed keys for this long,
+/// because clients that work off a queue soon wait again.
 const REPORTS_FOR: Duration = Duration::from_secs(10);
 /// How often some waiting clients are checked for a closed connection.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
@@ -50,11 +50,11 @@ pub struct Look<'a> {
     pub keyspace: Option<&'a Keyspace>,
     /// The sessions that belong to the data.
     pub sessions: Option<&'a Sessions>,
-    /// The keys that have changed since the last look; `None` if it can be any.
+    /// The keys that have changed since the last look; `None` if any key may have changed.
     pub changed: Option<&'a [ChangedKey]>,
-    /// Since the start of the server.
+    /// The time since the start of the server.
     pub now: Duration,
-    /// The server is about to end.
+    /// The server is about to shut down.
     pub is_leaving: bool,
     /// Whether a client is still connected. An element that is taken for a disconnected client would be lost.
     pub is_connected: &'a dyn Fn(ConnectionId) -> bool,
@@ -76,7 +76,7 @@ pub(crate) struct Block {
     kind: Kind,
     /// The keys, except the change feeds.
     keys: Vec<Key>,
-    /// The keys in whose queues the client is currently missing.
+    /// The keys whose queues do not contain the client at present.
     absent: Vec<Key>,
     /// The client is among those that wait for a change feed.
     follows: bool,
@@ -94,7 +94,8 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// Under `ONCE`, a command does not wait, but it may have been sent through another server, too.
+    /// The conditions for a blocking command under `ONCE`. Such a command does not wait, but it may also have
+    /// been sent through another server.
     pub(crate) fn of_once() -> Self {
         Self {
             kind: Kind::List,
@@ -253,7 +254,8 @@ impl Waiting {
         self.fresh.push(self.latest);
     }
 
-    /// The replica has answered the command of this client. `None` if the client continues to wait.
+    /// Handles the replica's answer to this client's command. Returns the answer for the client, or `None` if
+    /// the client continues to wait.
     pub(crate) fn answered(&mut self, client: ConnectionId, reply: Reply, out: &mut Output) -> Option<Reply> {
         sabotage!(answered(self, client, &reply, out));
         let Some(number) = self.by_client.get(&client).copied() else { return Some(reply) };
@@ -329,7 +331,7 @@ impl Waiting {
         Some(answer)
     }
 
-    /// The connection has ended.
+    /// Ends the wait of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         self.extended.forget(client);
         if let Some(number) = self.by_client.get(&client).copied() {
@@ -337,7 +339,7 @@ impl Waiting {
         }
     }
 
-    /// Sends the commands whose keys have elements, and ends those whose time is over.
+    /// Sends the commands whose keys have elements, and ends the commands whose timeout has passed.
     pub(crate) fn look(&mut self, look: &Look<'_>, out: &mut Output) {
         self.now = look.now;
         if self.waiters.is_empty() {
@@ -387,7 +389,8 @@ impl Waiting {
         }
     }
 
-    /// Ends a few connections that their clients have closed, and extends the sessions of the others.
+    /// Checks a few waiting clients: ends the connections that clients have closed, and extends the sessions
+    /// of the clients that are still connected.
     fn check_connections(&mut self, look: &Look<'_>, out: &mut Output) {
         if look.now < self.checked_at + CHECK_EVERY {
             return;
@@ -409,7 +412,7 @@ impl Waiting {
         }
     }
 
-    /// The first look for this command.
+    /// Performs the first look for this command.
     fn begin(&mut self, number: u64, keyspace: &Keyspace, out: &mut Output) {
         let Some(waiter) = self.waiters.get_mut(&number) else { return };
         if !matches!(waiter.stage, Stage::Begins) {
@@ -425,8 +428,9 @@ impl Waiting {
             || found.any(|value| value.kind() != Some(kind))
             || !keyspace.placement().allows(waiter.block.keys.iter().map(|(database, key)| (*database, &key[..])))
         {
-            // The command may have run already. Or a key has another type, as far as this server knows, or
-            // belongs to another group: probably the command gets an error.
+            // The replica runs the command at once, because the command may have run already, or will
+            // probably get an error: as far as this server knows, a key has another type or belongs to
+            // another group.
             waiter.block.entries.iter_mut().for_each(|entries| entries.asks(keyspace));
             waiter.take(Stage::TakesLast, out);
         } else {

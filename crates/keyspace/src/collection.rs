@@ -311,8 +311,8 @@ impl Collection {
         if self.len() <= SMALL_SET_MAX / 2 && self.pairs.bytes() <= SMALL_SET_BYTES_MAX / 2 {
             self.scores = None;
         } else if self.scores.is_none() && !self.is_small_set() {
-            // Loading a snapshot does this for millions of members. Copies of the members would need more
-            // memory than both trees.
+            // Loading a snapshot builds second trees for millions of members. The members are not copied,
+            // because the copies would need more memory than both trees.
             let hasher = Hasher::new(self.seed);
             let keys = self.pairs.between(0..self.len()).map(|(key, _)| key);
             let mut sorted: Vec<_> = keys.map(|key| (hash_of(hasher, &key[SCORE_BYTES..]), key)).collect();
@@ -435,8 +435,8 @@ impl Collection {
     }
 
     /// Charges for sorting a small sorted set by the hashes of its members. A server needs to sort only if
-    /// the set has no second tree. That depends on how large the set once was, which a server that loaded a
-    /// snapshot does not know, so every server charges.
+    /// the set has no second tree. Whether that tree exists depends on how large the set once was, which a
+    /// server that loaded a snapshot does not know. So every server charges.
     fn charge_for_order(&self) {
         if self.kind == Kind::SortedSet && self.is_small_set() {
             charge_for(self.len() as u64 * SMALL_SET_NS, self.bytes());

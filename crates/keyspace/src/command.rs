@@ -25,10 +25,10 @@ pub enum Command {
 pub struct Call {
     /// The number of the database.
     pub database: u8,
-    /// The row of the command table.
+    /// The command's definition in the command table.
     pub spec: &'static Spec,
-    /// The arguments without the name of the command or subcommand: for each its length (4 bytes) and its
-    /// bytes.
+    /// The arguments without the name of the command or subcommand. Each argument is stored as its length (4
+    /// bytes) and its bytes.
     arguments: Bytes,
 }
 
@@ -57,7 +57,7 @@ pub struct WatchedKey {
 /// The error for bytes that are not a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(
-    /// A description of the problem, for the server's log file.
+    /// A description of the problem, for the server's log output.
     pub &'static str,
 );
 
@@ -176,7 +176,7 @@ impl Command {
         }
     }
 
-    /// Distinguishes this command from others with the same sequence number.
+    /// A checksum that distinguishes this command from other commands with the same sequence number.
     pub fn checksum(&self) -> u32 {
         if let Self::Single(call) = self {
             let number = call.spec.number.to_le_bytes();

@@ -1,4 +1,5 @@
-//! The command table. Each file in `commands/` has the rows and functions of one family of commands.
+//! The command table. Each file in `commands/` has the definitions (`Spec`) and functions of one family of
+//! commands.
 //!
 //! The number of a command is part of the log format. `tests/command_numbers.txt` protects the numbers.
 //!
@@ -89,8 +90,8 @@ pub(crate) const FCALL_RO: u16 = 238;
 /// No command has a longer name.
 const NAME_BYTES_MAX: usize = 32;
 
-/// Finds commands by their names in upper or lower case. It has a fixed seed, and nothing depends on its
-/// order.
+/// Finds commands by their names in upper or lower case. The hash map has a fixed seed, and nothing depends
+/// on its order.
 #[derive(Debug)]
 pub struct ByName<T>(HashMap<&'static [u8], T, FixedState>);
 

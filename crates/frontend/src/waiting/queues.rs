@@ -24,8 +24,8 @@ pub(super) struct Queue {
     consumers: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
     /// The number of commands that the replica is running because of this key.
     taking: usize,
-    /// The consumer groups for which one of those commands reads. The next consumer may get the entries that
-    /// are left.
+    /// The consumer groups for which a command counted in `taking` reads. Afterwards, the group's next
+    /// consumer may get the entries that are left.
     groups: BTreeSet<Box<[u8]>>,
 }
 
@@ -184,7 +184,7 @@ impl Waiting {
             return false;
         }
         if !waiter.is_connected(look) {
-            // The element would be lost.
+            // An element that is taken for a disconnected client would be lost.
             waiter.hang_up(out);
             self.remove(number);
             return false;
@@ -287,7 +287,7 @@ impl Waiting {
         self.leave_queues(number);
         let Some(waiter) = self.waiters.get_mut(&number) else { return };
         match std::mem::replace(&mut waiter.stage, Stage::TakesLast) {
-            // Another server may have elements that this one has not seen yet.
+            // Another server may have elements that this server has not seen yet.
             Stage::Begins | Stage::Waits if matches!(stage, Stage::Looks) => {
                 waiter.look(self.followers.seen(), out);
             }

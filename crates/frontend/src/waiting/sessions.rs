@@ -10,9 +10,9 @@ use quorate_replica::replica::{ConnectionId, Request};
 use super::{Look, Waiting};
 use crate::messages::Output;
 
-/// A session is extended after this part (1/n) of its TTL, so two attempts may fail.
+/// A session is extended after its TTL divided by this number, so two attempts may fail.
 const EXTEND_PART: u32 = 3;
-/// No client has this id, so no one gets the answer.
+/// No client has this id, so the answer is dropped.
 const NO_CLIENT: ConnectionId = ConnectionId(0);
 
 /// When the session of each waiting client was last extended. Many clients repeat their blocking command

@@ -14,8 +14,8 @@ use crate::costs::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS};
 use crate::data_budget::charge_ns;
 use crate::tree::Tree;
 
-/// `fill_leaves` does not rebuild a larger collection. This limit alone is plain tuning: `fill_leaves`
-/// charges nothing, and changes only the shape of the trees.
+/// The most bytes of a collection that `fill_leaves` rebuilds. Unlike the other thresholds, this limit is not
+/// part of the log format: `fill_leaves` charges nothing, and changes only the shape of the trees.
 const REFILLED_BYTES_MAX: usize = 64 << 10;
 
 impl Collection {

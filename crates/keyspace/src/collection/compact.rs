@@ -60,7 +60,7 @@ pub(super) struct Text<'a> {
 }
 
 impl<'a> Text<'a> {
-    /// The next text; `None` if it is malformed.
+    /// Reads the next text from the front of `bytes`. `None` if the text is malformed.
     #[inline]
     pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let head = take_length(bytes)?;

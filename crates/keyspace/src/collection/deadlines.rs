@@ -37,7 +37,7 @@ impl Collection {
         deadline.and_then(|bytes| bytes.first_chunk()).map(|bytes| u64::from_be_bytes(*bytes))
     }
 
-    /// Sets when an existing field expires, or that it never does.
+    /// Sets the deadline of an existing field. `None` removes the deadline.
     pub(crate) fn set_deadline(&mut self, field: &[u8], deadline_ms: Option<u64>) {
         if let Some(old) = self.deadline(field) {
             self.take(&by_field(field));
@@ -128,7 +128,7 @@ impl Collection {
         new
     }
 
-    /// The deadlines from a snapshot. `None` if they are malformed.
+    /// Loads the deadlines from a snapshot. `None` if they are malformed.
     pub(super) fn load_deadlines(&mut self, bytes: &[u8]) -> Option<()> {
         let mut pairs = Pairs(bytes);
         for (key, value) in &mut pairs {

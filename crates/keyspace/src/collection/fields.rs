@@ -70,7 +70,7 @@ impl Fields<'_> {
             .map_or(self.block.len(), |(_, start)| *start)
     }
 
-    /// Returns whether the field is new.
+    /// Sets a field. Returns whether the field is new.
     fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         if !charge_for(CHANGED_ITEM_NS, field.len() + value.len()) {
             return false;
@@ -89,7 +89,7 @@ impl Fields<'_> {
         is_new
     }
 
-    /// Returns whether the field existed.
+    /// Removes a field. Returns whether the field existed.
     fn remove(&mut self, field: &[u8]) -> bool {
         let found = if charge_for(CHANGED_ITEM_NS, field.len()) { self.find(field) } else { None };
         let Some((old, place)) = found else { return false };
@@ -126,7 +126,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The length of a field with 124 to 127 bytes needs another byte after its hash.
+        /// A field name of 124 to 127 bytes is an edge case: with the hash in front, its length needs one
+        /// more byte.
         #[test]
         fn a_block_changes_like_the_opened_hash(
             changes in proptest::collection::vec(

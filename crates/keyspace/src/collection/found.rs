@@ -34,8 +34,8 @@ impl<'a> Found<'a> {
         Self::Packed { packed, seed, opened: OnceCell::new() }
     }
 
-    /// Charges for opening a packed collection. Some commands read the block directly, but opened it when
-    /// their costs were fixed, and those costs must not change.
+    /// Charges for opening a packed collection. Some commands read the block directly, but are still charged
+    /// for opening it: they opened the block when their costs were defined, and costs must not change.
     pub(crate) fn charge_to_open(&self) {
         if let Self::Packed { packed, .. } = self {
             charge_ns(packed.opening_ns());

@@ -102,7 +102,7 @@ impl Collection {
     }
 
     /// How many entries were not yet delivered to a group, if that can be known. With `is_corrected`, the
-    /// result is that of Redis 7.4.2.
+    /// result matches the lag that Redis 7.4.2 reports.
     pub(crate) fn lag(&self, group: &Group, is_corrected: bool) -> Option<i64> {
         let State { added, deleted, .. } = self.state();
         if is_corrected {

@@ -93,7 +93,7 @@ impl Collection {
         }
     }
 
-    /// Inserts an element before the one at this place.
+    /// Inserts an element before the element at this place.
     pub(crate) fn insert_element(&mut self, at: usize, element: &[u8]) {
         if !charge_for(CHANGED_ITEM_NS, element.len()) {
             return;

@@ -31,7 +31,7 @@ const REMOVED_AT_ONCE: usize = 4;
 pub(crate) struct Producers {
     /// For how long an id is remembered.
     pub(crate) seconds: u64,
-    /// How many ids are remembered for each producer.
+    /// The most ids that are remembered for each producer.
     pub(crate) ids_max: u64,
     /// How many producers have ids that are remembered.
     pub(crate) tracked: u64,

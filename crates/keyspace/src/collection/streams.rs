@@ -34,8 +34,8 @@ const SHAPES_MAX: usize = 16;
 const SHAPE_BYTES_MAX: usize = 1_000;
 /// In place of the number of a shape: the entry contains its own field names.
 const NO_SHAPE: u8 = 0;
-/// This bit is set in the first byte of every entry. It marks the texts as compact, which an earlier encoding
-/// did not.
+/// This bit is set in the first byte of every entry. The bit says that the texts are compact, which they were
+/// not in an earlier encoding.
 const COMPACT: u8 = 0x80;
 
 const SHAPE: u8 = b's';
@@ -117,14 +117,14 @@ pub(crate) struct State {
     pub origin_ms: u64,
 }
 
-/// Seven bits in each byte, lowest first; the eighth bit says that more follow.
+/// Encodes numbers with seven bits in each byte, lowest first. The eighth bit says that more bytes follow.
 pub(super) fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(32);
     numbers.iter().for_each(|number| put_length(&mut bytes, *number as usize));
     bytes
 }
 
-/// Missing and malformed numbers count as 0.
+/// Decodes `N` numbers. Missing and malformed numbers count as 0.
 pub(super) fn decode_numbers<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
     std::array::from_fn(|_| take_length(&mut bytes).unwrap_or(0) as u64)
 }
@@ -274,7 +274,7 @@ impl Collection {
         self.pairs.find(&Id { ms, ..id }.encode())
     }
 
-    /// The place of the first entry that does not have a lower id.
+    /// The place of the first entry whose id is at least `id`.
     pub(crate) fn place_from(&self, id: Id) -> usize {
         let (Ok(place) | Err(place)) = self.find_entry(id);
         place
@@ -396,7 +396,7 @@ impl Collection {
         deleted != Id::default() && id <= deleted
     }
 
-    /// How many entries were added up to this id, if Redis 7.4.2 would know it.
+    /// Like `entries_up_to`, but `None` wherever Redis 7.4.2 does not know the number.
     pub(crate) fn counted_up_to(&self, id: Id) -> Option<u64> {
         let is_before_deleted = id != Id::default() && id < self.state().deleted;
         self.entries_up_to(id).filter(|_| !is_before_deleted || self.is_empty_stream())

@@ -32,7 +32,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 struct Field {
     is_signed: bool,
     bits: usize,
-    /// The number of its first bit.
+    /// The bit offset at which the integer begins.
     at: usize,
 }
 
@@ -60,7 +60,7 @@ impl Field {
         let bits = integer(bits).ok().and_then(|bits| usize::try_from(bits).ok());
         let bits = bits.filter(|bits| (1..=bits_max).contains(bits)).ok_or(ErrorText::BitFieldType)?;
         let at = match place {
-            // A multiple of the width.
+            // `#n` means an offset of n times the width of the field.
             [b'#', place @ ..] => {
                 let at = offset(place, value_bytes_max)?.saturating_mul(bits);
                 offset(at.to_string().as_bytes(), value_bytes_max)?
@@ -156,7 +156,7 @@ fn reply(number: i128) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// Only `GET` needs no permission to write.
+/// `BITFIELD` needs the permission to write unless all its operations are `GET`.
 fn access_of_bitfield(args: &Args<'_>) -> [Access; 2] {
     let operations = args.get(1..).unwrap_or_default().chunks(3);
     let writes =
