@@ -7,7 +7,7 @@ const { Condition, Health, adviceFor, explain, hasEnded, isBlocked, open, SILENC
 const { Relay, UNKNOWN, UNSENT, line } = require("./relay.js");
 const { TimeLimit } = require("./time_limit.js");
 
-/** The bounds of the pause between attempts. Each pause is shortened at random. */
+/** The shortest and the longest pause between attempts. Each pause is shortened at random. */
 const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
 /** A command that crashes a server does so within this time. */
@@ -58,7 +58,7 @@ class Connection extends Duplex {
     this.relay.ttl = Math.ceil(Math.min(retryFor + SESSION_RESERVE_MS, SESSION_TTL_MAX_MS));
     this.commands = new Frames();
     this.at = Math.floor(Math.random() * servers.length);
-    /** The socket is connected. */
+    /** Whether the socket is connected. */
     this.isOpen = false;
     /** Whether a silent server needs a health check, and when the server last sent something. */
     this.isWatched = false;
@@ -105,7 +105,10 @@ class Connection extends Duplex {
   setKeepAlive() {}
   setTimeout() {}
 
-  /** From here on, every command has a sequence number, so that another process can continue. */
+  /**
+   * Begins or continues the saved session, if there is one. From then on, every command has a sequence
+   * number, so that another process can continue.
+   */
   continue() {
     if (this.saved === undefined || this.relay.isSaved) return;
     this.relay.continueSession(this.saved);
@@ -140,8 +143,8 @@ class Connection extends Duplex {
   // ---- the relay ------------------------------------------------------------------------------------------
 
   /**
-   * Defers the step: ioredis expects no reply before its write has returned, and commands that were written
-   * together stay together.
+   * Defers the call of `step`, because ioredis expects no reply before its write has returned, and commands
+   * that were written together stay together.
    */
   stepSoon() {
     if (this.isScheduled) return;
@@ -268,7 +271,7 @@ class Connection extends Duplex {
     this.health = undefined;
   }
 
-  /** The server runs, but has answered with a temporary error or closed the connection. */
+  /** Leaves a server that runs, but has answered with a temporary error or closed the connection. */
   refuse(cause) {
     this.limit.serverRefused(performance.now());
     this.fail(cause);
@@ -387,7 +390,7 @@ class Connection extends Duplex {
     else if (condition === Condition.WELL) this.heardAt = performance.now();
   }
 
-  /** The place in the list of another server whose condition is better than `condition`. */
+  /** The index in `servers` of another server whose condition is better than `condition`. */
   findBetter(condition) {
     const checks = this.servers.map(async (server, at) => {
       if (at === this.at) throw new Error("is silent");

@@ -25,15 +25,15 @@ const IN_DOUBT = line(
 
 /**
  * A probe is a harmless command that is sent with the sequence number of a stopped command. A probe uses up
- * the number, so the stopped command never runs if it has not run yet. All probes but the first are
- * `DISCARD`, which gets the stored reply if the command has run, and otherwise `OK`.
+ * the number, so the stopped command never runs if it has not run yet. The probe `IS_FREE` is an `EXISTS`.
+ * The other probes are `DISCARD`, which gets the stored reply if the command has run, and otherwise `OK`.
  */
 const Probe = {
   /** `EXISTS` gets a normal reply only if the sequence number was unused. */
   IS_FREE: "is free",
   /** `DISCARD` after `EXISTS` has shown that the command has run. `OK` is the stored reply. */
   ANSWER_OF_RUN: "answer of run",
-  /** `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that it has not run. */
+  /** `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that the transaction has not run. */
   ANSWER_OF_EXEC: "answer of exec",
   /** `DISCARD` after `EXISTS` was refused, for example without the permission. `OK` proves nothing. */
   ANSWER: "answer",
@@ -41,8 +41,8 @@ const Probe = {
 
 const isStopped = (command) => command.role === Role.STOPPED || command.role === Role.STOPPED_EXEC || isForRelay(command);
 /**
- * Settings are never stopped. Every connection begins with them, so that would not protect a server, and
- * later commands would run in another database.
+ * Settings are never stopped. Every connection begins with them, so stopping them would not protect a server,
+ * and later commands would run in another database.
  */
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
@@ -67,7 +67,7 @@ function countCrash(commands, isSoon) {
   }
 }
 
-/** The relay answers without a server. */
+/** Makes the relay answer the command without a server. */
 const refuse = (command, answer) => Object.assign(command, { role: Role.ANSWER, answer });
 
 /** Stops a write that may have run. Only the client may probe the sequence number of a `ONCE`. */
@@ -126,7 +126,7 @@ function stop(relay) {
 
 /**
  * Refuses the rest of a transaction whose `MULTI` could not be sent. Otherwise, those commands would run one
- * by one. `has_begun` means that the client got `OK` for `MULTI` on an earlier connection.
+ * by one. `hasBegun` means that the client got `OK` for `MULTI` on an earlier connection.
  */
 function refuseTransaction(relay, error, hasBegun) {
   const commands = relay.commands.toArray();
@@ -153,7 +153,10 @@ function repeatTransaction(relay) {
   relay.watch = Watch.LOST;
 }
 
-/** Sends a probe, by default the first one, to find out whether the next command has run. */
+/**
+ * Sends a probe to find out whether the next command has run. The default is `ANSWER_OF_EXEC` for an `EXEC`,
+ * and otherwise `IS_FREE`.
+ */
 function askForOutcome(relay, probe) {
   const command = relay.commands.at(relay.sent);
   relay.probe = probe ?? (command.role === Role.STOPPED_EXEC ? Probe.ANSWER_OF_EXEC : Probe.IS_FREE);

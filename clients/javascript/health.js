@@ -11,8 +11,8 @@ const SILENCE_MS = 1_000;
 const CONNECT_TIMEOUT_MS = 3_000;
 const KEEP_ALIVE_MS = 10_000;
 /**
- * A server needs a majority for this read. The read names no key, because a proxy would ask only the group of
- * that key.
+ * The command of a health check. A server needs a majority for this read. The read names no key, because a
+ * proxy would ask only the group of that key.
  */
 const READ = encode(["DBSIZE"]);
 /**

@@ -120,8 +120,8 @@ class Redis extends IORedis {
 
   /**
    * Fails the commands in the offline queue if the connection has closed because no server answered the
-   * handshake. Their time limit has passed. Otherwise, they would wait for one connection after another,
-   * without a limit.
+   * handshake. The time limit of these commands has passed. Without this step, they would wait for one
+   * connection after another, without a limit.
    */
   refuseOfflineQueue() {
     const text = this.lastNoAnswer;

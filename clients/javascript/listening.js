@@ -8,7 +8,7 @@ const { ConnectionState } = require("./state.js");
 // Handles subscribers, like `crates/client/src/relay/listening.rs`.
 //
 // While a client is subscribed, its commands and the server's replies pass unchanged. The relay only watches
-// for the end of the last subscription, because from then on it numbers the commands again.
+// for the end of the last subscription, because from then on the relay numbers the commands again.
 
 /**
  * The relay sends this text with `PING` after the last subscription has ended. No message can follow the
@@ -89,8 +89,8 @@ function onMessage(relay, reply, error) {
   if (isRefused) {
     relay.state = ConnectionState.AWAITING_REPLIES;
   } else if (listener.isUnsubscribing && left === 0 && !listener.isSubscribed && !listener.isPinned) {
-    // Several commands may have unsubscribed, and each gets confirmations. The reply to `PING` marks their
-    // end.
+    // Several commands may have unsubscribed, and each gets confirmations. The reply to `PING` marks the end
+    // of the confirmations.
     relay.toServer.push(encode(["PING", MARK]));
     relay.state = ConnectionState.AWAITING_PONG;
     listener.isUnsubscribing = false;

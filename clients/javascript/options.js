@@ -6,9 +6,9 @@ const { URL } = require("node:url");
 const HOST = "127.0.0.1";
 const PORT = 6379;
 const PORT_MAX = 65_535;
-/** A name or an address, and the port. */
+/** Matches a host name or an IP address, with an optional port. */
 const ADDRESS = /^(\[[^\]]+\]|[^\][:;/@\s]+)(?::(\d+))?$/;
-/** The addresses of a URL, and what comes before and after them. */
+/** Splits a URL into the text before the addresses, the addresses, and the text after them. */
 const URL_PARTS = /^(rediss?:\/\/(?:[^/@]*@)?)([^/?]*)(.*)$/;
 
 /** An address or a URL for an error message, without the parts that can be a password. */

@@ -10,7 +10,7 @@ const { ClientTransaction, ConnectionState, Watch } = require("./state.js");
 
 // Handles what a server sends to a relay. Each connection state has its own handler.
 
-/** A proxy's error if the session has no part in the command's group, so that no attempt can have run. */
+/** A proxy's error if the session was not opened in the command's group, so that no attempt can have run. */
 const NEVER_RUN = "SESSIONEXPIRED nothing has run from this command on";
 const NEEDS_ALL_GROUPS = "a session that can be saved needs all groups, and one of them cannot serve";
 
@@ -36,8 +36,9 @@ function triesAgain(relay, reply, error) {
   if (!isNotSent(error)) return isTemporary(reply);
   if (relay.state !== ConnectionState.AWAITING_REPLIES || relay.answered === relay.sent) return true;
   const command = relay.commands.at(relay.answered);
-  // A proxy of version 0.2 still runs the later commands, so a retry of a write would change the order. Later
-  // proxies answer with `CLUSTERDOWN`, and run nothing more. A transaction is always retried as a whole.
+  // A proxy of version 0.2 still runs the later commands, so a retry of a write would change the order.
+  // Proxies of later versions answer with `CLUSTERDOWN`, and run nothing more. A transaction is always
+  // retried as a whole.
   const isTransaction = relay.isQueueing || command.role === Role.MULTI;
   if (relay.answered + 1 < relay.sent) return isTransaction || isRead(command.frame) || changesSettings(command);
   // This attempt has not reached a server.
@@ -54,7 +55,8 @@ function handle(relay, reply, error) {
     case ConnectionState.AWAITING_PONG:
       return onPongOrMessage(relay, reply, error);
     case ConnectionState.AWAITING_SETUP:
-      // The caller's login was refused, or a login of the client that an earlier connection has accepted.
+      // The server has refused a login: either the caller's login, or a login of the client that was accepted
+      // on an earlier connection.
       if (REFUSED_LOGIN.test(error)) return error;
       relay.setupRepliesMissing -= 1;
       if (relay.setupRepliesMissing === 0) relay.state = ConnectionState.AWAITING_REPLIES;

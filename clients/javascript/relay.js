@@ -21,11 +21,12 @@ const SESSION_TTL_MS = 600_000;
  */
 const KEPT_ANSWERS_MAX = 1_000;
 /**
- * Before it sends `SESSION USE`, the relay must wait for all replies. To avoid that stall, a long pipeline
- * continues for up to this many commands.
+ * The most commands that a long pipeline sends without another `SESSION USE`. The limit is higher than
+ * `KEPT_ANSWERS_MAX`, because the relay must wait for all replies before `SESSION USE`, which stalls the
+ * pipeline.
  */
 const SENT_TOGETHER_MAX = 10_000;
-/** Another process may have sent this many commands after it has saved its state. */
+/** The most commands that another process may have sent after saving its state. */
 const SENT_ELSEWHERE_MAX = 1_000_000;
 /**
  * If this many healthy servers close the connection instead of answering a command, the command is the cause,
@@ -280,7 +281,7 @@ class Relay {
       command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
-    // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
+    // A subscriber may have missed messages. The subscriber is disconnected, and subscribes again by itself.
     this.isOver ||= this.getsMessages;
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();
@@ -351,10 +352,10 @@ class Relay {
       return;
     }
     if (name === "hello auth") ["auth", "hello"].forEach((other) => this.settings.delete(other));
-    // A copy: a slice would keep its whole chunk in memory.
+    // The bytes are copied, because a slice would keep its whole chunk in memory.
     this.settings.set(name, { frame: new Slice(Buffer.from(frame.bytes)), isLogin });
     if (isLogin) {
-      // A session belongs to one user, so the commands after a login wait for its reply.
+      // A session belongs to one user, so the commands after a login need another session.
       this.session = "";
       this.latest = this.latestElsewhere = 0;
       this.isCounted = false;

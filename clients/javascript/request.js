@@ -4,7 +4,7 @@ const { encode, texts } = require("./frames.js");
 
 /** How a command affects the connection. */
 const Role = {
-  /** Nothing. */
+  /** The command does not affect the connection. */
   ORDINARY: "ordinary",
   MULTI: "multi",
   EXEC: "exec",
@@ -54,7 +54,7 @@ const REFUSALS = {
 
 /** The subcommands of `CLIENT` that are settings. All other subcommands run once. */
 const CLIENT_SETTINGS = new Set(["setname", "setinfo", "tracking", "no-evict", "no-touch"]);
-/** The databases of a server. */
+/** The numbers of the databases of a server. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
 /** The prefix of the change feed. The feed is read like a stream, but its positions are not entry ids. */
 const FEED = "__changes@";
@@ -89,8 +89,8 @@ const ROLES = {
 };
 
 /**
- * Hashes the length and the first letter of a command's name. Most ordinary commands differ in these from the
- * names in `ROLES`, so their names need no conversion to strings.
+ * Hashes the length and the first letter of a command's name. Most ordinary commands differ in the length or
+ * the first letter from the names in `ROLES`, so their names need no conversion to strings.
  */
 const hash = (length, letter) => (length << 5) | (letter & 31);
 const SPECIAL = new Uint8Array(hash(32, 0));

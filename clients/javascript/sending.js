@@ -79,9 +79,10 @@ function nextStep(relay) {
 }
 
 /**
- * No write begins in a session after half of its TTL. If a retry found the session expired, nothing would
- * show whether the first attempt has run. But a retry must stay in its session, and a transaction must stay
- * in the session in which its keys were watched.
+ * Whether the session must be replaced before this command. No write begins in a session after half of the
+ * session's TTL. If a retry found the session expired, nothing would show whether the first attempt has run.
+ * But a retry must stay in its session, and a transaction must stay in the session in which its keys were
+ * watched.
  */
 function mustReplaceSession(relay, command) {
   if (relay.nowMs - relay.sessionSinceMs <= relay.ttl / 2 || !relay.session || relay.isSaved) return false;

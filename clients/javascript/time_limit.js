@@ -1,8 +1,8 @@
 "use strict";
 
 /**
- * A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer
- * has accepted it.
+ * A server answers within 4 seconds, if only with an error. So a command that a server has kept for longer
+ * than this time counts as accepted.
  */
 const ACCEPTED_AFTER_MS = 5_000;
 
@@ -42,18 +42,18 @@ class TimeLimit {
     this.prospect = Prospect.TRYING;
   }
 
-  /** The server of the connection has passed a health check while a command was waiting. */
+  /** Records that the server has passed a health check while a command was waiting. */
   serverIsWell() {
     this.prospect = Prospect.WELL;
   }
 
-  /** The server cannot be reached, has crashed, or has failed a health check. */
+  /** Records that the server cannot be reached, has crashed, or has failed a health check. */
   serverFailed(now) {
     if (this.failingSince === undefined || this.prospect === Prospect.WELL) this.failingSince = now;
     this.prospect = Prospect.FAILING;
   }
 
-  /** The server runs, but has answered with a temporary error or closed the connection. */
+  /** Records that a running server has sent a temporary error or closed the connection. */
   serverRefused(now) {
     // A server can pass every health check and still refuse every write. Its health checks must not keep
     // extending the deadline.
@@ -61,7 +61,10 @@ class TimeLimit {
     this.serverFailed(now);
   }
 
-  /** When the time is over if nothing else happens. `undefined` as long as the commands may wait. */
+  /**
+   * The time at which the commands are given up, if nothing else happens. `undefined` as long as the commands
+   * may wait.
+   */
   get deadline() {
     return this.failingSince !== undefined && this.prospect === Prospect.FAILING ? this.failingSince + this.limit : undefined;
   }

@@ -90,7 +90,7 @@ fn open_place(text: &str) -> anyhow::Result<Place> {
 /// bucket, which cannot silently become empty in that way.
 fn has_lost_all(place: &Place) -> anyhow::Result<bool> {
     let Place::Folder(folder) = place else { return Ok(false) };
-    // An archive can have hundreds of thousands of files, so stop at the first.
+    // An archive can have hundreds of thousands of files, so stop at the first such file.
     for name in names_in(folder).with_context(|| place.to_string())? {
         let name = name.with_context(|| place.to_string())?;
         if LogName::parse(&name).is_some() || SnapshotName::parse(&name).is_some() {
@@ -102,7 +102,8 @@ fn has_lost_all(place: &Place) -> anyhow::Result<bool> {
 
 /// Whether this directory or bucket contains an archive.
 pub fn is_archive(text: &str) -> bool {
-    // A name that ends like a backup is no archive. This saves a request to a bucket.
+    // A name that ends in `.snap` is a backup, not an archive. Checking the name first saves a request to a
+    // bucket.
     if text.ends_with(".snap") {
         return false;
     }
@@ -166,11 +167,12 @@ fn prune(place: &Place, keep: Duration, now_ms: u64) -> anyhow::Result<()> {
     };
     let old_logs = logs.iter().filter(|log| log.last <= first.index).map(|log| &log.name);
     let old_snapshots = snapshots.iter().filter(|snapshot| snapshot.index < first.index).map(|old| &old.name);
-    // Delete snapshots before their logs, so that the archive stays readable after an interruption.
+    // Delete the snapshots before the parts of the log, so that the archive stays readable after an
+    // interruption.
     old_snapshots.chain(old_logs).try_for_each(|name| place.delete(name))
 }
 
-/// Converts a replicated time, in milliseconds since 1970.
+/// Converts a replicated time, in milliseconds since 1970, to a timestamp.
 pub fn time_of(ms: u64) -> Timestamp {
     i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX)
 }

@@ -42,7 +42,7 @@ VISIBILITY_TIMEOUT = 60.0
 # How often per visibility timeout a worker renews its claims, and checks for overdue claims.
 RENEWALS = 3
 LOOKS = 2
-# How many overdue jobs of a queue one check finds at most.
+# The most overdue jobs of one queue that a check finds.
 LOOK_MAX = 100
 # A blocking read waits at most this many seconds.
 WAIT_MAX = 5.0
@@ -50,7 +50,7 @@ WAIT_MAX = 5.0
 PAUSE = 0.02
 # The polling interval for results, in seconds, if the change feed is not available.
 POLL = 0.5
-# Separates the names in a binding.
+# Separates the routing key, the pattern and the queue name in a binding.
 SEPARATOR = "\x06\x16"
 
 # Moves a job to the end of its queue, unless the job is no longer pending.
@@ -62,7 +62,7 @@ return 1
 """
 
 # Moves the oldest jobs from the lists of Celery's Redis transport into the stream, and returns
-# their number. Keys that are no lists are skipped.
+# their number. Keys that are not lists are skipped.
 MOVE = """
 local moved = 0
 for place = 2, #KEYS do
@@ -159,7 +159,7 @@ class Channel(virtual.Channel):
         return int(length) - int(pending["pending"])
 
     def _purge(self, queue: str) -> int:
-        """Removes the jobs that no worker has."""
+        """Removes the jobs that no worker has taken."""
         db, key = self.connection.db, self.connection.key(queue)
         last, count = db.xinfo_groups(key)[0]["last-delivered-id"], 0
         while jobs := db.xrange(key, f"({last}", count=1000):
@@ -265,7 +265,7 @@ class Transport(virtual.Transport):
                 if self._deliver_next(min(max(left, 0.0), WAIT_MAX)):
                     return
             except RedisError as error:
-                # The worker connects again.
+                # A `ConnectionError` makes the worker connect again.
                 raise ConnectionError(str(error)) from error
             if deadline is not None and time.monotonic() >= deadline:
                 raise socket.timeout("timed out")
@@ -370,7 +370,9 @@ class Transport(virtual.Transport):
             self.renewal.start()
 
     def _renew(self) -> None:
-        """Runs in its own thread, because a job can keep the worker busy for hours."""
+        """Renews the claims and the temporary queues. Runs in its own thread, because a job can
+        keep the worker busy for hours.
+        """
         while not self.is_closed.wait(self.timeout / RENEWALS):
             try:
                 for queue in list(self.temporary):

@@ -92,7 +92,8 @@ class Channel:
         self._commands, self._replies = Commands(), Replies()
         self._socket: socket.socket | None = None
         self._unsent: bytes | memoryview = b""
-        # Bytes and exceptions for redis-py. `_taken` is how much of the first element it has read.
+        # Bytes and exceptions for redis-py. `_taken` is how many bytes of the first element
+        # redis-py has read.
         self._inbox: deque[bytes | RedisError] = deque()
         self._taken = 0
         # Since when the server has been silent while a reply is missing.
@@ -228,7 +229,8 @@ class Channel:
                         raise self._attempts.closed_error()
                     return b""
                 if not is_owed and not self._is_subscriber and deadline is None:
-                    # redis-py reads although no reply is due. It sends its command after this.
+                    # redis-py reads although no reply is due. redis-py sends its command after this
+                    # read.
                     return b""
             if not self._step(deadline):
                 raise socket.timeout("timed out")

@@ -29,8 +29,8 @@ IN_DOUBT = (
 # The end of the error for a sequence number that another command has used.
 TAKEN = b"used for another command"
 STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, *FOR_RELAY)
-# Settings are never stopped. Every connection begins with them, so that would not protect a server,
-# and later commands would run in another database.
+# Settings are never stopped. Every connection begins with them, so stopping them would not protect
+# a server, and later commands would run in another database.
 SETTINGS = (Role.SETTING, Role.LOGIN)
 
 
@@ -168,7 +168,9 @@ def refuse(command: Command, answer: bytes) -> None:
 
 
 def ask_for_outcome(relay: RelayState, probe: Probe | None = None) -> None:
-    """Sends a probe, by default the first one, to find out whether the next command has run."""
+    """Sends a probe to find out whether the next command has run. The default is `ANSWER_OF_EXEC`
+    for an `EXEC`, and otherwise `IS_FREE`.
+    """
     command = relay.commands[relay.sent]
     if probe is None:
         is_exec = command.role is Role.STOPPED_EXEC

@@ -9,11 +9,11 @@ from .frames import encoded, split_commands, texts
 from .relay import Relay
 from .reply import TEMPORARY, error_of
 
-# A server needs a majority for this read. The read names no key, because a proxy would ask only the
-# group of that key.
+# The command of a health check. A server needs a majority for this read. The read names no key,
+# because a proxy would ask only the group of that key.
 READ = encoded(b"DBSIZE")
-# If the user may not run `READ`, a server reports that even without a majority. This command needs
-# no permission.
+# The fallback check for a user who may not run `READ`. A server refuses `READ` for such a user even
+# without a majority, so the refusal shows nothing. `VERDICT` needs no permission.
 VERDICT = encoded(b"GROUP", b"VERDICT")
 # How a proxy begins its answer to `READ` while one of its groups is down.
 NEEDS_ALL_GROUPS = b"CLUSTERDOWN this command needs all groups"

@@ -88,7 +88,7 @@ def on_message(relay: RelayState, reply: bytes, error: bytes | None) -> None:
         _stop_listening(relay)
     elif relay.is_unsubscribing and is_free and left == 0:
         # Several commands may have unsubscribed, and each gets confirmations. The reply to `PING`
-        # marks their end.
+        # marks the end of the confirmations.
         relay.to_server.append(encoded(b"PING", MARK))
         relay.state, relay.is_unsubscribing = ConnectionState.AWAITING_PONG, False
     else:

@@ -1,4 +1,6 @@
-"""Handles what a server sends to a relay. Each connection state has its own handler."""
+"""Handles what a server sends to a relay. Each connection state has its own handler. A run is a
+series of ordinary commands, or of short replies, that is handled as one element.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +34,8 @@ def receive(relay: RelayState, reply: bytes, count: int = 1) -> bytes | None:
     if relay.state is ConnectionState.AWAITING_REPLIES:
         reason = _on_reply(relay, reply, count, error)
     elif relay.state is ConnectionState.AWAITING_SETUP:
-        # The caller's login was refused, or a login of the client that an earlier connection has
-        # accepted.
+        # The server has refused a login: either the caller's login, or a login of the client that
+        # was accepted on an earlier connection.
         if error is not None and error.startswith(REFUSED_LOGIN):
             return error
         relay.setup_replies_missing -= 1
@@ -77,8 +79,8 @@ def _tries_again(relay: RelayState, error: bytes) -> bool:
         command = _next_to_answer(relay)
         if relay.answered + 1 < relay.sent:
             # A proxy of version 0.2 still runs the later commands, so a retry of a write would
-            # change the order. Later proxies answer with `CLUSTERDOWN`, and run nothing more. A
-            # transaction is always retried as a whole.
+            # change the order. Proxies of later versions answer with `CLUSTERDOWN`, and run nothing
+            # more. A transaction is always retried as a whole.
             is_transaction = relay.is_queueing or command.role is Role.MULTI
             return is_transaction or command.only_reads or command.changes_settings
         if relay.is_counted:

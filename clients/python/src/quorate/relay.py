@@ -28,7 +28,7 @@ from .request import REFUSALS, Command, Role, role_of
 from .sending import forget_session, send, send_next
 from .state import ClientTransaction, ConnectionState, RelayState, ReplyMode, Watch
 
-# Another process may have sent this many commands after it has saved the state of the session.
+# The most commands that another process may have sent after saving the state of the session.
 SAVED_AHEAD_MAX = 1_000_000
 # If this many healthy servers close the connection instead of answering a command, the command is
 # the cause, and the client is disconnected.
@@ -41,7 +41,7 @@ class Relay(RelayState):
     # ---- the client ------------------------------------------------------------------------------
 
     def command(self, data: bytes, count: int = 1) -> None:
-        """Accepts one command from the client, or a run of `count` ordinary commands."""
+        """Accepts one command from the client, or a run (a series) of `count` ordinary commands."""
         if count == 1 and is_special(data):
             self._special(data)
             return
@@ -237,7 +237,8 @@ class Relay(RelayState):
             command = self.commands[self.answered]
             command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
-        # A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
+        # A subscriber may have missed messages. The subscriber is disconnected, and subscribes
+        # again by itself.
         self.is_over |= self.gets_messages
         if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)

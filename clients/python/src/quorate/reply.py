@@ -12,7 +12,7 @@ from .frames import texts
 TEMPORARY = (b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"INDOUBT")
 # The beginning of a proxy's error for a command that the proxy has given up without sending it.
 NOT_SENT = b"ERR the command was not sent"
-# A proxy's error if the session has no part in the command's group, so that no attempt can have
+# A proxy's error if the session was not opened in the command's group, so that no attempt can have
 # run.
 NEVER_RUN = b"SESSIONEXPIRED nothing has run from this command on"
 REFUSED_LOGIN = (b"WRONGPASS", b"NOAUTH", b"NOPERM")

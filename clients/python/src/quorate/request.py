@@ -11,7 +11,7 @@ from .frames import each_command, encoded, leading_reads, split_commands, texts
 class Role(Enum):
     """How a command affects the connection."""
 
-    # Nothing.
+    # The command does not affect the connection.
     ORDINARY = auto()
     MULTI = auto()
     EXEC = auto()
@@ -61,7 +61,7 @@ OWN_NUMBERS = b"-ERR SESSION AT must follow SESSION USE\r\n"
 REFUSALS = {(b"client", b"maint_notifications"): NO_NOTIFICATIONS, (b"session", b"at"): OWN_NUMBERS}
 # The relay answers these commands itself.
 FOR_RELAY = (Role.RESET, Role.QUIT, Role.CLIENT_REPLY, Role.ANSWERED)
-# The databases of a server.
+# The numbers of the databases of a server.
 DATABASES = [b"%d" % number for number in range(16)]
 # The prefix of the change feed. The feed is read like a stream, but its positions are not entry
 # ids.

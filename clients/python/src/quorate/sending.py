@@ -56,7 +56,7 @@ def send(relay: RelayState) -> None:
             return
         if relay.has_old_session and _may_replace_session(relay, command):
             if command.count > 1 and leading_reads(command.data):
-                # The reads at the beginning need no younger session.
+                # The reads at the beginning of these commands can use the old session.
                 relay.commands.insert(relay.sent + 1, command.split(leading_reads(command.data)))
                 continue
             if is_quiet:
@@ -94,7 +94,9 @@ def _needs_session(relay: RelayState, command: Command) -> bool:
 
 
 def _may_replace_session(relay: RelayState, command: Command) -> bool:
-    """A retry stays in its session, and a transaction stays in the session of its `WATCH`."""
+    """Whether the session may be replaced before this command. A retry stays in its session, and a
+    transaction stays in the session of its `WATCH`.
+    """
     is_setup = command.role in (Role.SETTING, Role.LOGIN) and not relay.is_counted
     if (
         is_setup

@@ -24,7 +24,7 @@ from .reply import Answer, NoReply
 from .time_limit import TimeLimit
 
 # A command may take any time. But after this many seconds of silence, the client runs a health
-# check on another connection. The check may take the same time.
+# check on another connection. This is also the time limit of the check.
 SILENCE = 1.0
 CONNECT_TIMEOUT = 3.0
 # After this time without a command, in seconds, a connection may have ended unnoticed
@@ -39,7 +39,7 @@ SESSION_RESERVE = 90.0
 SESSION_TTL_MAX = 86_400.0
 # The reasons that OpenSSL gives if the other side does not use TLS.
 NOT_ENCRYPTED = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
-# Pauses between attempts, in seconds.
+# The shortest and the longest pause between attempts, in seconds.
 PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
 # Switches off the timeouts and health checks of redis-py, which would interfere with the relay's.
@@ -52,7 +52,7 @@ OF_CLIENTS = ("unix_socket_path", "auto_close_connection_pool")
 EXPIRED = "SESSIONEXPIRED"
 PORT_MAX = 65_535
 ADDRESS = re.compile(r"(\[[^]]+\]|[^][:;/@\s]+)(?::(\d+))?")
-# The errors of Python that show a part of a URL.
+# Matches the error messages of Python that quote a part of a URL.
 PART_OF_URL = re.compile("cast to integer|netloc")
 IPV6 = re.compile(r"[\da-fA-F]*(:[\da-fA-F.]*){2,}(%\w+)?")
 
@@ -72,8 +72,8 @@ class SessionExpired(ResponseError):
         super().__init__(text if text.startswith(EXPIRED) else f"{EXPIRED} {text}")
 
 
-# redis-py parses this error like all others. If the channel raised it instead, the other commands
-# of a pipeline would lose their replies.
+# redis-py parses `SESSIONEXPIRED` like any other error. If the channel raised it instead, the other
+# commands of a pipeline would lose their replies.
 DefaultParser.EXCEPTION_CLASSES[EXPIRED] = SessionExpired
 
 
@@ -289,12 +289,12 @@ class Attempts:
         return [(self.at + step) % count for step in range(1, count)]
 
     def failed(self, reason: object) -> None:
-        """The server cannot be reached, has crashed, or has failed a health check."""
+        """Records that the server cannot be reached, has crashed, or has failed a health check."""
         self.limit.server_failed(time.monotonic())
         self._explain(reason)
 
     def refused(self, reason: object) -> None:
-        """The server runs, but has answered with a temporary error or closed the connection."""
+        """Records that a running server has sent a temporary error or closed the connection."""
         self.limit.server_refused(time.monotonic())
         self._explain(reason)
 

@@ -94,7 +94,8 @@ class Probe(Enum):
     IS_FREE = auto()
     # `DISCARD` after `EXISTS` has shown that the command has run. `OK` is the stored reply.
     ANSWER_OF_RUN = auto()
-    # `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that it has not run.
+    # `DISCARD` for an `EXEC`, whose reply is never `OK`. `OK` means that the transaction has not
+    # run.
     ANSWER_OF_EXEC = auto()
     # `DISCARD` after `EXISTS` was refused, for example without the permission. `OK` proves nothing.
     ANSWER = auto()
@@ -148,7 +149,7 @@ class RelayState:
         # run of ordinary commands.
         self.sent = 0
         # How many elements of the queue were answered on this connection, and how many replies the
-        # following run has so far.
+        # following run has received.
         self.answered = self.partial_replies = 0
         # `MULTI` was sent on this connection, but not yet the end of its transaction.
         self.sends_transaction = False
@@ -248,5 +249,5 @@ class RelayState:
         if not (is_in_transaction and command.selects_no_database):
             self.settings.remember(command)
         if command.role is Role.LOGIN:
-            # A session belongs to one user, so the commands after a login wait for its reply.
+            # A session belongs to one user, so the commands after a login need another session.
             self.session, self.latest, self.is_counted = None, 0, False

@@ -112,7 +112,7 @@ class Channel:
         if self.connection is not None:
             session = self.relay.last_session
             if session is not None:
-                # The cluster limits the number of sessions.
+                # Close the session, because the cluster limits the number of sessions.
                 self.connection.transport.write(encoded(b"SESSION", b"CLOSE", session))
             self.connection.transport.close()
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-# A server answers within 4 seconds, if only with an error. So a server that has kept a command for
-# longer has accepted it.
+# A server answers within 4 seconds, if only with an error. So a command that a server has kept for
+# longer than this time counts as accepted.
 ACCEPTED_AFTER = 5.0
 
 
@@ -42,17 +42,17 @@ class TimeLimit:
         self._connected_at, self._prospect = now, Prospect.TRYING
 
     def server_is_well(self) -> None:
-        """The server of the connection has passed a health check while a command was waiting."""
+        """Records that the server has passed a health check while a command was waiting."""
         self._prospect = Prospect.WELL
 
     def server_failed(self, now: float) -> None:
-        """The server cannot be reached, has crashed, or has failed a health check."""
+        """Records that the server cannot be reached, has crashed, or has failed a health check."""
         if self._failing_since is None or self._prospect is Prospect.WELL:
             self._failing_since = now
         self._prospect = Prospect.FAILING
 
     def server_refused(self, now: float) -> None:
-        """The server runs, but has answered with a temporary error or closed the connection."""
+        """Records that a running server has sent a temporary error or closed the connection."""
         # A server can pass every health check and still refuse every write. Its health checks must
         # not keep extending the deadline.
         if now - self._connected_at <= ACCEPTED_AFTER:

@@ -1,6 +1,7 @@
-//! The archiver, `quorate backup --continuous`: follows the log of the cluster, stores it in parts, and adds
-//! a snapshot every day. One thread reads the log, a second delivers the parts to the archive, and a third
-//! takes snapshots, so that no thread waits for another.
+//! The archiver, `quorate backup --continuous`: follows the log of the cluster, stores it in files called
+//! parts, and adds a snapshot every day. One thread reads the log, a second delivers the parts to the
+//! archive, and a third takes snapshots, so that no thread waits for another. Files wait in the spool, a
+//! local directory, until they are delivered.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -26,9 +27,10 @@ use super::{Contents, has_lost_all, time_of};
 use crate::place::Place;
 use crate::{Failed, Target, backup, backup_file, complain, server_connection, wait};
 
-/// Bytes of entries after which a part is complete.
+/// A part is complete when its entries have at least this size in bytes.
 const PART_BYTES: usize = 16 << 20;
-/// The time after which a part is complete. This much of the log can be missing if this machine is lost.
+/// The time after which a part is complete. If this machine is lost, the archive can lack the entries of this
+/// period.
 const PART_EVERY: Duration = Duration::from_secs(10);
 /// The time after which a part without entries is complete. Such a part only records that nothing has
 /// happened.
@@ -57,7 +59,7 @@ pub(crate) struct Archiver<'a> {
     pub(super) target: &'a Target,
     /// The member from which the log and the snapshots are read while no server of `--servers` answers.
     pub(super) substitute: Mutex<Option<Address>>,
-    /// Everything until this replicated time in ms is in the archive.
+    /// The replicated time, in ms, up to which the archive has all entries.
     pub(super) stored_ms: AtomicU64,
     /// The latest replicated time in ms that a server has reported, or 0.
     pub(super) now_ms: AtomicU64,
@@ -69,7 +71,7 @@ pub(crate) struct Archiver<'a> {
 struct Progress {
     /// The cluster and the position of the last entry that was read.
     known: Option<(ClusterId, Position)>,
-    /// The part that is not in a file yet, and when it was begun.
+    /// The current part, which is not in a file yet, and the time at which it was begun.
     open: Option<(Instant, Part)>,
     snapshot_due: Instant,
 }
@@ -130,7 +132,7 @@ impl Archiver<'_> {
         Ok(())
     }
 
-    /// The last entry in the archive.
+    /// The cluster and the position of the last entry in the spool, or else in the archive.
     fn latest(&self) -> anyhow::Result<Option<(ClusterId, Position)>> {
         let bytes = match self.spool.latest()? {
             Some(bytes) => bytes,
@@ -212,8 +214,8 @@ impl Archiver<'_> {
         self.take(piece, after, progress).map_err(|error| Stop::no_room(&error))
     }
 
-    /// Records the substitute, and warns the operator to change `--servers`, because a restart forgets the
-    /// substitute.
+    /// Records the substitute (the member that is read instead of `--servers`), and warns the operator to
+    /// change `--servers`, because a restart forgets the substitute.
     fn note_substitute(&self, substitute: Option<&Address>) {
         let mut known = self.substitute.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(server) = substitute.filter(|server| known.as_ref() != Some(server)) {
@@ -225,8 +227,8 @@ impl Archiver<'_> {
         *known = substitute.cloned();
     }
 
-    /// Whether the archive and the spool are both empty, so that only the spool's last position is left of
-    /// the archive.
+    /// Whether the archive and the spool are both empty, except for the last position that the spool has
+    /// recorded.
     fn was_deleted(&self) -> anyhow::Result<bool> {
         Ok(Contents::of(&self.place)?.is_empty() && self.spool.names()?.is_empty())
     }
@@ -333,8 +335,8 @@ impl Archiver<'_> {
         Ok(SnapshotName::new(taken, index).name)
     }
 
-    /// Moves a snapshot into the archive, with retries. The log has its own thread, because a snapshot can be
-    /// large.
+    /// Moves a snapshot into the archive, with retries. Another thread delivers the parts of the log, so that
+    /// a large snapshot does not delay them.
     fn deliver_snapshot(&self, name: &str, path: &Path) {
         let mut reporter = Reporter::default();
         while !self.is_over.load(Ordering::Relaxed) {
@@ -382,7 +384,7 @@ impl Archiver<'_> {
                 && pruned.is_none_or(|pruned| pruned.elapsed() >= PRUNE_EVERY)
                 && (now_ms > 0 || has_failed)
             {
-                // Prune before delivering, and again after a failure, because that may make room on a full
+                // Prune before delivering, and again after a failure, because pruning may make room on a full
                 // disk.
                 delivered = super::prune(&self.place, keep, now_ms);
                 pruned = delivered.is_ok().then(Instant::now);
