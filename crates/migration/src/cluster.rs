@@ -12,7 +12,7 @@ use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 
 /// The largest encoded reply. No `DUMP` returns more.
 const REPLY_BYTES_MAX: usize = 512 << 20;
-/// The most bytes of values that are read at once, unless a single value is larger.
+/// The most bytes of values to read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
 
 /// A pipelined connection to one group. Clones share the connection.
@@ -20,8 +20,8 @@ const VALUES_BYTES: u64 = 8 << 20;
 pub(crate) struct Cluster(Pipeline);
 
 impl Cluster {
-    /// Must be called inside a Tokio runtime. `patience` is how long a command is retried if no server
-    /// answers.
+    /// Opens the connection. Must be called inside a Tokio runtime. `patience` is how long a command is
+    /// retried if no server answers.
     pub(crate) fn open(target: &Target, patience: Duration) -> anyhow::Result<Self> {
         let mut config = target.access.client_config();
         config.reply_bytes_max = REPLY_BYTES_MAX;
@@ -77,7 +77,7 @@ impl Cluster {
         Ok(parts)
     }
 
-    /// Reads the values and deadlines of these keys.
+    /// Reads the values and expiry times of these keys.
     pub(crate) async fn read(&self, names: &[Name]) -> anyhow::Result<Vec<Content>> {
         let questions = keys::read(names);
         keys::values(&questions, self.send(&questions).await?)

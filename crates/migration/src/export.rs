@@ -32,7 +32,7 @@ const VERSION_OF_LIBRARIES: u16 = 10;
 const VERSION_MIN: u16 = 9;
 /// The RDB version that only Valkey 9 and later load.
 const VERSION_OF_VALKEY: u16 = 80;
-/// Bytes to write at once.
+/// The size of the write buffer, in bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The server that loads the file.

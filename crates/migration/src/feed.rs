@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use quorate_keyspace::DATABASES;
 use quorate_resp::Frame;
 
-/// Changes of each database that are read at once.
+/// The most changes that are read at once from the feed of each database.
 const CHANGES_MAX: usize = 10_000;
 
 /// A database number and a key.
@@ -88,7 +88,7 @@ fn entries(answer: Frame) -> Vec<Entry> {
 }
 
 /// Merges the changes of all databases into one order, up to the position where all feeds are complete. Also
-/// returns the position after them.
+/// returns the position after the merged changes.
 fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     let text = |fields: &[Frame], name: &str| {
         let mut pairs = fields.chunks_exact(2);
@@ -97,7 +97,8 @@ fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     };
     let is_mark = |entry: &Entry| text(&entry.2, "event").is_some_and(|event| *event == *b"mark");
     if !entries.iter().all(is_mark) {
-        // A mark may lie beyond changes that did not fit into the reply.
+        // A mark is an entry that only reports a position. That position may lie beyond changes that did not
+        // fit into the reply.
         entries.retain(|entry| !is_mark(entry));
     }
     // A feed that has filled its reply may have more changes, which must come before later changes of other

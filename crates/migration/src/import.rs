@@ -65,7 +65,7 @@ pub(super) use source::{Connecting, Source};
 use source::{Questions, SCHEME};
 use writer::Writer;
 
-/// Keys that one command deletes.
+/// The most keys that one command deletes.
 const DELETED_MAX: usize = 1_000;
 
 /// The arguments of `quorate import`.

@@ -141,7 +141,7 @@ pub(crate) fn about<'n>(names: impl IntoIterator<Item = &'n Name>, questions: &[
     commands
 }
 
-/// The answers about the keys, without those to `SELECT`.
+/// The replies to the commands about keys, without the replies to `SELECT`.
 pub(crate) fn answers(commands: &[Words], answers: Vec<Frame>) -> anyhow::Result<Vec<Frame>> {
     let mut about = Vec::new();
     for (command, answer) in commands.iter().zip(answers) {
@@ -172,7 +172,7 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    /// Fails with the reason if the cluster cannot have this value.
+    /// Splits a value into pieces. Fails with the reason if the cluster cannot hold this value.
     pub(crate) fn of(value: &Value, part: &[u8]) -> Result<Self, &'static str> {
         let commands = dump::commands(part, &value.payload, PIECE_BYTES);
         let mut commands = commands.ok_or("a malformed value, or one of more than 256 MiB")?;

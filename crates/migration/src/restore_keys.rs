@@ -14,7 +14,7 @@ use quorate_replica::Machine;
 use super::keys::{self, Name};
 use super::{Failed, Target, backup, backup_file, complain, import, print};
 
-/// Names that are shown of each kind.
+/// The most key names that are shown for each kind of difference.
 const NAMES_SHOWN_MAX: usize = 10;
 
 /// The RDB version of the temporary file. It can hold all types.
@@ -26,15 +26,15 @@ pub struct RestoreKeys<'a> {
     pub target: &'a Target,
     /// The keys to restore, as a pattern of `KEYS`.
     pub pattern: &'a str,
-    /// Keys that have changed since then are replaced.
+    /// Keys that have changed since the chosen point in time are replaced.
     pub replaces: bool,
-    /// Keys that did not exist then are deleted.
+    /// Keys that did not exist at the chosen point in time are deleted.
     pub deletes: bool,
     /// Without confirmation, the command only prints what it would do.
     pub is_confirmed: bool,
 }
 
-/// What differs between then and now.
+/// The keys that differ between the chosen point in time ("then") and the running cluster ("now").
 #[derive(Default)]
 struct Differences {
     missing: Vec<Name>,
@@ -182,7 +182,7 @@ fn written((database, key): &Name) -> String {
     }
 }
 
-/// The first items after a colon; nothing if there are none.
+/// Formats the first few items as a list after a colon. Returns an empty string if there are no items.
 fn listed<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
     let first: Vec<String> = items.iter().take(NAMES_SHOWN_MAX).map(describe).collect();
     match items.len() {

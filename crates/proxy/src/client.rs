@@ -21,14 +21,15 @@ use crate::health::Choice;
 use crate::memory::Share;
 use crate::spare::Left;
 
-/// The bytes of commands that may wait for an answer. Above this limit, the proxy stops reading from the
+/// The most bytes of commands that may wait for an answer. Above this limit, the proxy stops reading from the
 /// client.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 << 20;
 /// The memory that a command needs in addition to its bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// How long writing the last answers may take before the client is disconnected.
 pub(crate) const LAST_WAIT: Duration = Duration::from_secs(3);
-/// A command that makes a server close the connection, or crash, does so within this time after connecting.
+/// If a command makes a server close the connection or crash, that happens within this time after the proxy
+/// has connected.
 const CLOSED_SOON: Duration = Duration::from_secs(1);
 /// The least and the most free space for one read. The buffer stays small while little arrives, because most
 /// clients are idle.
@@ -212,7 +213,7 @@ impl Client {
             // The sender lives as long as the proxy.
             _ = self.choice.changed() => self.on_choice(),
             outcome = attempt::outcome_of(&mut self.attempt) => self.on_attempt(outcome),
-            // The next step gives up the commands.
+            // The next call of `step` gives up the commands.
             () = until(deadline) => {}
         }
         Ok(())
@@ -252,7 +253,7 @@ impl Client {
     }
 
     /// Reacts to a health check that has chosen another server, or found none. If the proxy is stopping, the
-    /// next step notices that.
+    /// next call of `step` notices that.
     fn on_choice(&mut self) {
         let choice = *self.choice.borrow_and_update();
         match self.link.as_ref().map(|link| link.server) {
@@ -293,7 +294,7 @@ impl Client {
         Ok(())
     }
 
-    /// How many bytes of commands may wait for an answer.
+    /// The most bytes of commands that may wait for an answer at present.
     fn room(&self) -> usize {
         if self.shared.memory.is_scarce() { 1 } else { COMMAND_BYTES_MAX }
     }

@@ -49,7 +49,7 @@ pub(crate) struct Groups {
     pub(crate) id: String,
     /// The text with which this proxy describes itself in its answer to `GROUP`.
     pub(crate) description: String,
-    /// Only if there are ports for clients of Redis Cluster.
+    /// The counts of subscribers. `None` unless there are ports for clients of Redis Cluster.
     pub(crate) subscriber_counts: Option<Arc<SubscriberCounts>>,
     tls: Mutex<Option<Arc<ServerConfig>>>,
     news: watch::Sender<News>,

@@ -41,9 +41,9 @@ pub(crate) struct Choice {
 pub(crate) struct Health {
     servers: Vec<Arc<str>>,
     upstream: Mutex<Arc<Upstream>>,
-    /// The identity of the group. Only in a sharded cluster.
+    /// The identity of the group. `None` without sharding.
     claim: Option<Arc<KnownGroup>>,
-    /// Since when no server answers.
+    /// The time since which no server has answered.
     down_since: Mutex<Option<Instant>>,
     /// Why clients cannot be served; empty if they can.
     trouble: Mutex<String>,
@@ -110,7 +110,7 @@ impl Health {
         self.claim.is_some()
     }
 
-    /// Since when no server answers. Always `None` without sharding.
+    /// The time since which no server has answered. Always `None` without sharding.
     pub(crate) fn group_is_down_since(&self) -> Option<Instant> {
         self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -103,9 +103,9 @@ pub struct Settings {
     pub for_clients: Option<Arc<ServerConfig>>,
     /// How long a command is retried if no server answers.
     pub wait: Duration,
-    /// The limit for connected clients. Further clients wait until a client leaves.
+    /// The most clients that may be connected at once. Further clients wait until a client leaves.
     pub clients_max: usize,
-    /// Memory for the commands and answers of all clients, in bytes. 0 is no limit.
+    /// The most memory for the commands and answers of all clients, in bytes. 0 means no limit.
     pub client_memory_max: u64,
     /// Where health checks and metrics are served, as `HOST:PORT`.
     pub http_listen: Option<String>,
@@ -131,7 +131,7 @@ impl Shared {
     }
 }
 
-/// How many clients may be connecting to a server at the same time.
+/// The most clients that may be connecting to a server at the same time.
 const CONNECTING_MAX: usize = 100;
 /// How long a stopping proxy waits until the clients have their last answers.
 const STOP_WAIT: Duration = Duration::from_secs(10);

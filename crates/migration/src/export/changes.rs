@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 
 pub(super) use crate::feed::{Change, Name};
 
-/// The most memory for queued names. Beyond it, the replica gets a full copy.
+/// The most memory for queued names. Beyond this limit, the queue is dropped, and the replica gets a full
+/// copy.
 const NAMES_BYTES_MAX: usize = 1 << 30;
 /// Memory overhead of one name.
 const NAME_BYTES: usize = 100;

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::complain;
 use crate::feed::{self, Position};
 
-/// For how long one command waits for changes.
+/// How long one `XREAD` blocks while it waits for changes.
 const CHANGES_WAIT_MS: &str = "1000";
 /// Pause before the next attempt after a failure.
 const PAUSE: Duration = Duration::from_secs(1);

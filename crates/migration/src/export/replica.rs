@@ -24,14 +24,14 @@ use crate::cluster::Cluster;
 use crate::complain;
 use crate::keys::{Content, Name, Scan, Value, Words, encoded, restore, select, words};
 
-/// A replica sends something every second, even while it loads the file. After this much silence, it counts
-/// as gone.
+/// A replica sends something every second, even while it loads the file. After this much silence, the replica
+/// counts as gone.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// A replica ends the connection if it hears nothing for 60 seconds by default.
+/// The time between pings. By default, a replica closes the connection after 60 seconds of silence.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// A replica sends only short commands.
+/// The most bytes of input that are buffered. A replica sends only short commands.
 pub(super) const INPUT_BYTES_MAX: usize = 64 << 10;
-/// Keys that are read and sent together.
+/// The most keys that are read and sent together.
 const KEYS_MAX: usize = 1_000;
 /// The RDB version that all servers since Redis 5.0 load.
 const RDB_VERSION: u16 = 9;

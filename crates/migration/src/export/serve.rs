@@ -60,7 +60,7 @@ pub(super) fn check(listen: &Address, password: Option<&str>) -> Result<(), Fail
     )))
 }
 
-/// Serves until a signal comes.
+/// Serves until the process receives `SIGTERM` or `SIGINT`.
 pub(super) fn serve(listen: &Address, password: Option<String>, target: &Target) -> Result<(), Failed> {
     check(listen, password.as_deref())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -25,9 +25,11 @@ const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
 /// How long the comparison in the pause may take.
 const LAST_MAX: Duration = Duration::from_millis(300);
-/// The most rounds over the changed keys, until one round takes less than [`LAST_MAX`].
+/// The most rounds of comparing the changed keys. The rounds end earlier if a round takes less than
+/// [`LAST_MAX`].
 const ROUNDS_MAX: usize = 50;
-/// By how many milliseconds deadlines may differ. Redis 6.2 does not report them exactly.
+/// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report them
+/// exactly.
 const DEADLINE_MS: u64 = 1_000;
 /// The most key names in a message.
 const NAMES_SHOWN: usize = 5;
@@ -39,7 +41,7 @@ pub(super) struct Comparison<'a> {
     /// The average size of the latest values: an estimate for sources that do not report sizes.
     usual_bytes: u64,
     compared: u64,
-    /// Keys that were different, and were copied again.
+    /// The number of keys that were different, and became equal when they were copied again.
     pub(super) repaired: u64,
     /// Keys that still differ after they were copied again.
     different: BTreeSet<Name>,
@@ -80,7 +82,7 @@ impl<'a> Comparison<'a> {
         )
     }
 
-    /// Compares what has changed since it was compared.
+    /// Compares the keys that have changed since their last comparison.
     pub(super) fn finish(&mut self, follower: &mut Follower<'_>) -> anyhow::Result<()> {
         let mut changed = follower.changed.as_mut().map(Changed::take).unwrap_or_default();
         changed.extend(std::mem::take(&mut self.silent));
@@ -145,8 +147,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Returns those of these keys that differ. A key that changes during the comparison is not returned, but
-    /// compared again later.
+    /// Returns the keys among `names` that differ. A key that changes during the comparison is not returned,
+    /// but compared again later.
     fn different(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<Vec<Name>> {
         let (mut different, mut some, mut some_bytes) = (Vec::new(), Vec::new(), 0);
         for (name, bytes) in names.iter().zip(self.old.sizes(names)?) {
@@ -193,7 +195,7 @@ impl<'a> Comparison<'a> {
         Ok(changed.is_settled(name, begin.offset, ahead) && !compared.is_same)
     }
 
-    /// Returns those of these keys that differ. Their values are read at once.
+    /// Returns the keys among `names` that differ. All values are read at once.
     fn different_of(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<Vec<Name>> {
         let (old, end) = follower.read(&mut self.old, names)?;
         let bytes: usize = old.keys.iter().flatten().map(|value| value.payload.len()).sum();

@@ -1,4 +1,5 @@
-//! Gets the data of the source: first a full copy, and then the changes.
+//! Gets the data of the source: first a full copy, and then the changes. A *run* is one execution of `quorate
+//! import`.
 
 use std::sync::Arc;
 
@@ -107,7 +108,8 @@ impl<'a> Executor<'a> {
     /// `None` if the cluster has changes that the promoted server never received.
     fn renamed(&self, record: &Record, id: String) -> anyhow::Result<Option<Record>> {
         let info = Questions::open(&self.live.source)?.info("replication")?;
-        // The first position that the two histories do not share.
+        // `second_repl_offset` is the first position that the previous master and the promoted server do not
+        // share.
         let has_all = id == record.id || record.to.max(record.ahead) < info.number("second_repl_offset");
         Ok(has_all.then(|| Record { id, ..record.clone() }))
     }

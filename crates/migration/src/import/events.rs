@@ -188,7 +188,7 @@ impl State {
         (counts.asked, counts.answered)
     }
 
-    /// Receives notifications until nothing else uses the stream.
+    /// Receives notifications until this thread is the last user of the spool.
     fn receive(&self, inflow: &Arc<ReplicationSpool>, mut link: ReplicationConnection) -> io::Result<()> {
         link.set_patience(WAIT)?;
         let mut decoder = ReplyDecoder::new(ReplyLimits::default());

@@ -1,6 +1,8 @@
-//! Performs the acts that a [`Run`] asks for, on the two sides of a migration: the source and the cluster.
+//! Performs the acts (single actions, such as copying or comparing) that a [`Run`] asks for, on the two sides
+//! of a migration: the source and the cluster.
 //!
-//! A *run* is one execution of `quorate import` or `quorate export`.
+//! A *run* is one execution of `quorate import` or `quorate export`. To *close* the source is to make it
+//! refuse writes, and to *open* it is to make it accept them again.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -160,7 +162,8 @@ impl<'a> Executor<'a> {
     }
 
     fn note(&mut self, moves: Vec<Known>) -> Result<Option<Known>, Trouble> {
-        // An import by an older version has not recorded its source. At most one such import exists.
+        // An import by an older version of Quorate has not recorded its source. At most one such import
+        // exists.
         let is_ours = |known: &Known| known.it.is_from(&self.source) || known.it.source.is_empty();
         let found = moves.into_iter().rfind(is_ours);
         let now = found.as_ref().map(|known| known.it.clone());
@@ -375,8 +378,8 @@ impl<'a> Executor<'a> {
         ))
     }
 
-    /// Fails if the source has lost more than half of its keys, because copying it would destroy the last
-    /// copy.
+    /// Fails if the source has fewer than half as many keys without a TTL as the cluster. The source has then
+    /// probably lost its data, and copying it again would destroy the last copy.
     fn check_keys(&mut self) -> anyhow::Result<()> {
         let (old, new) = self.lasting_keys()?;
         self.had_keys = new > 0;
@@ -419,16 +422,16 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Fails if the source changes within [`QUIET`]. Nothing keeps applications from writing to it, so they
-    /// must have stopped.
+    /// Fails if the source changes within [`QUIET`]. Such a source cannot be closed, so the operator must
+    /// have stopped the applications.
     fn check_quiet(&mut self) -> anyhow::Result<()> {
         let follower = self.follower.as_mut().context("nothing was copied")?;
         let (before, begun) = (follower.changes, Instant::now());
         while begun.elapsed() < QUIET {
             follower.step()?;
         }
-        // The replication stream also grows by pings, so its end proves nothing. Notifications report only
-        // changes.
+        // The replication stream also grows by pings, so its growth does not prove a write. Notifications
+        // report only changes.
         let has_changed = follower.changes != before || self.live.scans && self.read_end()? != self.end;
         if has_changed {
             bail!("applications still write to {}. Stop them first", self.live.source);

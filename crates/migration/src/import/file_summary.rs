@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 
-/// Names of keys that are shown for each reason.
+/// The most key names that are shown for each reason.
 const NAMES_SHOWN: usize = 3;
 
 #[derive(Default)]

@@ -1,4 +1,6 @@
-//! Applies the changes of the source to the cluster, exactly once and in order.
+//! Applies the changes of the source to the cluster, exactly once and in order. The *record* is a key in the
+//! cluster that stores how far the import has come. A *unit* is one command or one transaction of the source.
+//! A key is *ahead* if it was copied again, and so already contains changes that the import has not reached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,21 +23,21 @@ use super::writer::Writer;
 use crate::complain;
 use crate::keys::Name;
 
-/// A transaction is closed once it has this many commands or bytes.
+/// A transaction takes no further changes once it has this many commands or bytes.
 const COMMANDS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 256 << 10;
-/// How long to wait for changes before looking at something else.
+/// The longest time that one read of the stream waits for changes.
 pub(super) const PATIENCE: Duration = Duration::from_millis(50);
-/// Without any write for this long, the record is written again, so that the sessions of the run do not
+/// Without any write for this long, the record is written again, so that the sessions of this process do not
 /// expire.
 const IDLE_MAX: Duration = Duration::from_millis(SESSION_TTL_MS / 10);
 
-/// A set of databases that contains only this one.
+/// The set that contains only `database`. A set of databases has one bit for each database.
 pub(super) fn bit(database: u8) -> u16 {
     1u16.checked_shl(database.into()).unwrap_or(0)
 }
 
-/// The databases in such a set.
+/// The numbers of the databases whose bits are set in `set`.
 pub(super) fn databases_in(set: u16) -> impl Iterator<Item = u8> {
     (0..16).filter(move |database| set & bit(*database) != 0)
 }
@@ -100,7 +102,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Extends the sessions of the run if the source has been quiet for a long time.
+    /// Extends the sessions of this process if the source has been quiet for a long time.
     pub(super) fn keep_sessions(&mut self) -> anyhow::Result<()> {
         if self.written.elapsed() < IDLE_MAX {
             return Ok(());
@@ -113,7 +115,7 @@ impl<'a> Follower<'a> {
         self.record.to
     }
 
-    /// Bytes of the stream that are not in the cluster yet.
+    /// The number of bytes of the stream that are not in the cluster yet.
     pub(super) fn behind(&self) -> u64 {
         self.inflow.end().saturating_sub(self.record.to)
     }
@@ -224,7 +226,7 @@ impl<'a> Follower<'a> {
         Ok(touched)
     }
 
-    /// What the cluster runs for a command or transaction.
+    /// The commands that the cluster runs for `unit`, each with its database.
     pub(super) fn prepared(&self, unit: &Unit) -> Vec<(u8, Vec<Bytes>)> {
         let arrived_ms = self.inflow.arrived_ms(unit.end);
         let mut commands = Vec::new();

@@ -8,7 +8,8 @@ use quorate_cutover::{GroupStep, Migration, OutOfStep, Phase};
 use super::steps::{Known, Trouble, change, join};
 use super::writer::Writer;
 
-/// The most steps for one group. No group needs more, unless other runs keep interfering.
+/// The most steps that are taken to bring one group to the phase of the first group. No group needs more,
+/// unless other runs keep interfering.
 const STEPS_MAX: usize = 16;
 
 /// A run, and the options that the user has given it.
@@ -36,7 +37,7 @@ impl Writer {
                 .find(&moves)
                 .map_or(runner.aborts, |first| first.run == runner.run || first.phase == Phase::TakenOver);
             if is_concerned {
-                // The step has run in the first group.
+                // The step has already run in the first group, so after an error its outcome is unknown.
                 moves = self.align(group, runner).map_err(|trouble| Trouble { is_open: true, ..trouble })?;
             }
         }

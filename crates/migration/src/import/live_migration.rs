@@ -39,7 +39,7 @@ pub(super) struct LiveMigration<'a> {
     pub(super) replaces: bool,
     /// The cluster may take over although keys differ.
     pub(super) accepts_differences: bool,
-    /// Scan the keys and follow notifications, because the source sends no replication stream.
+    /// The import scans the keys and follows notifications, because the source sends no replication stream.
     pub(super) scans: bool,
     /// The source is a Quorate cluster.
     pub(super) is_quorate: bool,
@@ -80,7 +80,7 @@ impl LiveMigration<'_> {
             };
             match found {
                 Ok(found) => sides.sentinels = Some(found),
-                // If this command is a repetition, the Sentinels already name the other side.
+                // If this command has run before, the Sentinels may already name the other side.
                 Err(why) if why.is::<NotWatched>() => sides.unwatched = Some(why),
                 Err(why) => return Err(why.into()),
             }
@@ -304,7 +304,7 @@ impl LiveMigration<'_> {
     }
 }
 
-/// "database 0" or "databases 0, 3".
+/// Formats a set of databases for a message, such as "database 0" or "databases 0, 3".
 fn named(databases: u16) -> String {
     let numbers: Vec<String> = databases_in(databases).map(|database| database.to_string()).collect();
     format!("database{} {}", if numbers.len() == 1 { "" } else { "s" }, numbers.join(", "))

@@ -24,11 +24,11 @@ use crate::Target;
 use crate::cluster::Cluster;
 use crate::keys::{PIECE_BYTES, Pieces, Value, error_in, restore};
 
-/// Connections that write to one group at the same time.
+/// The number of connections that write to one group at the same time.
 const CONNECTIONS: usize = 4;
 /// The most batches in flight for each connection.
 const BATCHES_EACH: usize = 4;
-/// Bytes of a batch, unless a single value is larger.
+/// A batch is sent once it has this many bytes.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// A message from the thread that reads the file.
@@ -42,7 +42,7 @@ enum Message {
 /// Commands that are sent together.
 #[derive(Default)]
 struct Batch {
-    /// Counted from 0.
+    /// The group that receives the batch, counted from 0.
     group: usize,
     database: u64,
     /// A large value, which is built before `request` is sent. It is the only key of its batch.
@@ -69,7 +69,7 @@ pub(super) type Membership = [String; 6];
 /// Returns the next thing to write, and a position that tells how much was read.
 pub(super) type Items = Box<dyn FnMut() -> anyhow::Result<Option<(Item, u64)>> + Send>;
 
-/// What an RDB file contains.
+/// The items of the RDB file in `input`.
 pub(super) fn items_of(input: impl Read + Send + 'static) -> Items {
     let (mut input, mut reader) = (Some(input), None);
     Box::new(move || {
@@ -101,7 +101,7 @@ fn run(
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
-    // A value can have hundreds of megabytes.
+    // The channel holds only one message, because a value can have hundreds of megabytes.
     let (messages, inbox) = channel(1);
     let (thread, groups) = (thread::Builder::new().name("rdb".to_owned()), target.0.len());
     let thread = thread
@@ -191,7 +191,7 @@ impl Batch {
         encode_command(&mut self.request, words);
     }
 
-    /// Adds a key. Fails with the reason if the cluster cannot have it.
+    /// Adds a key. Fails with the reason if the cluster cannot hold the value.
     fn put(&mut self, name: &[u8], value: Value, replaces: bool) -> Result<(), &'static str> {
         if value.payload.len() <= PIECE_BYTES {
             encode_command(&mut self.request, &restore(name, value, replaces));
@@ -237,7 +237,7 @@ async fn write(
 ) -> anyhow::Result<()> {
     let mut sent = JoinSet::new();
     let mut result = send_all(inbox, &mut sent, target, found, show).await;
-    // After an error, other batches are still in flight, and their keys count.
+    // After an error, other batches are still in flight, and their keys belong in the summary.
     while !sent.is_empty() {
         result = result.and(settle(&mut sent, found).await.map(&mut *show));
     }
@@ -251,7 +251,8 @@ async fn send_all(
     found: &mut Found,
     show: &mut dyn FnMut(u64),
 ) -> anyhow::Result<()> {
-    // For each group: its database, its connections, and how often they were used.
+    // For each group: its database, its connections, and the number of batches sent, which selects the next
+    // connection.
     let mut all: Vec<(Option<u64>, Vec<Cluster>, usize)> = vec![Default::default(); groups.len()];
     while let Some(message) = inbox.recv().await {
         let mut batch = match message {
@@ -296,8 +297,8 @@ async fn connect(
     Ok(connections)
 }
 
-/// Opens a connection to this database. With `import`, its session writes for that run, and fails once the
-/// cluster has closed it.
+/// Opens a connection to this database. With `import`, the session of the connection writes for that run of
+/// the import. Its commands fail once the cluster has closed the session.
 pub(super) async fn join_run(
     target: &Target,
     patience: Duration,
@@ -320,7 +321,7 @@ pub(super) async fn join_run(
     Ok(cluster)
 }
 
-/// Waits for the answers of a batch. Returns how much of the file was read then.
+/// Waits for the replies to one batch. Returns how much of the file had been read when that batch was made.
 async fn settle(sent: &mut Sent, found: &mut Found) -> anyhow::Result<u64> {
     let Some(done) = sent.join_next().await else { return Ok(0) };
     let (batch, answers) = done.context("a task has ended")?;

@@ -17,8 +17,8 @@ use crate::{LOGIN, TLS, complain, pause};
 const MARK: &str = "quorate:import:mark";
 /// The setting with the password that a replica sends.
 const MASTER_PASSWORD: &str = "masterauth";
-/// How far the source may lag. Writes are refused for at most this long, and then the cluster accepts them
-/// again.
+/// The longest time to wait for the source to catch up. The cluster refuses writes during this wait, and
+/// accepts them again if the wait fails.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
 /// The address from which the source replicates the cluster (`export --listen`), and the password for it.

@@ -27,9 +27,9 @@ const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
 /// The prefix of the commands that set up a Redis Cluster. Applications do not use them.
 const OF_CLUSTERS: &str = "cluster|";
-/// The oldest version that can pause only its writes.
+/// The oldest version of Redis that can pause writes without pausing reads.
 const VERSION_OF_PAUSES: (u32, u32) = (6, 2);
-/// By how many milliseconds clocks may differ.
+/// The most milliseconds by which the clocks of the source and the cluster may differ.
 const CLOCKS_MS: u64 = 1_000;
 /// The length of an interruption that the source's backlog should cover, in seconds.
 const INTERRUPTION_S: u64 = 60;
@@ -53,7 +53,7 @@ const QUESTIONS: [&str; 14] = [
     "CONFIG REWRITE",
 ];
 
-/// Commands that an import with `--scan` does not need.
+/// The commands that an import with `--scan` does not need.
 const OF_STREAMS: [&str; 2] = ["REPLCONF", "CONFIG"];
 /// The flags of `notify-keyspace-events` for all kinds of changes. The flag `A` includes them all.
 const EVENTS: &str = "g$lshzt";
@@ -173,7 +173,7 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
 }
 
 /// The cutover stores in the source's configuration file that the source refuses writes. Redis cannot be
-/// asked whether it could write that file, so this check makes it store its current settings.
+/// asked whether it could write that file, so this check makes Redis store its current settings.
 fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
         return Ok("the cutover does not need one".to_owned());
@@ -343,8 +343,8 @@ fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(format!("the clocks of the source and of {whose} agree"))
 }
 
-/// Checks how long an interruption the source can bridge. Its backlog keeps the latest changes for replicas
-/// that reconnect.
+/// Checks the longest interruption after which the import can continue without a full copy. The backlog of
+/// the source keeps the latest changes for replicas that reconnect.
 fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate {
         return Ok("after an interruption, the import compares all keys".to_owned());

@@ -17,13 +17,13 @@ use super::transaction::Done;
 use crate::complain;
 use crate::keys::{Name, PIECE_BYTES, Pieces, Value, restore, words};
 
-/// Keys that are read at once.
+/// The most keys that are read at once.
 const KEYS_MAX: usize = 100;
 /// The most names, including duplicates, that are collected before their keys are read.
 const NAMES_MAX: usize = 10_000;
 
-/// Adds each key of a swapped database under all swapped databases, because it can have been in any of them.
-/// `swapped` has one bit for each database.
+/// For each key in a swapped database, adds the same key name in all swapped databases, because the key can
+/// have been in any of them. `swapped` has one bit for each database.
 fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
     let others: Vec<Name> = names
         .iter()
@@ -37,8 +37,8 @@ fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
 type Stores = (Name, Vec<Bytes>);
 
 impl Follower<'_> {
-    /// Repairs what an earlier run may have left: copies all keys again that may already contain a later
-    /// change. Returns false if that is impossible, so that a full copy is needed.
+    /// Repairs what an interrupted import may have left: copies all keys again that may already contain a
+    /// later change. Returns false if that is impossible, so that a full copy is needed.
     pub(super) fn resume(&mut self) -> anyhow::Result<bool> {
         self.read_until(self.record.to.max(self.record.ahead), VecDeque::new(), self.record.ahead)
     }
@@ -79,7 +79,7 @@ impl Follower<'_> {
     }
 
     /// Runs the commands that name no keys, such as `FLUSHDB`. Returns whether there were any. If this
-    /// process ends right afterwards, the next run copies all other keys of the unit again.
+    /// process ends right afterwards, the next import copies all other keys of the unit again.
     fn run_without_keys(&mut self, unit: &Unit) -> anyhow::Result<bool> {
         let has_no_keys = |(database, words): &&(u8, Vec<Bytes>)| {
             names_of(*database, words).is_some_and(|names| names.is_empty())
@@ -149,7 +149,7 @@ impl Follower<'_> {
         if self.events.is_some() { vec![found.offset; found.keys.len()] } else { found.offsets.clone() }
     }
 
-    /// Stores keys as they were at this position, or before.
+    /// Stores keys whose values contain no changes after the position `offset`.
     fn store(&mut self, mut keys: Vec<Stores>, offset: u64) -> anyhow::Result<()> {
         if keys.is_empty() {
             return Ok(());
@@ -193,7 +193,7 @@ impl Follower<'_> {
     fn leave_out(&mut self, name: &Name, why: &str) -> anyhow::Result<()> {
         let (database, key) = name;
         complain(&format!("{} in database {database} is not copied: {why}", key.escape_ascii()));
-        // If the name is too long, there is no such key.
+        // A refusal is ignored: if the name is too long, there is no such key.
         self.transaction(&[(*database, words([b"DEL", key]))], self.record.clone()).map(drop)
     }
 }

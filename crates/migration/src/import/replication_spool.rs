@@ -23,7 +23,7 @@ const READ_BYTES: usize = 256 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// The longest silence of the source. While it prepares a snapshot, it sends empty lines.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The server disconnects replicas that say nothing for a minute.
+/// The time between acknowledgements. The source disconnects replicas that are silent for a minute.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 /// The spool file is truncated when it is larger than this and has been read completely.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -32,14 +32,14 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const ARRIVAL_MS: u64 = 10;
 /// The length of the random marker that ends a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
-/// How often the server may say that it is not ready.
+/// The most attempts of `PSYNC` while the source replies that it is not ready.
 const TRIES_MAX: u32 = 60;
 
 /// How the stream begins.
 pub(super) enum Begins {
-    /// With a snapshot, which contains everything up to this position.
+    /// The stream begins with a snapshot, which contains everything up to `offset`.
     Anew { id: String, offset: u64 },
-    /// At the requested position. `id` is the replication id, which may have changed.
+    /// The stream continues at the requested position. `id` is the replication id, which may have changed.
     GoesOn { id: Option<String> },
 }
 
@@ -214,7 +214,7 @@ impl ReplicationSpool {
         Ok(end)
     }
 
-    /// Receives data until nothing else uses the spool.
+    /// Receives data until this thread is the last user of the spool.
     fn receive(self: &Arc<Self>, mut link: ReplicationConnection, mut ends: Ends) -> io::Result<()> {
         link.set_patience(ACKNOWLEDGE_EVERY / 4)?;
         let mut told: Option<Instant> = None;
@@ -244,7 +244,8 @@ impl ReplicationSpool {
         Ok(())
     }
 
-    /// Returns the rest of the bytes, and whether the snapshot has ended before them.
+    /// Writes the bytes that belong to the snapshot to its spool file. Returns the remaining bytes, and
+    /// whether the snapshot is complete.
     fn take_snapshot(&self, mut bytes: BytesMut, ends: &mut Ends) -> io::Result<(BytesMut, bool)> {
         let (count, mark, has_ended) = match ends {
             Ends::After(left) => {
@@ -280,7 +281,7 @@ impl Read for Snapshot {
         let mut received = self.inflow.lock();
         while received.snapshot == self.position {
             if received.has_snapshot {
-                // Nothing else needs the file.
+                // The snapshot has been read completely, so its disk space can be freed.
                 self.inflow.snapshot.set_len(0)?;
                 return Ok(0);
             }
@@ -330,7 +331,7 @@ fn cause(source: &Source, position: u64) -> anyhow::Result<Option<String>> {
     }))
 }
 
-/// A file without a name, which is gone when this process ends.
+/// Creates a file without a name, which is gone when this process ends.
 fn file(folder: &Path) -> anyhow::Result<File> {
     let path = folder.join(format!("quorate-import-{:016x}", getrandom::u64().context("no random numbers")?));
     let open = || OpenOptions::new().read(true).write(true).create_new(true).open(&path);
@@ -368,7 +369,7 @@ impl ReplicationConnection {
         self.socket.write_all(&bytes)
     }
 
-    /// For how long [`Self::read`] waits.
+    /// Sets the longest time that [`Self::read`] waits.
     pub(super) fn set_patience(&mut self, patience: Duration) -> io::Result<()> {
         self.patience = patience;
         self.socket.socket().set_read_timeout(Some(patience))

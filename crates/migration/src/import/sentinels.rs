@@ -83,7 +83,7 @@ impl Sentinels {
         watched.give(&next, old.login.as_ref())
     }
 
-    /// After this time without a reply, the Sentinels look for another master.
+    /// How long the Sentinels wait for a reply of the master before they look for another master.
     pub(super) fn patience(&self) -> Duration {
         let [_, set] = &self.commands;
         let mut words = set.iter().skip_while(|word| *word != SETTINGS[0]).skip(1);
@@ -134,7 +134,8 @@ impl Sentinels {
 
     fn tell_all(&self) -> anyhow::Result<()> {
         let mut all = self.all.iter().map(Questions::open).collect::<anyhow::Result<Vec<_>>>()?;
-        // First all Sentinels forget the server. A Sentinel that still knew it would tell the others.
+        // First all Sentinels must forget the previous master. A Sentinel that still knew that master would
+        // tell the other Sentinels about it.
         for sentinel in &mut all {
             // A Sentinel that has already forgotten the server refuses this command. Any other error makes
             // the next command fail.

@@ -31,7 +31,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// A connection that was idle for this long is checked first. The source can close connections after one idle
 /// second (`timeout 1`).
 const IDLE_MAX: Duration = Duration::from_millis(500);
-/// A value of the source can have 512 MB, and several values are read at once.
+/// The limits for replies. A value of the source can have 512 MB, and several values are read at once.
 const REPLY_LIMITS: ReplyLimits = ReplyLimits { reply_bytes_max: 4 << 30, ..ReplyLimits::DEFAULT };
 
 /// How to connect to the source, besides its address.
@@ -492,7 +492,7 @@ fn master_of(range: &Frame) -> Option<String> {
     Some(format!("{}:{}", text(master.first()?), text(master.get(1)?)))
 }
 
-/// Why there is no connection to this server, and what helps.
+/// Turns a connection error into a message with the address of the source, and with a remedy if one is known.
 fn explained(source: &Source, error: io::Error) -> anyhow::Error {
     let remedy = remedy(&error);
     let error = anyhow::Error::from(error).context(source.to_string());

@@ -36,7 +36,7 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(1);
 const OPEN_WAIT: Duration = Duration::from_secs(1);
 /// A key that does not exist.
 const MISSING: &str = "quorate:import:missing";
-/// How many levels of chained replicas are searched.
+/// The most levels of chained replicas (replicas of replicas) that are searched.
 const DEPTH_MAX: usize = 4;
 
 /// The settings with which the source accepts writes again. The cluster stores them.
@@ -62,8 +62,8 @@ pub(super) struct OfReplica {
 pub(super) enum Closing {
     /// A setting makes the source refuse writes, also after a restart.
     Refuses,
-    /// All writes are paused until the source stops, because it has no such setting, or lets scripts write
-    /// despite it.
+    /// All writes are paused until the source stops. This is needed if the source has no setting that refuses
+    /// writes, or lets scripts write despite that setting.
     Waits,
     /// The operator has stopped the applications.
     IsStopped,

@@ -1,5 +1,5 @@
-//! `IMPORT MOVE`: asks the cluster to take a step of a migration. Only the log decides whether the step is
-//! legal.
+//! `IMPORT MOVE`: asks the cluster to take a step of a migration. The cluster decides whether the step is
+//! legal when it applies the step from its log.
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 

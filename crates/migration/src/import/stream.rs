@@ -7,7 +7,7 @@ use quorate_resp::{CommandDecoder, CommandLimits, CommandWords, Incoming};
 
 use crate::keys::Name;
 
-/// Such commands change no data.
+/// The commands of the stream that change no data, and are therefore skipped.
 const SKIPPED: [&str; 5] = ["ping", "replconf", "publish", "spublish", "select"];
 
 /// A command or a transaction.
@@ -125,8 +125,8 @@ pub(super) fn swapped(words: &[Bytes]) -> Option<[u8; 2]> {
     if name.eq_ignore_ascii_case(b"swapdb") { Some([number(first)?, number(second)?]) } else { None }
 }
 
-/// Rewrites a relative TTL as an absolute deadline. The TTL counts from when the source ran the command, for
-/// which `arrived_ms` stands, and not from when the cluster applies it.
+/// Rewrites a relative TTL as an absolute deadline. The TTL must count from when the source ran the command,
+/// not from when the cluster applies it. `arrived_ms` approximates the time at which the source ran it.
 pub(super) fn with_deadline(words: Vec<Bytes>, arrived_ms: u64) -> Vec<Bytes> {
     let word = |text: &'static str| Bytes::from_static(text.as_bytes());
     let at = |time: &Bytes, unit_ms: i64| {

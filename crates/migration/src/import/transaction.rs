@@ -10,7 +10,7 @@ use super::follow::Follower;
 use super::record::{RECORD, Record};
 use super::route::Route;
 
-/// Runs a command in another database.
+/// A script that runs a command in another database.
 const IN_DATABASE: &str = "redis.call('select', ARGV[1]) return redis.pcall(unpack(ARGV, 2))";
 
 /// The error when another import has superseded this import, or has ended it.
@@ -95,7 +95,8 @@ impl Follower<'_> {
                 .in_parts(group, &[], next)
                 .map(|_| vec![Frame::Error(format!("ERR {}", why.trim_start_matches("ERR ")).into())]),
             _ => {
-                // If this process ends between the halves, the next run copies the keys of both halves again.
+                // If this process ends between the halves, the next import copies the keys of both halves
+                // again.
                 let between = Record { ahead: next.ahead.max(next.to), ..self.record.clone() };
                 let (first, second) = commands.split_at(commands.len() / 2);
                 Ok([self.in_parts(group, first, &between)?, self.in_parts(group, second, next)?].concat())
@@ -103,7 +104,7 @@ impl Follower<'_> {
         }
     }
 
-    /// One transaction in one group.
+    /// Runs `commands` and stores the record `next`, as one transaction in one group.
     fn in_group(&mut self, group: usize, commands: &[&Step], next: &Record) -> anyhow::Result<Done> {
         let word = |text: &'static str| Bytes::from_static(text.as_bytes());
         let watch = || [vec![word("WATCH"), word(RECORD)], vec![word("GET"), word(RECORD)]];

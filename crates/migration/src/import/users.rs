@@ -104,7 +104,7 @@ fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
     (0..writer.count()).map(of_group).collect()
 }
 
-/// Returns the users that the cluster has refused.
+/// Writes the users that `scope` selects to all groups. Returns the users that the cluster has refused.
 fn write_users(
     writer: &Writer,
     old: &SourceUsers,

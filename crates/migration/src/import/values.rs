@@ -47,10 +47,10 @@ fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
             }
             b"HPEXPIREAT" if expired.contains(&words[5]) => {}
             b"SET" | b"SADD" | b"ZADD" | b"RPUSH" => content.extend_from_slice(&words[2..]),
-            // The last id.
+            // Keep the last id of the stream.
             b"XSETID" => content.extend_from_slice(&words[..3]),
             b"XGROUP" if words[1] == b"CREATECONSUMER" => {}
-            // A group and its last id; an entry and its consumer.
+            // Keep a consumer group with its last id, and a pending entry with its consumer.
             b"XGROUP" => content.extend_from_slice(&words[..5]),
             b"XCLAIM" => content.extend_from_slice(&words[..6]),
             _ => content.extend_from_slice(words),
@@ -59,8 +59,8 @@ fn content(payload: &[u8], now_ms: u64) -> Option<Words> {
     Some(content)
 }
 
-/// For a value that is too large for one reply: batches of read commands, with the replies that a server with
-/// this value gives. `None` if the payload is malformed.
+/// Splits the check of a value that is too large for one reply into batches of read commands. Each batch
+/// comes with the replies that a server with this value gives. `None` if the payload is malformed.
 pub(super) fn parts(key: &[u8], payload: &[u8]) -> Option<impl Iterator<Item = (Vec<Words>, Vec<Frame>)>> {
     let mut commands = dump::commands(key, payload, PIECE_BYTES)?.into_iter().peekable();
     let (key, mut length) = (key.to_vec(), None);

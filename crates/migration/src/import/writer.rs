@@ -141,7 +141,7 @@ impl Writer {
         Ok(records.into_iter().reduce(|all, next| all?.and(&next?)).flatten())
     }
 
-    /// Sends commands in one pipeline to one group. They must end with the same database selected as before.
+    /// Sends commands in one pipeline to one group. The commands must leave the selected database as it was.
     /// Returns their replies, including error replies.
     pub(super) fn send_to<A: AsRef<[u8]>>(
         &self,

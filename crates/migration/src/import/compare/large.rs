@@ -8,7 +8,7 @@ use crate::import::source::{Questions, text, time_ms};
 use crate::import::writer::Writer;
 use crate::keys::Name;
 
-/// Bytes and elements of a part.
+/// The approximate size of a part in bytes, and the most elements in a part.
 const PART_BYTES: u64 = 256 << 10;
 const ELEMENTS_MAX: u64 = 1_000;
 
@@ -17,7 +17,7 @@ pub(super) struct Large<'a> {
     pub(super) old: &'a mut Questions,
     pub(super) writer: &'a Writer,
     pub(super) name: &'a [u8],
-    /// The elements that are read at once.
+    /// The number of elements that are read at once.
     count: String,
 }
 
@@ -117,7 +117,7 @@ impl<'a> Large<'a> {
         Ok(true)
     }
 
-    /// Compares the entries of a stream. Each part begins with the last entry of the one before.
+    /// Compares the entries of a stream. Each part begins with the last entry of the previous part.
     fn has_same_entries(&mut self) -> anyhow::Result<bool> {
         let mut from = "-".to_owned();
         loop {

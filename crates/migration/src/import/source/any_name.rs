@@ -36,7 +36,7 @@ pub(super) fn with_any_name(config: &ClientConfig, authorities: &[u8]) -> Client
     config
 }
 
-/// What helps if a connection has failed because of this error.
+/// Advice for the user, if the connection has failed because of the server's certificate.
 pub(super) fn remedy(error: &io::Error) -> Option<&'static str> {
     let error = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
     let Some(Error::InvalidCertificate(error)) = error else { return None };
