@@ -236,7 +236,7 @@ struct Totals {
 /// At least this share of the seeds must be served again within two election timeouts after the faults.
 const SERVED_QUICKLY_MIN: f64 = 0.95;
 
-/// With fewer seeds the share means nothing.
+/// The fewest seeds for which `SERVED_QUICKLY_MIN` is checked.
 const SHARE_MEANS_SOMETHING_FROM: u64 = 100;
 
 impl Totals {

@@ -2,9 +2,9 @@
 //!
 //! A value consists of a first write, its *beginning*, and of later appends. So a reply that shows a value
 //! also shows which write began that value. If appends cannot turn the present state into the value, the
-//! search must still place that write in its order, and the write must have been called before the reply. If
-//! no such write is left, the present state is wrong. Without this check the search would only notice the
-//! contradiction at that reply, after trying everything in between.
+//! search must still *place* that write (add it to the order that the search builds), and the write must have
+//! been called before the reply. If no such write is left, the present state is wrong. Without this check the
+//! search would only notice the contradiction at that reply, after trying everything in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ pub(super) struct Lookahead {
     of_none: Option<usize>,
 }
 
-/// A value that was seen, or its absence, and when the operation returned.
+/// A value that was seen, or its absence, and when the operation that saw it returned.
 #[derive(Clone, Copy)]
 struct Shown {
     value: Option<usize>,

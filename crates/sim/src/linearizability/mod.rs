@@ -14,8 +14,9 @@
 //!   were tried, because it may never have run. Such operations are *hinted* if they lead to a value that is
 //!   seen later. The search is repeated with a growing allowance of unhinted operations in a row. It rejects
 //!   a history only if the allowance made no difference.
-//! - Of open operations that are interchangeable, only the first is tried. An append that no reply shows is
-//!   preferred to one of the same length that a reply shows, if neither will be seen.
+//! - Of open operations that are interchangeable, only the first is tried. If no reply can show the value
+//!   after an append, the search prefers an append whose bytes occur in no reply to an append of the same
+//!   length whose bytes do.
 //! - Of two branches with the same state and the same completed operations, the branch that has used fewer
 //!   open operations can do everything that the other branch can.
 //!
@@ -34,10 +35,10 @@ use search::{Search, Verdict};
 /// The search gives up after this many branches. That is a failure, never a pass.
 const BRANCHES_MAX: u64 = 5_000_000;
 
-/// Branches for finding the contradiction in a rejected history.
+/// The most branches that are spent on finding the contradiction in a rejected history.
 const BRANCHES_OF_STORY_MAX: u64 = 200_000;
 
-/// The numbers of unhinted open operations in a row that are allowed, one search after the other.
+/// The allowance of each successive search: the most unhinted open operations that may be placed in a row.
 const ALLOWANCES: [u32; 10] = [0, 1, 2, 3, 4, 6, 8, 12, 16, u32::MAX];
 
 /// Why a history is rejected.
@@ -86,8 +87,8 @@ pub(crate) fn check_within(
     Err(Refused::NoOrder { placed, stuck })
 }
 
-/// Finds the contradiction for the reader. The normal search looks ahead and turns back long before the
-/// contradicting replies, so this search does not look ahead.
+/// Finds the contradiction that the failure report shows. The normal search looks ahead and turns back long
+/// before the contradicting replies, so this search does not look ahead.
 fn contradiction(
     operations: &[&Operation],
     ranks: &[Option<u64>],

@@ -87,7 +87,7 @@ impl Effect {
         }
     }
 
-    /// Whether its reply is the whole value, and so shows in which state it ran.
+    /// Whether the reply is the whole value, and so shows in which state the operation ran.
     pub(super) fn shows_value(&self) -> bool {
         match self {
             Self::Get | Self::Put { get: true, .. } => true,
@@ -96,7 +96,7 @@ impl Effect {
     }
 }
 
-/// `None` if the outcome is unknown.
+/// The reply in `outcome`; `None` if the outcome is unknown or the operation was not executed.
 pub(super) fn answer_of(outcome: &Outcome, values: &Values) -> Option<Answer> {
     match outcome {
         Outcome::Ok => Some(Answer::Ok),
@@ -158,7 +158,7 @@ pub(super) enum Class {
 }
 
 impl Class {
-    /// `None` if it changes nothing.
+    /// The class of `effect`; `None` for a read.
     pub(super) fn of(effect: &Effect, values: &Values) -> Option<Self> {
         match effect {
             Effect::Put { value, condition, .. } => Some(Self::Put {

@@ -8,7 +8,7 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    /// The numbers below `count` that are `members`, in ascending order.
+    /// Creates a ring of `members`, which must be below `count` and in ascending order.
     pub(super) fn new(count: usize, members: impl Iterator<Item = usize>) -> Self {
         let mut ring = Self { next: vec![count; count + 1], previous: vec![count; count + 1] };
         let mut last = count;

@@ -50,9 +50,9 @@ pub(super) struct Search {
     /// The completed operations that have no place yet, in the order of their calls.
     left: Ring,
     used: Vec<u64>,
-    /// Unhinted open operations since the last completed one.
+    /// Unhinted open operations that were placed since the last completed operation.
     unhinted: u32,
-    /// The rank of the last placed operation that had one.
+    /// The rank of the last placed operation that had a rank.
     reached: Option<u64>,
     state: State,
     set: u128,
@@ -114,7 +114,8 @@ impl Search {
         self.longest
     }
 
-    /// One search with an allowance of unhinted operations. Undoes everything unless it succeeds.
+    /// Runs one search that places at most `allowance` unhinted operations in a row. A search that finds no
+    /// order undoes all its choices.
     pub(super) fn run(&mut self, allowance: u32) -> Verdict {
         self.seen.clear();
         let mut in_the_way = false;
@@ -190,7 +191,8 @@ impl Search {
         (line, first_return)
     }
 
-    /// What may come next, the best last. Only one operation if it is certainly right.
+    /// The steps that may come next, the best last. If one operation is certainly right, only that operation
+    /// is returned.
     fn candidates(&mut self) -> Vec<Step> {
         let (line, first_return) = self.line();
         let mut fitting = Vec::new();
@@ -257,7 +259,8 @@ impl Search {
                 unhinted.push(at);
             }
         }
-        // If no one will see the bytes, keep the operations whose bytes may be seen elsewhere.
+        // If no reply shows the resulting value, an append of the same length whose bytes occur in no reply
+        // serves as well. The append whose bytes do occur is then saved for another place in the order.
         unhinted.retain(|at| match &self.open[*at].class {
             Class::Append { suffix } => {
                 let after = self.values.appended(self.state, suffix);
@@ -315,8 +318,8 @@ impl Search {
         }
     }
 
-    /// Returns false if an earlier branch came here that could do at least as much. Otherwise remembers this
-    /// one.
+    /// Returns false if an earlier branch reached the same state with the same completed operations, and
+    /// could do at least as much. Otherwise remembers the current branch.
     fn is_new(&mut self) -> bool {
         let visit = Visit { unhinted: self.unhinted, used: self.used.clone() };
         let visits = self.seen.entry((self.set, self.state)).or_default();
@@ -329,7 +332,7 @@ impl Search {
     }
 }
 
-/// What a branch had used up when it came here.
+/// The allowance and the open operations that a branch had used when it reached a state.
 #[derive(Debug)]
 struct Visit {
     unhinted: u32,

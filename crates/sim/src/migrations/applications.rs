@@ -31,7 +31,7 @@ impl Applications {
         }
     }
 
-    /// The writes that have waited for the end of a pause get their answers.
+    /// Runs the writes that have waited for the end of a pause. Returns whether any write ran.
     pub(super) fn resume(&mut self, old: &mut Pair, now_ms: u64) -> bool {
         let master = old.master();
         let done = master.resume(now_ms);
@@ -40,7 +40,7 @@ impl Applications {
         !done.is_empty()
     }
 
-    /// `WAIT 1`. `imported`: the position of an import.
+    /// Confirms the numbers that a replica has, as `WAIT 1` does. `imported` is the position of an import.
     pub(super) fn confirm(&mut self, old: &Pair, imported: usize) {
         let end = old.confirmed(imported);
         let confirmed = &mut self.confirmed;
@@ -53,7 +53,7 @@ impl Applications {
         });
     }
 
-    /// The applications' connections to the source have ended.
+    /// Forgets the unconfirmed writes, because the applications' connections to the source have ended.
     pub(super) fn disconnect(&mut self) {
         self.open.clear();
     }

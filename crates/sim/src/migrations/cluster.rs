@@ -12,7 +12,7 @@ use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWri
 use quorate_replica::machine::migrations::{MigrationStep, RECORD};
 use quorate_storage::ClusterId;
 
-/// The list with all numbers.
+/// The key of the list with all numbers.
 const NUMBERS: &str = "numbers";
 
 pub(crate) struct Cluster {
@@ -22,7 +22,7 @@ pub(crate) struct Cluster {
     next: Seq,
 }
 
-/// Catches the answer to the only write.
+/// Records the reply to the single write of an entry, or the session that the entry opens.
 #[derive(Default)]
 struct Answer {
     opened: Option<SessionKey>,
@@ -40,7 +40,7 @@ impl ApplyObserver for Answer {
     fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
-/// Adds a number to the list.
+/// The command that adds a number to the list.
 pub(crate) fn push(number: u64) -> Call {
     call(&["rpush", NUMBERS, &number.to_string()])
 }
@@ -72,7 +72,7 @@ impl Cluster {
         answer
     }
 
-    /// Time passes for everything that depends on it.
+    /// Advances the replicated time to `now_ms`.
     pub(crate) fn advance(&mut self, now_ms: u64) {
         self.apply(entry::batch(now_ms, 0, &[]));
     }
@@ -148,7 +148,7 @@ impl Cluster {
         numbers.iter().filter_map(number).collect()
     }
 
-    /// The record of the import.
+    /// The import's stored progress: the name of the source's history, and the position in that history.
     pub(crate) fn record(&self) -> Option<(u64, usize)> {
         let Data::Value(value) = self.read(call(&["get", RECORD])) else { return None };
         let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
@@ -164,8 +164,8 @@ impl Cluster {
         )
     }
 
-    /// A run writes numbers and its position in one transaction. With `replaces`, the numbers replace all
-    /// earlier numbers. Returns whether the run is still allowed to write.
+    /// Writes numbers and the position of an import in one transaction. With `replaces`, the numbers replace
+    /// all earlier numbers. Returns whether the import is still allowed to write.
     pub(crate) fn copy(
         &mut self,
         now_ms: u64,

@@ -67,7 +67,8 @@ impl fmt::Display for Violation {
 /// How much has happened in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Numbers that applications have written, and the number of cutovers in each direction.
+    /// How many writes of applications were confirmed. The next two fields count the cutovers in each
+    /// direction.
     pub confirmed: usize,
     pub taken_over: usize,
     pub given_back: usize,

@@ -1,6 +1,7 @@
 //! Runs of `quorate import` and `quorate export`: what each step does to the source and to the cluster.
 //!
-//! A *run* is one execution of `quorate import` or `quorate export`.
+//! A *run* is one execution of `quorate import` or `quorate export`. An *act* is one thing that a run does,
+//! to either side. An act for the cluster is sent as a `MigrationStep`.
 
 use quorate_cutover::{Act, Answer, Command, Migration, Phase, Run};
 use quorate_raft::sabotage::is_on;
@@ -12,7 +13,7 @@ use super::source::{ConnectionId, Pair};
 
 /// All runs copy the same server.
 const SOURCE: &str = "old:6379";
-/// How long the last change may need when migrating back.
+/// The longest wait for the last change to reach the source when migrating back.
 const LAST_CHANGE_MS: u64 = 10_000;
 
 /// Why a step has failed, and whether it may run later.
@@ -45,7 +46,7 @@ pub(super) struct Sent {
     pub(super) step: Option<MigrationStep>,
 }
 
-/// Both sides, at this time.
+/// The cluster and the source at the current time.
 pub(super) struct Sides<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) old: &'a mut Pair,
@@ -149,7 +150,7 @@ impl Actor {
         Some(result)
     }
 
-    /// The time from which [`Act::AwaitLastChange`] counts.
+    /// Sets the time from which the timeout of [`Act::AwaitLastChange`] counts.
     pub(super) fn begins(&mut self, now_ms: u64) {
         self.began_ms = now_ms;
     }
@@ -217,7 +218,8 @@ impl Actor {
         self.end = sides.old.master().log.len();
     }
 
-    /// Whether the source has everything since the record.
+    /// Starts replication from the source. Returns true if the source has all changes since the position that
+    /// is stored in the cluster. Otherwise takes a snapshot of the source.
     fn receive(&mut self, sides: &mut Sides<'_>) -> Result<bool, Failure> {
         let master = sides.old.master();
         if !master.is_up || master.is_replica {
@@ -253,7 +255,7 @@ impl Actor {
         self.write(sides, (true, &snapshot), Some(self.stream))
     }
 
-    /// Runs what the source has written, in the same transaction as the new position.
+    /// Copies the source's new writes to the cluster, in the same transaction as the new position.
     fn transfer(&mut self, sides: &mut Sides<'_>) -> Result<(), Failure> {
         let master = sides.old.master();
         if !master.is_up || master.history != self.stream.0 || master.log.len() < self.stream.1 {

@@ -1,4 +1,4 @@
-//! One seed of a simulated migration: the order of events, the faults and the checks.
+//! A *scene* is one seed of a simulated migration: the order of events, the faults and the checks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -21,7 +21,7 @@ const ENDS_MS: u64 = 300_000;
 /// For how long a step is sent again if the cluster does not answer.
 const PATIENCE_MS: u64 = 60_000;
 const KEEPALIVE_MS: u64 = 4_000;
-/// Events that a violation shows.
+/// The most events that the report of a violation shows.
 const TRACED: usize = 100;
 
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ enum Event {
     Operator,
     Keepalive(usize),
     Next(usize),
-    /// The receiver gets what was sent. Perhaps no one waits for the answer.
+    /// An act reaches the cluster or the source. The flag says whether the sender still waits for the answer.
     Arrives(Sent, bool),
     Answered(usize, Result<Answer, Failure>),
 }
@@ -225,8 +225,8 @@ impl Scene {
                     self.outage_until_ms - self.now_ms
                 ));
             }
-            // Without that setting, a restart makes the source writable again. The command tells the operator
-            // to stop the source.
+            // If the source has no setting that refuses writes, a restart makes the source writable again.
+            // The command tells the operator to stop the source.
             2 | 3 if self.can_refuse || !is_closed => {
                 self.old.master().restart();
                 self.applications.disconnect();

@@ -27,14 +27,14 @@ const BEGIN_MS: u64 = 1_800_000_000_000;
 const EVENTS: u64 = 2_500;
 const EVENT_MS: u64 = 100;
 const DATABASES: u8 = 3;
-/// The addresses of the sources. Each is also the key of the server's list in every database.
+/// The addresses of the sources. Each address is also the key of that source's list in every database.
 const SOURCES: [&str; 2] = ["first", "second"];
 const USERS_EACH: u64 = 3;
-/// Commands that are awake at the same time.
+/// The most commands that are awake at the same time.
 const AWAKE_MAX: usize = 4;
-/// For how many events a command sleeps, or a step is on its way, at most.
+/// The most events for which a command sleeps or a step is delayed.
 const DELAY_MAX: u64 = 900;
-/// Events that a violation shows.
+/// The most events that the report of a violation shows.
 const TRACED: usize = 150;
 
 /// One list for each database.
@@ -87,7 +87,7 @@ impl Sides {
     }
 }
 
-/// Rules from which the version can be read again.
+/// ACL rules that encode `version`, so that `users_of` can read the version back.
 fn rules_of(version: u32) -> Vec<Bytes> {
     vec!["reset".into(), format!("~{version}").into()]
 }

@@ -112,7 +112,7 @@ impl Pair {
         &mut self.servers[1 - self.master]
     }
 
-    /// The replica gets what it lacks.
+    /// Copies the master's log to the replica.
     pub(super) fn replicate(&mut self) {
         let master = self.servers[self.master].clone();
         let replica = self.replica();
@@ -122,8 +122,8 @@ impl Pair {
         }
     }
 
-    /// Up to where writes are confirmed: `WAIT 1`. `imported`: the position of an import, which must not
-    /// count.
+    /// The position up to which `WAIT 1` confirms writes. `imported` is the position of an import, which must
+    /// not count as a replica.
     pub(super) fn confirmed(&self, imported: usize) -> usize {
         let replicated = self.servers[1 - self.master].log.len();
         if is_on("counted-by-wait") { replicated.max(imported) } else { replicated }

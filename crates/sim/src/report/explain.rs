@@ -19,13 +19,14 @@ use crate::checks::history::{Action, Operation, OperationId, Outcome, Stamp};
 use crate::linearizability::{Refused, check_within};
 use crate::world::schedule::Micros;
 
-/// After this many branches a question stays open, and the operation is not ignored.
+/// The most branches in one check. If a check gives up, the operations that it tried to ignore stay in the
+/// set.
 const BRANCHES_MAX: u64 = 5_000;
 
-/// How many known states are tried, the latest first.
+/// The most known states that are tried, the latest first.
 const STATES_MAX: usize = 100;
 
-/// How many checks are spent on making the set small.
+/// The most checks that are spent on making the set small.
 const CHECKS_MAX: usize = 250;
 
 /// The operations that contradict each other.
@@ -68,7 +69,7 @@ struct Minimizer<'a> {
     operations: Vec<Operation>,
     ranks: &'a [Option<u64>],
     ignored: Vec<bool>,
-    /// Dropped, because they came before the known state.
+    /// For each operation: whether it is dropped, because it came before the known state.
     dropped: Vec<bool>,
     /// The operation that wrote or read the known state.
     known: Option<usize>,
@@ -89,7 +90,7 @@ impl Minimizer<'_> {
         self.operations[at].returned.is_some() && self.operations[at].outcome != Outcome::Unknown
     }
 
-    /// Whether the remaining operations are still rejected. If the search gives up, they are not.
+    /// Whether the remaining operations are still rejected. Returns false if the search gives up.
     fn is_rejected(&mut self) -> bool {
         self.checks += 1;
         let places = (0..self.operations.len()).filter(|at| !self.dropped[*at]);
@@ -152,7 +153,8 @@ impl Minimizer<'_> {
         }
     }
 
-    /// The last return of the shortest beginning of the history that is rejected. Ignores everything later.
+    /// Finds the operation that returns last in the shortest rejected prefix of the history. Ignores
+    /// everything later.
     fn first_impossible(&mut self) -> Option<usize> {
         let mut returns: Vec<(Stamp, usize)> =
             self.remaining().filter_map(|at| Some((self.operations[at].returned?, at))).collect();

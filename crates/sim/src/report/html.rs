@@ -19,7 +19,7 @@ const PAGE: &str = include_str!("page.html");
 const PLACE: &str = "/*DATA*/";
 
 pub fn write(to: &mut impl io::Write, case: &str, options: &Options, report: &Report) -> io::Result<()> {
-    // Only this sequence could end the script element that contains the data.
+    // Only the sequence `</` could end the script element that contains the data.
     let data = data(case, options, report).to_string().replace("</", "<\\/");
     let (before, after) = PAGE.split_once(PLACE).expect("the page has a place for the data");
     to.write_all(before.as_bytes())?;

@@ -98,14 +98,15 @@ impl World {
         self.timeline.marks.push(Mark { host, text, at });
     }
 
-    /// A fault that lasts: a line in the trace and a band. Without `until` it lasts until it is ended.
+    /// Records a lasting fault: a line in the trace and a band. Without `until`, the band lasts until it is
+    /// ended explicitly.
     pub(crate) fn band(&mut self, kind: Kind, host: Option<HostIndex>, text: String, until: Option<Micros>) {
         self.line(format_args!("‼ {text}"));
         let now = self.now();
         self.timeline.begin(kind, host, text, now, until);
     }
 
-    /// A server has a new role or term.
+    /// Records that a server has a new role or term.
     pub(crate) fn note_role(&mut self, view: View) {
         let (host, now) = (Some(view.host), self.now());
         if view.role == Role::Leader {
@@ -124,7 +125,8 @@ impl World {
         }
     }
 
-    /// Marks the servers that cannot exchange messages with a majority, including themselves.
+    /// Marks the servers that cannot exchange messages with a majority. A server counts towards its own
+    /// majority.
     pub(crate) fn note_cut_off(&mut self, cut: &[bool]) {
         let (count, now) = (self.hosts.len(), self.now());
         for host in 0..count {

@@ -1,5 +1,5 @@
 //! The trace of a run: one line per event. A line is written as soon as its event happens, and only tests
-//! keep it. Tracing does not change a run.
+//! keep the lines in memory. Tracing does not change a run.
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -81,7 +81,7 @@ impl Trace {
         self.has_all && self.is_on()
     }
 
-    /// The arguments are formatted only if the trace is on.
+    /// Adds a line. The arguments are formatted only if the trace is on.
     pub fn line(&mut self, now: Micros, what: fmt::Arguments<'_>) {
         if !self.is_on() || !self.window.contains(&now) {
             return;

@@ -13,7 +13,7 @@ use crate::world::prng::Prng;
 #[derive(Clone)]
 pub struct Case {
     pub seed: u64,
-    /// The deliberate bug. The options are drawn so that it can show.
+    /// The deliberate bug. The options are drawn so that the bug can have an effect.
     pub sabotage: Option<&'static Sabotage>,
     /// Changed options, in this order.
     pub overrides: Vec<Override>,

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// In the largest unit that gives a whole number.
+/// Formats a duration in the largest unit that gives a whole number.
 pub fn written(time: Micros) -> String {
     match time {
         0 => "0s".to_owned(),
@@ -38,7 +38,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Micros, D::Erro
     time.ok_or_else(|| D::Error::custom(format!("{value} is not a duration such as 30s, 300ms or 57us")))
 }
 
-/// For the time between two faults, or `null` if the fault is off.
+/// The serde format for the time between two faults, or `null` if the fault is off.
 pub mod or_off {
     use super::{Deserializer, Micros, Serializer, Value};
     use serde::Deserialize as _;

@@ -40,7 +40,7 @@ const DEGRADATIONS: u64 = 0x6169_6c6d_656e;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Options {
-    /// Other values give other runs with the same options.
+    /// Changes the random stream, so that the same options give a different run.
     pub variation: u64,
     pub nodes: u64,
     /// Servers that wait to join the cluster.
@@ -139,7 +139,7 @@ pub struct FaultOptions {
     /// A process dies. What it wrote stays readable.
     #[serde(with = "duration::or_off")]
     pub process_crash: Option<Micros>,
-    /// A server loses power. Any subset of its unsynced sectors survives.
+    /// A server loses power. A random subset of its unsynced sectors survives.
     #[serde(with = "duration::or_off")]
     pub power_crash: Option<Micros>,
     /// All servers crash at once.
@@ -187,13 +187,13 @@ pub struct FaultOptions {
     /// A sync fails once and loses the unwritten data. The process must stop.
     #[serde(with = "duration::or_off")]
     pub sync_failure: Option<Micros>,
-    /// A server loses its data directory, on a minority at most. It returns with an empty one and must not
-    /// vote.
+    /// A server loses its data directory, on a minority at most. The server returns with an empty directory
+    /// and must not vote.
     #[serde(with = "duration::or_off")]
     pub wipe: Option<Micros>,
     /// A server returns with a copy of its data directory from the start of its current process, on a
-    /// minority at most. All others must know that process. The server has lost newer promises and must not
-    /// vote.
+    /// minority at most. All other servers must know that process. The server has lost newer promises and
+    /// must not vote.
     #[serde(with = "duration::or_off", default)]
     pub put_back: Option<Micros>,
     /// Servers that never return when the faults end, a minority at most.
@@ -246,7 +246,7 @@ pub struct WorkloadOptions {
     pub archives: bool,
     /// The most commands that a pipelined client has in flight.
     pub pipeline_depth: u32,
-    /// The most operations in the fault phase. Afterwards clients continue until one is served.
+    /// The most operations in the fault phase. Afterwards, clients continue until one operation is served.
     pub operations_max: Option<u64>,
     /// The longest pause before a client's next operation.
     #[serde(with = "duration")]
@@ -259,14 +259,14 @@ pub struct WorkloadOptions {
     pub impatient: f64,
     /// The probability that an operation is a read.
     pub reads: f64,
-    /// This many clients never write, so they never wait for a leader that cannot commit.
+    /// The number of clients that never write, and so never wait for a leader that cannot commit.
     pub readers: u32,
     /// The most bytes that pad a value.
     pub padding_max: u64,
     /// The mean time between two broken connections of a client.
     #[serde(with = "duration::or_off")]
     pub connection_cut: Option<Micros>,
-    /// The mean time between two deaths of a client. Another one takes its place.
+    /// The mean time between two deaths of a client. A new client takes its place.
     #[serde(with = "duration::or_off")]
     pub death: Option<Micros>,
     /// The shortest delay between client and server.
@@ -320,7 +320,8 @@ impl Options {
         let mut options =
             Self { variation: 0, nodes, spares: 0, faults_last, network, host, faults, workload };
         if !calm {
-            // From separate streams, so that the earlier draws of a seed stay as they were.
+            // These options come from separate random streams, so that they do not change the other draws of
+            // a seed.
             options.limit_memory(&mut Prng::new(prng.clone().draw()));
             let mut copies = Prng::new(prng.clone().draw() ^ COPIES);
             options.faults.put_back = every(&mut copies, 0.8, 10 * SECOND, 3 * SECOND);
@@ -383,7 +384,7 @@ impl Options {
     }
 }
 
-/// Almost nothing, a little, or more than a run needs.
+/// Draws `log_memory_bytes`: nothing, a little, or more than a run needs.
 fn log_memory(prng: &mut Prng) -> u64 {
     match prng.below(4) {
         0 => 0,
@@ -461,7 +462,7 @@ impl HostOptions {
         }
     }
 
-    /// The clocks stay wrong.
+    /// These options without faults, except that the clocks keep their offset and drift.
     #[must_use]
     pub fn without_faults(&self) -> Self {
         Self { slow_sync: 0.0, crash_at_effect: 0.0, ..self.clone() }
@@ -566,7 +567,7 @@ impl WorkloadOptions {
             delay_max: delay_min + prng.between(50, 2_000),
             request_loss: sometimes(prng, 0.8, 0.02),
             answer_loss: sometimes(prng, 0.8, 0.02),
-            // As random as a separate draw, but all later draws stay as they were.
+            // This is as random as a separate draw, but does not change the later draws.
             backups: (delay_min % 2) as u32,
             transactions: 0,
             visitors: 0,

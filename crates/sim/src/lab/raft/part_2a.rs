@@ -9,7 +9,7 @@ fn finished(cluster: &Cluster, list: Vec<Figure>) -> Verdict {
     Ok(cluster.figures(0, list))
 }
 
-/// There is one leader, and it stays. The MIT course only warns if it does not.
+/// One leader is elected, and stays leader. The MIT course only warns if the leader changes.
 pub(crate) fn initial_election(seed: u64) -> Verdict {
     let mut cluster = Cluster::new(3, seed)?;
     let leader = cluster.one_leader()?;

@@ -167,8 +167,8 @@ pub(crate) fn rejoin(seed: u64) -> Verdict {
     cluster.connect(first);
     cluster.one(2, true)?;
     cluster.connect(second);
-    // The second leader may still accept the command after it was replaced. Then the driver proposes it again
-    // after 2 s.
+    // The second leader may still accept the command although a new leader exists. Then the driver proposes
+    // the command again after 2 s.
     cluster.one(3, true)?;
     Ok(cluster.figures(2_000 + ELECTION_AGREEMENT_MS, Vec::new()))
 }
@@ -195,13 +195,14 @@ pub(crate) fn backup(seed: u64) -> Verdict {
     // The three others agree on fifty commands.
     (2..5).for_each(|other| cluster.connect(first + other));
     agree_fifty(&mut cluster, 3)?;
-    // One of them is disconnected, and the other two get fifty commands that cannot commit.
+    // One of these three servers is disconnected, and the other two get fifty commands that cannot commit.
     let second = cluster.one_leader()?;
     let other = if second == (first + 2) % SERVERS { (second + 1) % SERVERS } else { (first + 2) % SERVERS };
     cluster.disconnect(other);
     propose_fifty(&mut cluster, second)?;
     cluster.run_for(ELECTION / 2)?;
-    // The first two and the disconnected server have different logs and agree on fifty commands.
+    // The first leader, its follower and the server that was just disconnected have different logs, and agree
+    // on fifty commands.
     (0..SERVERS).for_each(|server| cluster.disconnect(server));
     [first, first + 1, other].into_iter().for_each(|server| cluster.connect(server));
     let rejected = cluster.traffic.rejections;

@@ -49,9 +49,9 @@ pub(crate) fn count(seed: u64) -> Verdict {
         cluster.run_for(ELECTION)?;
         let idle = cluster.traffic.requests - before_idle;
         let list = vec![
-            // Two pre-votes, two votes, two appends of the no-op and two messages about its commit: eight.
-            // Two heartbeats every 50 ms until the MIT course checks after up to 550 ms: twelve. Four for a
-            // second candidate.
+            // Our limit allows eight messages for two pre-votes, two votes, two appends of the no-op and two
+            // messages about its commit. It allows twelve for heartbeats (two every 50 ms until the MIT
+            // course checks, after up to 550 ms), and four for a second candidate.
             Figure::new("messages of the first election", election, 30, 24).at_least(1),
             // Twelve appends to two followers, because the commands are proposed one by one. Then one message
             // to each about the commit, and perhaps one heartbeat to each.
@@ -64,7 +64,8 @@ pub(crate) fn count(seed: u64) -> Verdict {
     failed("the term changed in each of five tries".to_owned())
 }
 
-/// One command and then eleven at once, as in the course. Returns the number of requests.
+/// Proposes one command and then eleven at once, as in the course. Returns the number of requests, or `None`
+/// if the term has changed.
 fn twelve_commands(cluster: &mut Cluster, leader: usize) -> Result<Option<u64>, Violation> {
     let before = cluster.traffic.requests;
     let first = cluster.must_propose(leader)?;

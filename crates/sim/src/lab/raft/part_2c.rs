@@ -92,7 +92,8 @@ pub(crate) fn figure_8(seed: u64) -> Verdict {
                 leader = Some(server);
             }
         }
-        // The MIT course waits for whole milliseconds. Here a message takes one, so shorter times matter.
+        // The MIT course waits for whole milliseconds. Here a message takes only 1 ms, so shorter times
+        // matter.
         let pause = if cluster.prng.chance(0.1) { ELECTION / 2 } else { 13 * MS };
         let pause = cluster.prng.below(pause);
         cluster.run_for(pause)?;
@@ -137,8 +138,8 @@ pub(crate) fn unreliable_agree(seed: u64) -> Verdict {
         look_after(&mut cluster, &mut open)?;
     }
     cluster.one(SERVERS, true)?;
-    // An append to the only follower that completes the majority may be lost. The second heartbeat after it
-    // finds that out.
+    // An append to the only follower that completes the majority may be lost. The second heartbeat after that
+    // append detects the loss.
     Ok(cluster.figures(1_500, Vec::new()))
 }
 

@@ -73,7 +73,7 @@ struct Client {
     believed: Vec<Bytes>,
 }
 
-/// Milliseconds between these checks.
+/// The milliseconds that a client waits between two checks for its command.
 const LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
 
 impl Client {

@@ -1,4 +1,4 @@
-//! Part 2D: snapshots. Each server takes one every ten commands, so its log stays short.
+//! Part 2D: snapshots. Each server takes a snapshot every ten commands, so its log stays short.
 
 use quorate_raft::Index;
 
@@ -22,7 +22,7 @@ enum Victim {
     Crashes,
 }
 
-/// `snapcommon`: in each round a server falls behind and catches up.
+/// The course's `snapcommon`: in each round a server falls behind and catches up.
 fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
     let mut cluster = Cluster::of_snapshots(SERVERS, EVERY, seed)?;
     cluster.network.is_unreliable = is_unreliable;

@@ -83,7 +83,7 @@ impl SnapshotStore {
         self.writing.len()
     }
 
-    /// The process has died; this many unsynced snapshots have survived.
+    /// Handles a crash of the process. The oldest `survive` unsynced snapshots survive.
     pub(super) fn crashed(&mut self, survive: usize) {
         let survivors: Vec<Writing> = self.writing.drain(..).take(survive).collect();
         survivors.into_iter().for_each(|writing| self.keep(writing.snapshot));
@@ -146,7 +146,7 @@ impl Cluster {
         self.servers[server].last().index
     }
 
-    /// The log no longer contains the entries up to here, neither in memory nor on disk.
+    /// The index up to which the server has compacted its log, both in memory and on disk.
     pub(crate) fn gone_up_to(&self, server: usize) -> Index {
         self.servers[server].base.index
     }
@@ -173,7 +173,7 @@ impl Cluster {
         self.schedule.after(SYNC, SimEvent::Kept { server, life });
     }
 
-    /// The oldest unsynced snapshot is synced.
+    /// Handles the completed sync of the server's oldest unsynced snapshot.
     pub(super) fn kept(&mut self, server: usize) -> Result<(), Violation> {
         let snapshots = &mut self.servers[server].snapshots;
         let Some(Writing { snapshot, is_own }) = snapshots.writing.pop_front() else { return Ok(()) };
@@ -203,7 +203,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// All writes of a server up to `synced` are synced.
+    /// Compacts the log on a server's disk, if the compaction only waited for the writes up to `synced`.
     pub(super) fn compact_disk(&mut self, server: usize, synced: Option<WriteId>) {
         self.servers[server].compact(synced);
     }
@@ -231,7 +231,7 @@ impl Cluster {
 
     // --- the transfer of a snapshot ---
 
-    /// A server needs a snapshot.
+    /// Requests a snapshot that the server needs, unless the transfer is already under way.
     pub(super) fn fetch(&mut self, server: usize, fetch: Fetch) -> Result<(), Violation> {
         let snapshots = &mut self.servers[server].snapshots;
         let is_under_way = snapshots.fetching.is_some_and(|(fetching, _)| fetching.last == fetch.last);

@@ -41,7 +41,8 @@ const DELAY_MAX: Micros = 26 * MS;
 const LOST: f64 = 0.1;
 
 /// Servers take a snapshot after this many bytes of entries. Here each entry is a separate record, whose
-/// headers take about as much space again. Together they match the MIT course's `maxraftstate` of 1,000.
+/// headers take about as much space again. Entries and headers together match the MIT course's `maxraftstate`
+/// of 1,000.
 pub(crate) const LOG_BYTES_MAX: u64 = 500;
 
 pub(crate) struct Service {
@@ -51,7 +52,7 @@ pub(crate) struct Service {
     log_limits: Option<LogLimits>,
     /// The longest log so far, if there are limits.
     longest_log: Cell<u64>,
-    /// The longest log whenever the course checks.
+    /// The longest log at the points at which the course measures the log.
     longest_seen: u64,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct LogLimits {
     pub(crate) log_bytes_max: u64,
     /// The course's limit. It applies at the points at which the course measures the log.
     pub(crate) lab: u64,
-    /// Quorate's stricter limit at those points.
+    /// Quorate's stricter limit at the points at which the course measures the log.
     pub(crate) ours: u64,
     /// Quorate's limit at any time.
     pub(crate) ever: u64,
@@ -195,7 +196,7 @@ impl Service {
         self.run_until(self.now() + time, |_| false).map(|_| ())
     }
 
-    /// Runs, and measures the logs after each event.
+    /// Runs the simulation, and measures the logs after each event.
     fn run_until(&mut self, until: Micros, is_so: impl Fn(&World) -> bool) -> Result<bool, Violation> {
         let is_watched = self.log_limits.is_some();
         let longest = &self.longest_log;
@@ -207,7 +208,7 @@ impl Service {
         })
     }
 
-    /// Waits for something and returns how long it took.
+    /// Waits at most `time` until `is_so` holds, and returns how long the wait took.
     pub(crate) fn until(
         &mut self,
         what: &str,
@@ -253,7 +254,7 @@ impl Service {
 
     // --- clients ---
 
-    /// A Clerk that knows these servers.
+    /// Adds a Clerk that knows only `servers`.
     pub(crate) fn clerk(&mut self, servers: &[HostIndex]) -> ClientIndex {
         let client = self.world.clients.len();
         let clerk = ClerkClient::scripted(client, &self.world.options, servers, self.prng.fork());
@@ -266,7 +267,7 @@ impl Service {
         self.clerk(&all)
     }
 
-    /// A plain connection to the first server that it is asked to use.
+    /// Adds a client without a Clerk. The client connects to the server of its first `submit`.
     pub(crate) fn plain(&mut self) -> ClientIndex {
         let client = self.world.clients.len();
         let plain = PipelinedClient::new(client, &self.world.options, self.prng.fork());
@@ -297,7 +298,7 @@ impl Service {
         self.world.client_wakes(client);
     }
 
-    /// A Clerk makes no further calls.
+    /// Drops the calls that a Clerk has not started yet.
     pub(crate) fn stop_calls(&mut self, client: ClientIndex) {
         if let Client::Clerk(clerk) = &mut self.world.clients[client] {
             clerk.script().clear();

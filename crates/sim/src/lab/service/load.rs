@@ -17,7 +17,7 @@ const ROUND: Micros = 5 * SECOND;
 /// The election timeout that the course's driver assumes.
 const ELECTION: Micros = SECOND;
 
-/// Calls that a Clerk gets in advance; more than it can make in a round.
+/// The number of calls that a Clerk gets in advance, which is more than the Clerk can make in a round.
 const CALLS_AHEAD: usize = 4_000;
 
 /// Our limit for open calls to end after the repair. A Clerk without a reply asks the next server after 1 s,
@@ -126,7 +126,7 @@ impl Load {
         Ok(())
     }
 
-    /// Half appends, half reads. With random keys, every tenth read becomes a put.
+    /// Draws a call: half are appends, half are reads. With random keys, every tenth read becomes a put.
     fn call(self, service: &mut Service, place: usize, clerk: ClientIndex) -> (Bytes, Action) {
         let number =
             if self.has_random_keys { service.prng.below(self.clients as u64) } else { place as u64 };

@@ -1,5 +1,6 @@
-//! The memory test of 2025: how much memory a client costs that wrote once and disappeared. The test measures
-//! only the state machine, because everything else of a client ends with its connection.
+//! The memory test that the MIT course added in 2025: how much memory remains in use for a client that wrote
+//! once and disappeared. The test measures only the state machine, because everything else of a client ends
+//! with its connection.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,7 +44,8 @@ impl Server {
         index
     }
 
-    /// One entry with writes that all came through one server, which knows all replies so far.
+    /// Applies one entry whose writes all came through one gateway. The gateway acknowledges all earlier
+    /// replies.
     fn write(&mut self, gateway: SessionKey, writes: &[LoggedWrite]) -> Index {
         let writes: Vec<Bytes> = writes.iter().map(entry::encode_write).collect();
         let head = BundleHead {
@@ -71,7 +73,7 @@ pub(crate) fn many_clients(_: u64) -> Verdict {
     let mut sessions: BTreeMap<Index, u64> = BTreeMap::new();
     let mut before = None;
     for entry in 0..CLIENTS / CLIENTS_AN_ENTRY {
-        // The first entry allocates the buffers that the others use again.
+        // The first entry allocates the buffers that later entries reuse.
         if entry == 1 {
             before = resident_bytes();
         }

@@ -65,7 +65,7 @@ pub(crate) fn speed(seed: u64) -> Verdict {
 
 pub(crate) fn thousand_appends(mut service: Service) -> Verdict {
     const APPENDS: u64 = 1_000;
-    // The longer path: through a server that is not the leader.
+    // The Clerk takes the longer path, through a server that is not the leader.
     let leader = service.leader()?;
     let clerk = service.clerk(&[(leader + 1) % 3]);
     // As in the MIT course, session and connections exist before the time is measured.

@@ -19,7 +19,7 @@ const KEY: Bytes = Bytes::from_static(b"counter");
 /// The time that the course allows for each submit.
 const SUBMIT_MAX: u64 = 10 * SECOND;
 
-/// Sends this many submits on one connection at once.
+/// Sends `count` submits on one connection at once.
 fn submit(service: &mut Service, client: ClientIndex, host: HostIndex, count: usize) {
     for _ in 0..count {
         let action = service.append(client);
@@ -120,8 +120,8 @@ pub(crate) fn leader_partition(seed: u64) -> Verdict {
     demand(results == 1, || format!("{} submits had a result without a majority", results - 1))?;
     service.heal();
     let took = service.finish(&[client], 2 * SECOND)?;
-    // Unlike in the course, the server forwards the submits to the new leader. Those with a result have run
-    // exactly once.
+    // Unlike in the course, the server forwards the submits to the new leader. The submits with a result have
+    // run exactly once.
     let (results, _) = answered(&service, client);
     let counted = counted(&mut service)?;
     demand(counted >= results + 10, || {

@@ -33,7 +33,8 @@ pub(super) struct Actor {
     /// The number of the run's last write.
     seq: u64,
     connection: u64,
-    /// The users that the run has read and not written yet, and the answer of its act when they are written.
+    /// The users that the run has read and not written yet, and the answer that its act gets once all users
+    /// are written.
     users: Option<(VecDeque<UserCopy>, Answer)>,
     /// The run copies changes until it dies.
     is_following: bool,
@@ -60,8 +61,8 @@ impl Actor {
         }
     }
 
-    /// Sends one request. With `late`, a step for the cluster is put there instead, and gets no answer.
-    /// Returns a line for the trace, as an error if the command has ended.
+    /// Sends one request. With `late`, a step for the cluster is added to that list instead, and gets no
+    /// answer. Returns a line for the trace, as an error if the command has ended.
     pub(super) fn step(
         &mut self,
         sides: &mut Sides,
@@ -87,7 +88,7 @@ impl Actor {
         Ok(format!("{name}: {what}"))
     }
 
-    /// `None`: the act needs further requests.
+    /// Performs an act. Returns `None` if the act needs further requests.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others concern the source")]
     fn perform(
         &mut self,
