@@ -43,7 +43,7 @@ use stream::HttpStream;
 const HEAD_WAIT: Duration = Duration::from_secs(5);
 /// After this time, a connection takes no more requests.
 const CONNECTION_LASTS_MAX: Duration = Duration::from_secs(60);
-/// How long the last answer may take after that.
+/// How long the last answer may take after `CONNECTION_LASTS_MAX` has passed.
 const LAST_ANSWER_WAIT: Duration = Duration::from_secs(10);
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -140,8 +140,8 @@ async fn answer(server: &Rc<Server>, visitor: &Visitor<'_>, request: &Request<In
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n");
     }
     match request.uri().path() {
-        // The main thread answers this itself, so an answer proves that it runs. A restart could repair no
-        // other problem.
+        // The main thread answers this itself, so an answer proves that the thread runs. Nothing else is
+        // checked, because a restart repairs only a hanging main thread.
         "/livez" => return text(StatusCode::OK, "alive\n"),
         "/readyz" => return ready(server, visitor),
         _ => {}

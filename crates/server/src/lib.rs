@@ -2,7 +2,7 @@
 //! sockets, the disk, clocks and threads.
 //!
 //! Each part uses only the parts below it in this table. The parts above `server` work on the whole server,
-//! and the parts below it hold the state.
+//! and the parts below `server` hold the state.
 //!
 //! | part | contents | begin with |
 //! |---|---|---|

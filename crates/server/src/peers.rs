@@ -69,7 +69,7 @@ pub(crate) struct Peers {
     state: RefCell<PeersState>,
 }
 
-/// Messages arrive from a server, but none can be sent to it.
+/// A one-way connection: messages arrive from a server, but no message can be sent to that server.
 pub(crate) struct OneWay {
     pub(crate) looked_for: Address,
     /// The address that the server has named in its greeting.
@@ -84,21 +84,21 @@ struct PeersState {
     is_dialling: bool,
     routes: Routes,
     links: BTreeMap<NodeId, Rc<Link>>,
-    /// Links to the addresses in `join`, while they are needed.
+    /// Links to the addresses of `--join`, while they are needed.
     joins: Vec<Rc<Link>>,
-    /// Members without a known address that were already logged.
+    /// The members without a known address that the log output has already named.
     unknown: Vec<NodeId>,
     /// The address for clients from each server's greeting.
     client_addresses: BTreeMap<NodeId, Address>,
     /// The address for servers from the greeting of each server that has connected to this one.
     told_addresses: BTreeMap<NodeId, Address>,
     callers: Callers,
-    /// Servers of `--peers` that belong to another cluster, with its id.
+    /// Servers of `--peers` that belong to another cluster, each with the id of that cluster.
     foreign: BTreeMap<NodeId, ClusterId>,
 }
 
 impl Peers {
-    /// Connects to no server before [`Peers::dial`].
+    /// Creates the state. No connection is opened before [`Peers::dial`].
     pub(crate) fn new(
         config: Rc<ServeConfig>,
         tls: Rc<Tls>,
@@ -338,7 +338,7 @@ impl PeersState {
         if !advertised.is_unspecified() {
             return Some(advertised);
         }
-        // The server listens on all its addresses, so the one that we connect to works, too.
+        // The server listens on all its addresses, so the host of the link also works for clients.
         let host = self.links.get(&peer)?.address.host.clone();
         Some(Address { host, port: advertised.port })
     }

@@ -45,7 +45,7 @@ use crate::users::passwords::PasswordThread;
 use crate::watch::{self, monitor};
 use crate::{http, peers, system_memory};
 
-/// The history of changes, which clients can follow, may use this part (1/n) of `--log-max` as memory.
+/// The history of changes, which clients can follow, may use this fraction (1/n) of `--log-max` as memory.
 const HISTORY_PART: u64 = 64;
 /// The most bytes of the history of changes, however large `--log-max` is.
 const HISTORY_BYTES_MAX: u64 = 256 << 20;
@@ -58,7 +58,7 @@ const ANSWER_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Polls of tasks between two checks of timers and sockets. Each poll is short, but a busy server must not
 /// miss its ticks, because they tell it whether it is still the leader.
 const TURNS_PER_LOOK: u32 = 16;
-/// Set for a process that replaces a process which has already printed `ready`.
+/// An environment variable. It tells a restarted process that its predecessor has already printed `ready`.
 const READY_PRINTED: &str = "QUORATE_READY_SAID";
 /// Exit code: the server cannot start, or cannot continue.
 const EXIT_REFUSED: u8 = 1;
@@ -108,7 +108,7 @@ fn replace_process(why: &str) -> ExitCode {
     ExitCode::from(EXIT_REFUSED)
 }
 
-/// After a panic the memory of this process cannot be trusted, so no task may continue.
+/// Makes every panic exit the process, because the memory of the process can no longer be trusted.
 fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The message goes through the log output. A direct write to standard error would block if nothing
@@ -229,7 +229,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     }
     // The lock is kept until the process has ended, because the snapshot thread may be renaming a file.
     std::mem::forget(lock);
-    // The operating system frees the memory of millions of keys faster than we do.
+    // The state is not dropped, because the operating system frees the memory of millions of keys faster.
     std::mem::forget(Rc::clone(&server));
     Ok(ended)
 }

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 
 use quorate_basis::wording::Bytes;
 
-/// The process itself leaves this part (1/n) of a pool free: for the kernel, and for the writes that are
+/// The process itself leaves this fraction (1/n) of a pool free: for the kernel, and for the writes that are
 /// accepted until all servers have heard of a shortage.
 const OWN_RESERVE_PART: u64 = 8;
-/// All users of a pool together leave the same part free, but only up to this many bytes. Otherwise, a server
-/// on a busy workstation would refuse writes although gigabytes are available.
+/// All users of a pool together leave the fraction `OWN_RESERVE_PART` free, but at most this number of bytes.
+/// Otherwise, a server on a busy workstation would refuse writes although gigabytes are available.
 const SHARED_RESERVE_BYTES: u64 = 512 << 20;
-/// In a large pool, all users together leave at least this part (1/n) free.
+/// In a large pool, all users together leave at least this fraction (1/n) free.
 const SHARED_RESERVE_PART: u64 = 32;
-/// A pool is short if less than this part (1/n) of its reserve is left above the reserve.
+/// A pool is short of memory if the process can grow by less than this fraction (1/n) of the shared reserve.
 const SHORT_PART: u64 = 8;
 
 /// The lines of `memory.stat` that the kernel cannot reclaim without swap, in version 2 of control groups.
@@ -60,8 +60,8 @@ pub(crate) fn resident_bytes() -> u64 {
     pages * rustix::param::page_size() as u64
 }
 
-/// With transparent huge pages, one live key keeps 2 MiB resident, so the memory of deleted keys would not
-/// return to the system.
+/// Disables transparent huge pages. With them, one live key keeps 2 MiB resident, so the memory of deleted
+/// keys would not return to the system.
 pub(crate) fn disable_huge_pages() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true)?;
@@ -160,7 +160,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.split_whitespace().next()?.parse().ok())
 }
 
-/// From `/proc/meminfo`.
+/// Parses the pool of the machine from the text of `/proc/meminfo`.
 fn machine(text: &str) -> Option<Pool> {
     let bytes = |name| field(text, name).map(|kibibytes| kibibytes.saturating_mul(1 << 10));
     let total_bytes = bytes("MemTotal:")?;
@@ -168,7 +168,7 @@ fn machine(text: &str) -> Option<Pool> {
     Some(Pool { group: None, total_bytes, used_bytes })
 }
 
-/// From `/proc/net/sockstat`, whose line `TCP: … mem 12` counts pages.
+/// Parses the size of all TCP buffers from `/proc/net/sockstat`, whose line `TCP: … mem 12` counts pages.
 fn tcp_bytes(text: &str) -> Option<u64> {
     let (_, pages) = text.lines().find(|line| line.starts_with("TCP:"))?.split_once(" mem ")?;
     Some(pages.trim().parse::<u64>().ok()?.saturating_mul(rustix::param::page_size() as u64))

@@ -85,7 +85,7 @@ impl Tls {
         self.current.borrow().expiry.map(|(expires_s, _)| expires_s)
     }
 
-    /// Warns if a certificate expires soon.
+    /// The text of a warning, if a certificate expires soon or has expired.
     pub(crate) fn notice(&self) -> Option<String> {
         self.current.borrow().notice()
     }
@@ -98,7 +98,7 @@ impl Tls {
             (current.modified.clone(), current.read.elapsed() >= RENEW_EVERY)
         };
         let files = self.files.clone();
-        // Not on the main thread, because a disk can stall.
+        // The files are read on another thread, because a disk can stall.
         let read = spawn_blocking(move || {
             let modified = files.modified();
             let is_changed = modified != before;

@@ -20,7 +20,7 @@ use crate::config::{PortKind, ServeConfig};
 use crate::peers::Peers;
 use crate::replica::OwnReplica;
 
-/// Time between two looks at the servers.
+/// Time between two *looks*. A look checks which servers are usable, and chooses the master.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A leader that is replaced after this number of silent looks has died, or hangs. A leader sends heartbeats
 /// every 50 ms. No server replaces a leader that it has heard less than 250 ms ago, unless that leader has
@@ -41,7 +41,7 @@ struct State {
     master: Option<NodeId>,
     /// The servers that accept commands.
     living: BTreeSet<NodeId>,
-    /// The servers that were the master since clients were last told to leave one.
+    /// The servers that were named as the master since the last `Switch`.
     told: BTreeSet<NodeId>,
     /// The latest leader.
     leader: Option<NodeId>,
@@ -56,7 +56,7 @@ struct State {
 struct Look {
     leader: Option<NodeId>,
     voters: usize,
-    /// The voters that are connected and take part, perhaps this one among them.
+    /// The voters that are connected and take part. This server may be among them.
     usable: BTreeSet<NodeId>,
     /// The servers that have sent something since the last look.
     heard: BTreeSet<NodeId>,
@@ -93,8 +93,8 @@ impl State {
         let master = self.master?;
         let from = self.told.difference(&self.living).next().copied();
         let switch = from.map(|from| {
-            // Not necessarily the leader: not all servers know the leader yet, and some clients listen to all
-            // servers.
+            // The target is not necessarily the leader. All servers should name the same target, because some
+            // clients listen to all servers, and not all servers know the leader yet.
             let to = self.living.first().copied().unwrap_or(master);
             self.told = BTreeSet::from([to]);
             Switch { from, to }
@@ -138,7 +138,7 @@ impl Topology {
         })
     }
 
-    /// `None` if this server reaches no majority, so that clients should ask another one.
+    /// The master. `None` if this server reaches no majority, so that clients should ask another server.
     pub(crate) fn master(&self) -> Option<NodeId> {
         self.state.borrow().master
     }

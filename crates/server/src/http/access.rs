@@ -56,8 +56,8 @@ impl Visitor<'_> {
         if is_missing { Err(text(StatusCode::FORBIDDEN, NO_CERTIFICATE)) } else { Ok(()) }
     }
 
-    /// Refuses cross-site requests. A web page of another site cannot read the answer, but the server would
-    /// still do the work.
+    /// Refuses cross-site requests. A web page of another site could not read the answer, but without this
+    /// check the server would still do the work.
     pub(super) fn comes_from_here(&self) -> Result<(), Answer> {
         let host = self.text(&HOST).unwrap_or_default();
         let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);

@@ -45,11 +45,11 @@ const ALLOWED: [(&str, bool); 11] = [
     ("slowlog|get", false),
     ("type", false),
 ];
-/// Commands in one request.
+/// The most commands in one request.
 const COMMANDS_MAX: usize = 256;
-/// Bytes of all answers to one request.
+/// The most bytes of all replies to the commands of one request.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Requests whose commands run at the same time. The others wait.
+/// The most requests whose commands run at the same time. Further requests wait.
 const RUNNING_MAX: usize = 16;
 /// The most bytes of all unsent answers together. Above this, new requests are refused.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
@@ -165,7 +165,7 @@ pub(super) async fn run(
     Ok(replies.split_off(replies.len() - commands.len()))
 }
 
-/// Fails if the user may not run the only command.
+/// Takes the reply to a single command, and fails with 403 if that reply is an error.
 pub(super) fn permission(replies: Vec<Frame>) -> Result<(), Answer> {
     match replies.into_iter().next() {
         Some(Frame::Error(error)) => Err(text(StatusCode::FORBIDDEN, [&error[..], b"\n"].concat())),

@@ -26,14 +26,14 @@ const MARK_AFTER: Duration = Duration::from_millis(10);
 /// wait for it.
 const PREPARE_AFTER: Duration = Duration::from_millis(300);
 
-/// Time between two looks at the free space while nothing is written.
+/// Time between two checks of the free space while nothing is written.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time between two looks at the free space while the log is written. A look takes a twentieth of the time of
-/// a sync.
+/// Time between two checks of the free space while the log is written. A check takes a twentieth of the time
+/// of a sync.
 const LOOK_AFTER: Duration = Duration::from_millis(5);
 /// The free space is reported again after this time.
 const TELL_AFTER: Duration = Duration::from_millis(50);
-/// The free space is reported at once if it has shrunk by this part (1/n).
+/// The free space is reported at once if it has shrunk by more than this fraction (1/n).
 const TELL_PART: u64 = 32;
 /// Time between two attempts to write to a full disk.
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(200);
@@ -57,7 +57,7 @@ pub(crate) enum Done {
     /// This write and all before it are synced.
     Persisted {
         write: WriteId,
-        /// Messages that may only be sent now, in order.
+        /// Messages that had to wait for this sync, in order.
         send_after: Vec<PeerEnvelope>,
     },
     IdentityStored,
@@ -141,7 +141,7 @@ struct Writer {
     reinit: Option<Identity>,
     /// The free space that was reported last, and when.
     told: Option<(u64, Instant)>,
-    /// When the free space was last looked at.
+    /// When the free space was last checked.
     looked: Option<Instant>,
 }
 
@@ -208,7 +208,7 @@ impl Writer {
         }
     }
 
-    /// Takes this job and all that are waiting.
+    /// Takes this job and all jobs that are waiting. Always returns true.
     fn take(&mut self, first: DiskJob) -> bool {
         let mut next = Some(first);
         while let Some(job) = next {
@@ -259,13 +259,13 @@ impl Writer {
         store(&mut self.reinit, report, Done::BeginsAnew, |identity| reinit::request(disk, identity))?;
         self.queue.compact(&mut self.wal)?;
         if self.queue.no_room().is_some() != held_before.is_some() {
-            // Report the free space at the next look.
+            // The disk has become full, or has room again: report the free space at the next check.
             self.told = None;
         }
         Ok(())
     }
 
-    /// Looks at the free space, and reports it if it has changed enough.
+    /// Checks the free space. Reports it if it has shrunk enough, or if `TELL_AFTER` has passed.
     fn look(&mut self) {
         self.looked = Some(Instant::now());
         self.watch.note_files_left(files_left(&self.folder));
@@ -304,7 +304,7 @@ fn store<T>(
     }
 }
 
-/// A full disk is no failure as long as nothing must be written.
+/// Ignores a full disk while a segment is prepared, because no write needs that segment yet.
 fn ignore_full(prepared: Result<(), WriteError>) -> Result<(), WriteError> {
     match prepared {
         Err(WriteError::Full { .. }) => Ok(()),

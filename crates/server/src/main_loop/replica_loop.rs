@@ -59,8 +59,8 @@ impl<'a> ReplicaLoop<'a> {
         reads: &'a mut ReadThread,
     ) -> Self {
         let mut ticks = interval(Duration::from_millis(TICK_MS));
-        // Only one tick after a pause: the silence of the leader while this process slept does not mean that
-        // the leader is dead.
+        // After a pause, deliver one tick instead of all missed ticks. The silence of the leader while this
+        // process slept does not mean that the leader is dead.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server,
@@ -208,7 +208,7 @@ impl<'a> ReplicaLoop<'a> {
         }
         self.server.peers.flush();
         let now = Instant::now();
-        // Subscriptions begin with an answer below, so they get no earlier messages.
+        // A subscription begins with one of the answers below, so it gets no earlier messages.
         effects::tell_answers(
             self.server,
             actions.heard,

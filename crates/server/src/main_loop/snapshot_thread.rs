@@ -22,8 +22,8 @@ const NICENESS: i32 = 5;
 /// and short keys with a TTL, come closest.
 const STATE_PER_SNAPSHOT_BYTE: u64 = 3;
 
-/// A restart to free memory is worthwhile only if it frees more than this part (1/n) of the memory that is
-/// left.
+/// A restart to free memory is worthwhile only if it frees more than this fraction (1/n) of the memory that
+/// is left.
 const OWN_PART: u64 = 16;
 
 /// Why the thread has ended.
@@ -76,8 +76,8 @@ impl SnapshotThread {
     }
 }
 
-/// Lowers the priority of this thread: clients should not wait for a snapshot. Only Linux does this for
-/// single threads.
+/// Lowers the priority of this thread, so that clients do not wait for a snapshot. Only Linux has priorities
+/// for single threads.
 fn yield_to_others() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {

@@ -31,11 +31,11 @@ use super::greeting::{Greeting, NoGreeting};
 use crate::figures::counters::Counters;
 use crate::tls::peers::unproven;
 
-/// Connections that have not sent a greeting yet. Above this, the oldest is closed. A server sends its
-/// greeting at once, so it always gets in.
+/// The most connections that have not sent a greeting yet. Above this number, the oldest is closed. A server
+/// sends its greeting at once, so it is never the oldest for long.
 const UNIDENTIFIED_MAX: usize = 64;
-/// Batches of messages that the link thread may read ahead of the main loop. A batch comes from one poll, so
-/// its size is limited.
+/// The most batches of messages that the link thread may read ahead of the main loop. A batch comes from one
+/// poll, so its size is limited.
 const TURNS_AHEAD_MAX: usize = 16;
 /// The pause after accepting has failed, usually because there are no files or memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ struct PeerPort {
     log: LogThrottle,
 }
 
-/// Accepts connections from other servers as long as this one runs.
+/// Accepts connections from other servers as long as this server runs.
 pub(crate) async fn accept(peers: Rc<Peers>, listener: TcpListener) {
     let port = Rc::new(PeerPort::default());
     for serial in 0_u64.. {
@@ -185,7 +185,7 @@ async fn take_greeting(
 }
 
 impl Peers {
-    /// A server has connected and sent its greeting.
+    /// Registers the connection of a server that has sent its greeting.
     fn begin_call(&self, from: NodeId, purpose: Purpose) -> Call {
         let state = &mut *self.state.borrow_mut();
         if let Some(link) = state.links.get(&from) {
@@ -194,7 +194,7 @@ impl Peers {
         state.callers.add(from, purpose)
     }
 
-    /// The connection has ended.
+    /// Unregisters a connection that has ended.
     fn end_call(self: &Rc<Self>, from: NodeId, serial: u64) {
         let mut state = self.state.borrow_mut();
         if state.callers.remove(from, serial) {
@@ -243,7 +243,7 @@ async fn receive(
     tokio::join!(read, take).0
 }
 
-/// Gives messages to the main loop, and waits if that must catch up first.
+/// Gives messages to the main loop. Waits first if the main loop is behind.
 async fn hand_on(peers: &Peers, messages: Messages, has_sent: &Cell<bool>) {
     has_sent.set(true);
     for (envelope, bytes) in messages {

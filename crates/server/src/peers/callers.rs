@@ -1,4 +1,4 @@
-//! The servers that are connected to this one.
+//! The *callers*: the servers that have opened a connection to this server.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,8 +8,8 @@ use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 use tokio::sync::oneshot;
 
-/// Connections of one node id. Above this, the oldest is closed. Two servers may use the same id by mistake,
-/// and each may also be waiting to be added.
+/// The most connections of one node id. Above this number, the oldest is closed. Two servers may use the same
+/// id by mistake, and each may also be waiting to be added.
 const CONNECTIONS_PER_NODE_MAX: usize = 4;
 
 /// Accepted connections, by the node id in the greeting.
@@ -67,7 +67,7 @@ impl Callers {
         Call { serial: self.last_serial, is_over, has_sent }
     }
 
-    /// Removes a connection that has ended. Returns whether this node has no other.
+    /// Removes a connection that has ended. Returns whether that was the last connection of this node id.
     pub(super) fn remove(&mut self, id: NodeId, serial: u64) -> bool {
         let Some(callers) = self.by_id.get_mut(&id) else { return true };
         callers.retain(|caller| caller.serial != serial);
@@ -89,7 +89,7 @@ impl Callers {
 
     /// The servers that have sent something since the last call.
     pub(super) fn heard(&self) -> BTreeSet<NodeId> {
-        // Not `any`, because every flag must be reset.
+        // The code counts instead of calling `any`, because every flag must be reset.
         let has_sent = |callers: &Vec<Caller>| callers.iter().filter(|it| it.has_sent.take()).count() > 0;
         self.by_id.iter().filter(|(_, callers)| has_sent(callers)).map(|(id, _)| *id).collect()
     }

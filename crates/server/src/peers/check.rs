@@ -52,7 +52,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Checks that each server is the one that the other looked for.
+    /// Checks the node ids: each side must have reached the server that it expected.
     fn check_names(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
         let (from, own) = (greeting.from.get(), self.config.id.get());
         if greeting.from == self.config.id {
@@ -82,9 +82,9 @@ impl Peers {
         Ok(())
     }
 
-    /// Checks that both belong to the same cluster. Only a server at an address in our own `--peers` can
-    /// prove that *we* have the wrong data directory. A server that connects to us may just have a wrong
-    /// address.
+    /// Checks that both servers belong to the same cluster. Only servers at the addresses in `--peers` can
+    /// prove that *this* server has the wrong data directory. A server that connects to this server may just
+    /// have a wrong address.
     fn check_cluster(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
         let state = &mut *self.state.borrow_mut();
         let (Some(own), Some(other)) = (self.own_cluster(), greeting.cluster) else { return Ok(()) };

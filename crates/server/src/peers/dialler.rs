@@ -24,7 +24,7 @@ use crate::figures::counters::Counters;
 
 /// How long resolving a name may take.
 const NAME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Addresses of one name that are tried.
+/// The most addresses of one host name that are tried.
 const ADDRESSES_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the other side may take to send its greeting.
@@ -69,7 +69,7 @@ pub(super) async fn keep_up(peers: Rc<Peers>, link: Rc<Link>) {
             }
             Err(error) => link.report_down(&error),
         }
-        // Either the pause is over, or the other server is back.
+        // Waits until the pause is over, or until the other server has connected to this server.
         let _ = timeout(pause, link.is_back.notified()).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const READ_BYTES: usize = 64 << 10;
 /// The most bytes read in one poll, so that other tasks can run.
 const READ_BYTES_PER_TURN: usize = 256 << 10;
-/// The length stands before each frame.
+/// The size of the length prefix before each frame.
 const PREFIX_BYTES: usize = size_of::<u32>();
 
 /// The messages of one poll, each with its length in bytes. Empty if only a part of a frame has arrived.
@@ -67,7 +67,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Poll::Ready(Ok(Some(messages)))
     }
 
-    /// Takes all whole frames out of the buffer. Returns how many bytes the next one still needs.
+    /// Takes all whole frames out of the buffer. Returns how many bytes the next frame still needs.
     fn decode(&mut self, messages: &mut Messages) -> Result<usize, String> {
         let Self { buffer, from, to, .. } = self;
         while let Some(prefix) = buffer.first_chunk() {
@@ -82,8 +82,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
                 return Ok(PREFIX_BYTES + length - buffer.len());
             }
             buffer.advance(PREFIX_BYTES);
-            // Copied, because log entries keep parts of it for a long time, and would keep the whole read
-            // buffer.
+            // The frame is copied, because log entries keep slices of it for a long time. Those slices would
+            // otherwise keep the whole read buffer in memory.
             let frame = Bytes::copy_from_slice(&buffer[..length]);
             buffer.advance(length);
             let envelope = wire::decode(&frame)

@@ -107,8 +107,8 @@ impl Greeting {
         out
     }
 
-    /// Takes a greeting from the front of the buffer; `None` until it is complete. Anything else is rejected
-    /// at its first byte.
+    /// Takes a greeting from the front of the buffer; `None` until it is complete. Other data is rejected at
+    /// the first byte that differs from `MAGIC`.
     pub(super) fn decode(buffer: &mut BytesMut) -> Result<Option<Self>, NoGreeting> {
         let compared = buffer.len().min(MAGIC.len());
         if buffer[..compared] != MAGIC[..compared] {
@@ -161,7 +161,7 @@ fn text(fields: &mut Bytes) -> Result<String, NoGreeting> {
     }
     let text = String::from_utf8(fields.split_to(length).into());
     let text = text.map_err(|_| NoGreeting::Malformed("text that is not UTF-8"))?;
-    // Operators see this text as it is.
+    // Control characters and spaces are refused, because operators see this text unescaped.
     if text.chars().any(|letter| letter.is_control() || letter.is_whitespace()) {
         return Err(NoGreeting::Malformed("spaces in a text"));
     }

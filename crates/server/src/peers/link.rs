@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::send_queue::SendQueue;
 
-/// Time between two log lines about one link that is down.
+/// The shortest time between two lines of log output about one link that is down.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The link to one server at one address.
@@ -78,7 +78,7 @@ impl Link {
         self.line.close();
     }
 
-    /// The connection to this server is open.
+    /// Marks the link as up, with this connection to the server `to`.
     pub(super) fn opened(&self, to: NodeId, stream: TlsStream<TcpStream>) {
         self.found.set(Some(to));
         *self.reported.borrow_mut() = None;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 pub(crate) struct LinkThread(OnceCell<Handle>);
 
 impl LinkThread {
-    /// Must come before the first connection. The thread ends with the process.
+    /// Starts the thread, which ends with the process. Must be called before the first connection.
     pub(crate) fn start(&self) -> io::Result<()> {
         let runtime = Builder::new_current_thread().enable_io().build()?;
         assert!(self.0.set(runtime.handle().clone()).is_ok(), "the thread is started once");

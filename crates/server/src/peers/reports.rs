@@ -19,14 +19,14 @@ use super::Peers;
 use crate::config::PortKind;
 use crate::problem::Kind;
 
-/// Servers whose reports are kept: the members, and room for others.
+/// The most servers whose reports are kept. There is room for the members and for other servers.
 const SERVERS_MAX: usize = 64;
 /// A server is silent after this many seconds without a report.
 const SILENT_AFTER_S: u32 = 4;
 /// For this long, the report of a member is not replaced by the report of a process with the same id that the
 /// cluster does not accept.
 const REPLACED_AFTER: Duration = Duration::from_secs(3);
-/// After a longer time without a report, a server counts as new.
+/// After a longer gap between two reports of a server, `Heard::since` starts again.
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// The number of reports from which the offset of a server's clock is estimated. A single report may have
 /// been delayed.
@@ -50,7 +50,7 @@ pub(crate) struct Report {
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,
-    /// Bytes by which its process can grow, if it knows that.
+    /// Bytes by which the server's process can grow, if the server knows that.
     pub(crate) memory_left_bytes: Option<u64>,
     pub(crate) disk_free_bytes: u64,
     pub(crate) disk_reserve_bytes: u64,
@@ -61,7 +61,7 @@ pub(crate) struct Report {
     /// Whether the cluster accepts the server as a member with its current data directory.
     pub(crate) is_member: bool,
     pub(crate) problems: Vec<ReportedProblem>,
-    /// Snapshots that it could not write or receive since its start.
+    /// Snapshots that the server could not write or receive since its start.
     pub(crate) snapshots_failed: u64,
     /// The servers to which this server is connected, and from which it has heard recently.
     pub(crate) reaches: Option<Vec<u64>>,
@@ -128,7 +128,7 @@ impl Reports {
             &mut report.http_address,
         ];
         let problems = report.problems.iter_mut().flat_map(|problem| [&mut problem.name, &mut problem.text]);
-        // A terminal would obey control characters.
+        // Control characters are removed, because a terminal would interpret them.
         texts.into_iter().chain(problems).for_each(|text| text.retain(|letter| !letter.is_control()));
         let clock_ahead_ms = report.clock_ms.cast_signed().saturating_sub(now_ms().cast_signed());
         let mut heard = self.heard.borrow_mut();

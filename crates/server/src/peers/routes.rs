@@ -1,4 +1,6 @@
-//! Which servers this one connects to, and at which address: from `--peers`, the log, and greetings.
+//! Which servers this server connects to, and at which address: from `--peers`, the log, and greetings.
+//!
+//! A *guest* is a connected server that is not a member, as far as this server knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +8,7 @@ use quorate_basis::address::Address;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-/// Connected servers that are not members as far as this server knows. Above this, others are refused.
+/// The most guests. Further servers that are not members are refused.
 pub(super) const GUESTS_MAX: usize = 16;
 
 /// A member according to the log.
@@ -32,7 +34,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// All that a new server knows are the addresses in `--peers`.
+    /// Starts with only the addresses in `--peers`.
     pub(super) fn new(configured: BTreeMap<NodeId, Address>) -> Self {
         Self { configured, ..Self::default() }
     }
@@ -75,14 +77,15 @@ impl Routes {
         true
     }
 
-    /// A server that was found through `--join` has sent its address.
+    /// Notes the address that a server has sent after it was found through `--join`.
     pub(super) fn learned(&mut self, id: NodeId, told: Address) {
         if self.is_member(id) || self.told.len() < GUESTS_MAX {
             self.told.insert(id, told);
         }
     }
 
-    /// A server has closed its last connection. Returns whether it was a guest: guests are forgotten.
+    /// Notes that a server has closed its last connection. Returns whether it was a guest, which is
+    /// forgotten.
     pub(super) fn gone(&mut self, id: NodeId) -> bool {
         let was_guest = self.guests.remove(&id);
         if was_guest {

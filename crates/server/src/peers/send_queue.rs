@@ -15,9 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-/// Bytes that may wait for one server. Above this, new messages are dropped.
+/// The most bytes that may wait for one server. Above this limit, new messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Bytes of frames that are written together. An urgent message waits for no more than these.
+/// The most bytes of bulk frames that are written together, unless a single frame is larger. An urgent
+/// message waits for at most one such batch.
 const WRITING_BYTES_MAX: usize = 256 << 10;
 /// The most bytes written in one poll, so that other tasks can run.
 const WRITE_BYTES_PER_TURN: usize = 1 << 20;
@@ -39,7 +40,7 @@ struct Halves {
 
 struct Stream {
     tls: TlsStream<TcpStream>,
-    /// Whole frames that are being written. A part of the first may be gone already.
+    /// Whole frames that are being written. A part of the first frame may have been sent already.
     writing: BytesMut,
 }
 

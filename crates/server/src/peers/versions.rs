@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    /// Both must say that the same server is too old.
+    /// Asserts that both servers refuse, and agree on which server is too old.
     #[track_caller]
     fn refused(one: &Versions, two: &Versions, reason: &str, old_is_one: bool) {
         for (own, theirs, is_own) in [(one, two, old_is_one), (two, one, !old_is_one)] {

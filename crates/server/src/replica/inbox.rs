@@ -6,12 +6,12 @@ use std::task::{Context, Waker};
 
 use quorate_replica::{Event, Request};
 
-/// Requests that may wait for the next loop iteration. Above this, no command of a client runs.
+/// The most requests that may wait for the next loop iteration. At this limit, no command of a client runs.
 const REQUESTS_WAITING_MAX: usize = 16_384;
-/// Bytes of the waiting requests. A loop iteration must finish long before an election timeout.
+/// The most bytes of waiting requests. A loop iteration must finish long before an election timeout.
 const REQUEST_BYTES_WAITING_MAX: usize = 4 << 20;
-/// Bytes of messages from other servers that may wait for the next loop iteration. Above this, no other
-/// server is read.
+/// The most bytes of messages from other servers that may wait for the next loop iteration. At this limit,
+/// the connections from other servers are not read.
 const PEER_BYTES_WAITING_MAX: usize = 4 << 20;
 
 /// Events for the replica, and the tasks that wait until it can take more.
@@ -81,8 +81,8 @@ impl Inbox {
         }
     }
 
-    /// The main loop has begun a loop iteration. Until [`Inbox::take`], new events do not wake it: an
-    /// additional iteration would make the entries smaller.
+    /// Begins a loop iteration. Until [`Inbox::take`], new events do not wake the main loop, because an
+    /// additional iteration would spread the writes over more and smaller entries.
     pub(crate) fn begin_turn(&self) {
         self.state.borrow_mut().waker = None;
     }
@@ -125,8 +125,8 @@ impl Inbox {
         self.state.borrow().failure.is_some()
     }
 
-    /// The server is shutting down: connections finish the commands that have begun to arrive, and read no
-    /// others.
+    /// Notes that the server is shutting down. Connections finish the commands that have begun to arrive, and
+    /// read no further commands.
     pub(crate) fn close(&self) {
         self.state.borrow_mut().is_closed = true;
     }

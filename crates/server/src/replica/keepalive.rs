@@ -14,7 +14,7 @@ use quorate_replica::wire::PeerEnvelope;
 
 use super::running_write::{RunningWrite, processor_ticks};
 
-/// Time between two looks at the running write, and between two keepalives.
+/// Time between two checks of the running write, and between two keepalives.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Keepalives stop after `LASTS`, or when the write has used `TICKS_MAX` of processor time, in ticks of 10
 /// ms.

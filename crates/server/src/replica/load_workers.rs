@@ -14,7 +14,7 @@ use quorate_storage::SnapshotReader;
 
 /// The most threads that load keys. More would only wait for the reading thread.
 const WORKERS_MAX: usize = 8;
-/// Blocks that may wait for a thread. They use memory besides the state.
+/// The most blocks that may wait for a thread. Waiting blocks use memory besides the state.
 const BLOCKS_WAITING_MAX: usize = 4;
 
 /// A verified block, and the places of its keys.
@@ -47,7 +47,7 @@ fn join<T>(threads: Vec<ScopedJoinHandle<'_, T>>) -> Vec<T> {
     threads.into_iter().map(|thread| thread.join().expect("a thread ends with an answer")).collect()
 }
 
-/// Loads one block after the other, and returns their buffers.
+/// Loads one block after the other, and sends each buffer back through `used`.
 fn fill(given: &Mutex<Receiver<Piece>>, used: &Sender<Vec<u8>>) -> LoadWorker {
     let mut worker = LoadWorker::default();
     loop {

@@ -45,7 +45,7 @@ impl LoadProgress {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// All bytes, once their number is known.
+    /// The total bytes to read; 0 until that number is known.
     pub(crate) fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
@@ -118,7 +118,8 @@ fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> 
     Ok(Box::new(Loaded { disk, folder, machine }))
 }
 
-/// Segments are deleted whole, and one is always prepared in advance, so each is a small part of the log.
+/// The size of a segment. Segments are deleted whole, and one segment is always prepared in advance, so a
+/// segment must be a small fraction of the log.
 fn segment_bytes(log_bytes_max: u64) -> u64 {
     (log_bytes_max / SEGMENTS_PER_LOG).min(SEGMENT_BYTES_DEFAULT)
 }

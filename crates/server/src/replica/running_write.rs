@@ -23,8 +23,8 @@ use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{Disk, DiskError, DiskFile, Identity, Past, ProcessRecord, WritePlace};
 use tracing::error;
 
-/// The process ends if one write takes this much processor time, in seconds. The budget of a command normally
-/// ends it after a fraction of a second.
+/// The process exits if one write takes this much processor time, in seconds. Normally, the budget of a
+/// command stops the command after a fraction of a second.
 const WRITE_SECONDS_MAX: u64 = 10;
 /// The limit in seconds while the server replays entries from before its start, if their format level had no
 /// budgets. Older versions accepted commands that take this long.
@@ -32,7 +32,7 @@ const WRITE_SECONDS_MAX: u64 = 10;
 /// All other writes get no more time than before the restart. Otherwise, a write could crash every server,
 /// succeed after the restart, and never be skipped.
 const OLD_WRITE_SECONDS_MAX: u64 = 60;
-/// Time between two looks of the watchdog.
+/// Time between two checks of the watchdog.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Linux counts processor time in this many ticks per second, for all programs.
 const TICKS_PER_SECOND: u64 = 100;
@@ -49,7 +49,7 @@ pub(crate) struct RunningWrite {
     /// The term and the index of the entry that is being applied.
     term: AtomicU64,
     index: AtomicU64,
-    /// 0 if no write runs.
+    /// The number of the running write within its entry; 0 if no write runs.
     ordinal: AtomicU32,
     /// The entry has a format level without budgets.
     is_old: AtomicBool,
@@ -75,8 +75,8 @@ impl std::fmt::Debug for RunningWrite {
 }
 
 impl RecordFile {
-    /// Panics on failure. Otherwise, the file would be out of date, and the servers could skip a write that
-    /// has run.
+    /// Writes the record, and panics on failure. If the process continued, the file would be out of date, and
+    /// the servers could skip a write that has run.
     fn write(&mut self) {
         self.file
             .write_at(0, &self.record.encode())
@@ -248,7 +248,7 @@ impl RunningWrite {
     }
 }
 
-/// The process ends because of a panic. If a write has caused it, the next process must know that.
+/// Called by the panic hook. If a write has caused the panic, records that write for the next process.
 pub(crate) fn note_panic() {
     let is_main = std::thread::current().name() == Some("main");
     if let (true, Some(running)) = (is_main, RUNNING_WRITE.get()) {
@@ -259,7 +259,8 @@ pub(crate) fn note_panic() {
 /// Finds writes that take too long.
 #[derive(Debug, Default)]
 struct Watchdog {
-    /// The write at the last look, and the processor time of its thread then, in ticks.
+    /// The write at the last check, and the processor time of the main thread when that write was first seen,
+    /// in ticks.
     seen: Option<(WritePlace, u64)>,
 }
 
@@ -366,8 +367,8 @@ mod tests {
         assert!(processor_ticks().is_some());
     }
 
-    /// Otherwise, the write would crash each server when it arrives, succeed after the restart, and never
-    /// become suspicious.
+    /// With more time after a restart, a write would crash each server when it arrives, succeed after the
+    /// restart, and never become suspicious.
     #[test]
     fn a_write_has_no_more_time_after_a_restart() {
         let folder = tempfile::tempdir().unwrap();
@@ -414,8 +415,8 @@ mod tests {
             first
         };
         assert_ne!(writes(5, 1..=9), writes(6, 1..=9));
-        // The next process finds out which write of the entry it was. The watchdog records a slow write at
-        // once.
+        // The next process finds out which write of the entry was running. The watchdog records a slow write
+        // at once.
         running.runs(place(6));
         running.note_slow(place(6));
         assert_eq!(ProcessRecord::decode(&written()).unwrap().running, Some(place(6)));

@@ -36,7 +36,7 @@ fn state_folder() -> Option<PathBuf> {
     Some(state.join("quorate"))
 }
 
-/// Several servers may start at once. The first complete key wins.
+/// Creates the key file. If several servers start at once, the first complete key wins.
 fn create(folder: &Path, path: &Path) -> anyhow::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let draft = folder.join(format!("{FILE}.{}", std::process::id()));

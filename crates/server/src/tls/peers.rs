@@ -67,7 +67,7 @@ impl PeerTls {
             .map_err(|error| unproven(&error))
     }
 
-    /// Checks that a certificate may be used by this server: it names the server, or none in particular.
+    /// Checks that the server `node` may use this certificate: it must name that server, or no server at all.
     pub(crate) fn check_node(
         &self,
         certificates: Option<&[CertificateDer<'_>]>,

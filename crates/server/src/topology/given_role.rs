@@ -13,7 +13,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The role that Sentinels have assigned to this server.
 #[derive(Default)]
 pub(crate) struct GivenRole {
-    /// `None` if it is the master.
+    /// The assigned master; `None` if this server is the master.
     master: RefCell<Option<Address>>,
     /// When a Sentinel last asked for the role.
     asked: Cell<Option<Instant>>,
@@ -26,7 +26,7 @@ impl GivenRole {
         self.note_question();
     }
 
-    /// A Sentinel asks for the role.
+    /// Notes that a Sentinel has asked for the role.
     pub(crate) fn note_question(&self) {
         self.asked.set(Some(Instant::now()));
     }

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use quorate_basis::clock::now_ms;
 use quorate_basis::log_throttle::LogThrottle;
 
-/// Denials that are kept, the default of Redis.
+/// The most denials that are kept. This is the default of Redis.
 const DENIALS_MAX: usize = 128;
 /// Equal denials within this time are counted as one.
 const SAME_WITHIN_MS: u64 = 60_000;
-/// Bytes of the name of a command or key that are kept.
+/// The most bytes that are kept of the name of a command, key, channel or user.
 const OBJECT_BYTES_MAX: usize = 256;
 
 /// The kind of a denial.
@@ -30,7 +30,7 @@ pub(crate) struct Denial {
     pub(crate) count: u64,
     pub(crate) reason: Reason,
     pub(crate) is_in_transaction: bool,
-    /// The command or the key.
+    /// The command, key or channel that was refused.
     pub(crate) object: Vec<u8>,
     pub(crate) user: Vec<u8>,
     /// The line of `CLIENT LIST` about the client.
@@ -75,8 +75,7 @@ pub(crate) struct Denials {
 }
 
 impl Denials {
-    /// How many logins have failed, and how many commands were refused because of the command or because of a
-    /// key.
+    /// The number of denials since the start, for each reason: login, command, key and channel.
     pub(crate) fn counts(&self) -> [u64; 4] {
         self.counts.get()
     }

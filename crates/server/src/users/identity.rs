@@ -25,7 +25,7 @@ impl Identity {
         Self::new(DEFAULT_USER.into(), 0, false)
     }
 
-    /// The owner of the server, who may do everything.
+    /// The owner of the server's process, who may do everything.
     pub(crate) fn owner() -> Self {
         Self::new(Arc::default(), 0, true)
     }

@@ -26,20 +26,20 @@ const PASSES: u32 = 2;
 /// The highest cost that an imported hash may have. A higher cost would block all logins.
 const MEMORY_KIB_MAX: u32 = 64 << 10;
 const PASSES_MAX: u32 = 4;
-/// Bytes of a salt, and of the shortest that Argon2 accepts.
+/// The bytes of a new salt, and of the shortest salt that Argon2 accepts.
 const SALT_BYTES: usize = 16;
 const SALT_BYTES_MIN: usize = 8;
-/// Wrong passwords for one user that one address may send without a pause.
+/// The most wrong passwords for one user that one address may send without a pause.
 const FAILURES_FREE: u32 = 10;
 /// After [`FAILURES_FREE`] wrong passwords, the passwords of that address for that user are checked at this
 /// interval. The throttling ends after ten seconds without a wrong password.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Throttled logins that may wait. More are refused, so that they do not use up the connections of other
-/// clients.
+/// The most logins of one throttled guesser that may wait. More are refused, so that they do not use up the
+/// connections of other clients.
 const SLOWED_MAX: usize = 10;
-/// Right passwords that are remembered.
+/// The most correct passwords that are cached.
 const KNOWN_MAX: usize = 10_000;
-/// Guessers that are remembered.
+/// The most guessers that are remembered.
 const GUESSERS_MAX: usize = 10_000;
 
 /// A password to hash.
@@ -83,7 +83,7 @@ struct Request {
 
 /// The handle of the thread that hashes passwords, and the cache of correct passwords.
 pub(crate) struct PasswordThread {
-    // Bounded by --max-connections: each client waits for its answer.
+    // The queue is bounded by `--max-connections`, because each client waits for its answer.
     requests: Sender<Request>,
     guessers: Arc<Mutex<Guessers>>,
     /// For the hash of each password that was right: its SHA-256, authenticated with a key that only this
@@ -129,7 +129,8 @@ impl PasswordThread {
         known.insert(Arc::clone(hash), self.tag(secret));
     }
 
-    /// Hashes a password. Gives an error if the guesser has sent too many wrong ones.
+    /// Hashes a password. The receiver gets an error if the guesser is throttled and too many of its logins
+    /// wait.
     pub(crate) fn hash(
         &self,
         job: HashJob,
@@ -148,7 +149,7 @@ impl PasswordThread {
         beginning(&tag.as_ref()[..SALT_BYTES])
     }
 
-    /// A password was wrong.
+    /// Counts a wrong password of this guesser.
     pub(crate) fn note_failure(&self, guesser: &Guesser) {
         lock(&self.guessers).note(guesser, Instant::now());
     }
@@ -201,7 +202,7 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// An invalid salt gives an empty text, which is no one's hash.
+/// Computes the hash. An invalid salt gives an empty text, which matches no stored hash.
 fn compute(HashJob { secret, salt }: &HashJob) -> Arc<str> {
     let hashed = || {
         let like = PasswordHash::new(salt).ok()?;
@@ -309,8 +310,8 @@ impl Queues {
         }
     }
 
-    /// The next password to hash. Its guesser goes to the end of the queue. If there is none, returns when
-    /// the first pause ends.
+    /// Takes the next password to hash, and moves its guesser to the end of the queue. If no password may be
+    /// hashed now, returns the time at which the first pause ends.
     fn next(&mut self, now: Instant) -> Result<HashJob, Option<Instant>> {
         let mut guessers = lock(&self.guessers);
         let mut first_end = None;
@@ -396,7 +397,7 @@ mod tests {
             assert_eq!(&*hashed.try_recv().unwrap(), "hash");
         }
         assert_eq!(queues.next(now + PAUSE / 2), Err(Some(now + PAUSE)));
-        // The first one still waits.
+        // The first guess is still waiting.
         let mut guesses: Vec<_> = (3..3 + SLOWED_MAX as u8).map(|it| ask(&mut queues, &one, it)).collect();
         assert!(queues.next(now).is_err());
         assert!(guesses.pop().unwrap().try_recv().is_err_and(|error| error == TryRecvError::Closed));

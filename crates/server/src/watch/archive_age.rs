@@ -5,7 +5,7 @@ use quorate_replica::{ArchiveStatus, Status};
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 
-/// An archive receives something new at least once a minute.
+/// An archive of this age is late. A working archive receives something new at least once a minute.
 const AGE_MS_MAX: u64 = 3 * 60_000;
 /// If the replicated state does not know an archiver, and the archiver has sent no request for a day, it
 /// counts as ended on purpose.

@@ -1,6 +1,6 @@
-//! Finds the problems of this server, and those of the cluster as this server sees it. The log, `INFO`,
-//! `/readyz`, the metrics and the console show the result, and `docs/guides/repair.md` has the next step for
-//! every problem.
+//! Finds the problems of this server, and those of the cluster as this server sees it. The server's log
+//! output, `INFO`, `/readyz`, the metrics and the console show the result, and `docs/guides/repair.md` has
+//! the next step for every problem.
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +25,10 @@ use crate::watch::reach::Reach;
 /// The server warns when this fraction of the memory limit is used.
 const MEMORY_PART: (u64, u64) = (9, 10);
 
-/// The memory limits of two servers may differ by this part (1/n) of the larger limit.
+/// The memory limits of two servers may differ by at most this fraction (1/n) of the larger limit.
 const LIMITS_DIFFERENCE_PART: u64 = 10;
-/// Files that a server may create until its next snapshot is complete, and some for other programs.
+/// The server warns if the file system has room for fewer files than this. The number covers the files until
+/// the next snapshot is complete, and some files of other programs.
 const FILES_NEEDED: u64 = 100;
 /// The server warns when this fraction of `--max-connections` is open.
 const CONNECTIONS_PART: (usize, usize) = (9, 10);
@@ -119,8 +120,8 @@ fn disconnected(server: &Server, status: &Status) -> Vec<NodeId> {
     others.filter(|id| !server.peers.is_connected(**id)).copied().collect()
 }
 
-/// The other voters that take no part. A server that hangs keeps its connections, and one that has lost its
-/// data connects, too.
+/// The other voters that take no part. A connection is not proof enough: a server that hangs keeps its
+/// connections, and a server that has lost its data also connects.
 pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
     let reports = &server.peers.reports;
     let is_missing = |id: NodeId| {
@@ -207,8 +208,8 @@ fn data_refused(status: &Status) -> Option<Problem> {
     Some(Problem { kind: Kind::DataRefused, text })
 }
 
-/// Small differences are tolerated, because the default limit is half of the memory, which differs a little
-/// even between similar machines.
+/// Reports a member with a different memory limit. Small differences are tolerated, because the default limit
+/// is half of the memory, which differs a little even between similar machines.
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     let own = status.memory_bytes_max;
     let others = server.peers.reports.all();
@@ -265,7 +266,7 @@ fn disk_full(server: &Server, status: &Status) -> Option<Problem> {
     Some(Problem { kind: Kind::DiskFull, text })
 }
 
-/// There is still room for writes, but not for the next snapshot and the log until then.
+/// Reports a disk that still has room for writes, but not for the next snapshot and the log until then.
 fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     let disk = status.disk.as_ref()?;
     if let Some(files) = server.figures.disk.files_left().filter(|files| *files < FILES_NEEDED) {
@@ -286,8 +287,8 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
     (disk.free_bytes < needed_bytes).then_some(Problem { kind: Kind::DiskLow, text })
 }
 
-/// With an eviction policy, it is normal that the data reaches `--memory-max`, but not that the machine runs
-/// out of memory before.
+/// Reports that memory is nearly full. With an eviction policy, it is normal that the data reaches
+/// `--memory-max`, so only a shortage of the machine or control group is reported.
 fn memory_full(server: &Server, status: &Status) -> Option<Problem> {
     if let Some(shortage) = &*server.process.memory_shortage.borrow() {
         return Some(Problem { kind: Kind::MemoryFull, text: shortage.to_string() });
@@ -334,7 +335,8 @@ fn connections_full(server: &Server) -> Option<Problem> {
     Some(Problem { kind: Kind::ConnectionsFull, text })
 }
 
-/// Clients that end without closing their session leave it behind.
+/// Reports that the sessions are nearly used up. A client that exits without closing its session leaves the
+/// session behind.
 fn sessions_full(server: &Server, status: &Status) -> Option<Problem> {
     let (part, whole) = SESSIONS_PART;
     let (open, most) = (status.sessions, StateLimits::default().sessions_max);
@@ -396,7 +398,8 @@ fn closed_by(it: &Migration, now_ms: u64) -> String {
     }
 }
 
-/// With only two servers, both report it: neither can know which clock is right.
+/// Reports a clock that differs from the clocks of most other servers. With only two servers, both report the
+/// problem, because neither can know which clock is right.
 fn clock_wrong(server: &Server) -> Option<Problem> {
     let heard = server.peers.reports.all();
     let current: Vec<_> = heard.iter().filter(|(id, _)| !server.peers.reports.is_silent(**id)).collect();

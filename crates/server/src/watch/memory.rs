@@ -11,10 +11,10 @@ use super::monitor;
 use crate::server::Server;
 use crate::system_memory::SystemMemory;
 
-/// In this time, a busy server grows by far less than what it keeps free.
+/// Time between two checks. In this time, a busy server grows by far less than the memory that it keeps free.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Runs as long as the server does. It must have a replica.
+/// Checks the memory as long as the server runs. The replica must be loaded already.
 pub(crate) async fn run(server: Rc<Server>) {
     loop {
         let memory = (server.settings.memory_bytes_max.get() != 0).then(SystemMemory::read);

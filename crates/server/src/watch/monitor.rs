@@ -1,5 +1,5 @@
-//! Looks at this server once a second: logs when a problem begins and ends, keeps the history, and tells the
-//! other servers.
+//! Checks this server once a second. Each check (a *look*) logs problems that begin or end, updates the
+//! history, and sends a report to the other servers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

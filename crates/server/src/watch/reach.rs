@@ -18,7 +18,7 @@ const FOUND_WITHIN: Duration = Duration::from_secs(4);
 /// The voters that take part, and which of them reach each other.
 pub(crate) struct Reach {
     voters: usize,
-    /// Ascending.
+    /// The voters that take part, in ascending order.
     up: Vec<NodeId>,
     /// For each server in `up`, a bit mask of the servers to which it is connected in both directions.
     reached: Vec<u32>,
@@ -60,8 +60,8 @@ impl Reach {
         self.reached.iter().enumerate().any(is_leader)
     }
 
-    /// How many servers may fail, whichever they are. Also the first set of servers, as a bit mask, whose
-    /// failure would stop the cluster.
+    /// Returns how many arbitrary servers may fail. Also returns a smallest set of servers, as a bit mask,
+    /// whose failure would stop the cluster.
     fn limit(&self) -> (usize, Option<u32>) {
         let all = (1_u32 << self.up.len()) - 1;
         for count in 0..=self.up.len() {

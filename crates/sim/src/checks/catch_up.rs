@@ -56,7 +56,7 @@ fn catches_up_on(
     service.queue_calls(clerk, (0..KEYS).map(put));
     service.finish(&[clerk], 20 * SECOND)?;
     service.partition(&[0, 0, 1]);
-    // More calls than fit into the test.
+    // Queues more calls than can finish during the test.
     service.queue_calls(clerk, (KEYS..100_000).map(put));
     service.run_for(10 * SECOND)?;
     let leader = service.leader()?;

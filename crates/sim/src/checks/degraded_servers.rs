@@ -19,7 +19,7 @@ pub(super) const NOTICED_AFTER: Micros = 3 * SECOND;
 /// Time limit for serving writes after the restart.
 pub(super) const SERVES_WITHIN: Micros = 20 * SECOND;
 const HOUR_MS: i64 = 3_600_000;
-/// Only writes after this time count.
+/// Only writes that are accepted at least this long after the restart count, so that an election can finish.
 const ELECTED_AFTER: Micros = 3 * SECOND;
 
 /// A lasting fault, which one server can have for months.

@@ -27,8 +27,8 @@ pub fn print_of(value: &[u8]) -> (usize, u64) {
 /// The executions of one write.
 #[derive(Clone, Debug, Default)]
 pub struct Ran {
-    /// When the write ran; usually once. A retried command of a session can run several times, but only the
-    /// first run may change the key.
+    /// The effect number of each execution; usually there is one. A retried command of a session can be
+    /// executed several times, but only the first execution may change the key.
     pub at: Vec<EffectNumber>,
     /// How many executions changed the key.
     pub changes: usize,
