@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// No valid answer is longer than this.
+/// The most bytes that a valid answer can have.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// The answer to `GROUP`.

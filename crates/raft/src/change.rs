@@ -15,7 +15,7 @@ use crate::progress::Progress;
 use crate::types::{Index, NodeId, Payload, Position};
 
 impl Leader {
-    /// Starts a change.
+    /// Starts a change of the membership towards `target`.
     pub(crate) fn reconfigure(
         &mut self,
         node: &mut NodeState,
@@ -38,7 +38,7 @@ impl Leader {
     }
 
     /// Takes the next step of a change: ends a committed joint configuration, or promotes a learner that has
-    /// caught up. A leader that is no longer a voter hands over.
+    /// caught up. A leader that is no longer a voter transfers the leadership.
     pub(crate) fn advance_change(&mut self, node: &mut NodeState) {
         sabotage!(advance_change(node));
         let latest = node.memberships.latest_index();
@@ -62,14 +62,15 @@ impl Leader {
         }
     }
 
-    /// Called at each heartbeat, so that a learner can be compared with an earlier commit index.
+    /// Records the commit index at each heartbeat, so that a learner can be compared with an earlier commit
+    /// index.
     pub(crate) fn note_commit(&mut self, node: &NodeState) {
         // The commit index of a new leader may be far behind, so a learner must not be compared with it.
         let commit = if self.is_ready(node) { node.log.commit() } else { Index(u64::MAX) };
         self.recent_commits = [commit, self.recent_commits[0]];
     }
 
-    /// The learner is at most two heartbeats behind, so it would not delay commits as a voter.
+    /// Whether the learner is at most two heartbeats behind, so that it would not delay commits as a voter.
     fn has_caught_up(&self, id: NodeId) -> bool {
         self.progress.get(&id).is_some_and(|progress| progress.match_index() >= self.recent_commits[1])
     }

@@ -15,8 +15,8 @@ pub struct ClockReading {
     pub replicated: u64,
 }
 
-/// The clocks of a majority. While only a minority of the wall clocks is wrong, the correct time lies from
-/// `reached` to `not_passed`. If all voters have reported, the two values are the middle clock, or the two
+/// The clocks of a majority. While only a minority of the wall clocks is wrong, the correct time is between
+/// `reached` and `not_passed`. If all voters have reported, the two values are the middle clock, or the two
 /// middle clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
@@ -24,8 +24,9 @@ pub struct Clocks {
     pub reached: u64,
     /// The lowest time that a majority of the wall clocks has not passed.
     pub not_passed: u64,
-    /// The highest replicated time that a follower has reported, even if it is no member any more; 0 if none
-    /// knew it. The highest value counts, because each follower knows only a lower bound of the elapsed time.
+    /// The highest replicated time that a follower has reported, even if that follower is no longer a member;
+    /// 0 if no follower knew the time. The highest value counts, because each follower knows only a lower
+    /// bound of the elapsed time.
     pub replicated: u64,
 }
 
@@ -56,8 +57,8 @@ impl Leader {
         wall == 0 || replicated > 0 || self.clocks(node).is_some()
     }
 
-    /// Whether a leader may leave. If the voters of `next` have just restarted, perhaps only this leader
-    /// knows how much time has passed.
+    /// Whether this leader may change to the membership `next` without losing the replicated time. If the
+    /// voters of `next` have just restarted, perhaps only this leader knows how much time has passed.
     pub(crate) fn keeps_time(&self, node: &NodeState, next: &Membership) -> bool {
         sabotage!(keeps_time());
         let knows = |progress: &Progress| progress.knows_time(node.ticks, node.limits.heartbeat_ticks);

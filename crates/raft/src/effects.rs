@@ -10,7 +10,7 @@ use crate::types::{Entry, HardState, Index, NodeId, Position, ReadToken, WriteId
 ///    [`crate::Input::Persisted`] with its number. 1 and 2 may overlap.
 /// 3. Replace the state machine by the snapshot of `install`.
 /// 4. Apply the entries of `apply`. If `more_to_apply` is set, step [`crate::Input::ApplyMore`] afterwards.
-/// 5. Answer `reads` once the state machine has applied the index that each one names.
+/// 5. Answer `reads` once the state machine has applied the index that each read names.
 /// 6. Download the snapshot of `fetch`, and step [`crate::Input::Install`] once it is durable.
 #[must_use = "dropping effects loses votes and acknowledgements"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,15 +19,15 @@ pub struct Effects {
     pub send_now: Vec<Envelope>,
     /// One write, with the messages that must wait for its sync.
     pub persist: Option<Persist>,
-    /// Replace the whole state machine by this snapshot, which came with [`crate::Input::Install`]. It is
-    /// ahead of everything applied so far. Later entries follow it.
+    /// Replace the whole state machine by this snapshot, which came with [`crate::Input::Install`]. The
+    /// snapshot is ahead of all applied entries. Later entries follow the snapshot.
     pub install: Option<Position>,
-    /// Committed entries in order. Each is returned only once while the process runs. Limited by
-    /// [`crate::Limits::apply_bytes_max`].
+    /// Committed entries in order. Each is returned only once while the process runs. Their total size is
+    /// limited by [`crate::Limits::apply_bytes_max`].
     pub apply: Vec<Entry>,
-    /// More entries are committed; after a start it may be the whole log. Only [`crate::Input::ApplyMore`]
-    /// returns more of them: if every incoming message returned more entries, a busy server would answer
-    /// nothing meanwhile.
+    /// More committed entries wait to be applied, after a start perhaps the whole log. Only
+    /// [`crate::Input::ApplyMore`] returns more of them: if every incoming message returned more entries, a
+    /// busy server would answer nothing meanwhile.
     pub more_to_apply: bool,
     /// The result of the proposal in this step.
     pub proposed: Option<Result<Position, Refusal>>,
@@ -39,19 +39,19 @@ pub struct Effects {
 
 /// A snapshot that the leader offers.
 ///
-/// The leader repeats the offer as long as the snapshot is needed, so ignore it if the download is already
-/// running. A newer offer replaces an older one, but an older download may still be completed and installed.
-/// A download is no longer needed once [`crate::Node::commit`] has reached it; installing it then does
-/// nothing.
+/// The leader repeats the offer as long as the snapshot is needed, so ignore the offer if the download is
+/// already running. A newer offer replaces an older offer, but an older download may still be completed and
+/// installed. A download is no longer needed once [`crate::Node::commit`] has reached `last`; installing the
+/// snapshot then does nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// The node that offers it.
+    /// The node that offers the snapshot.
     pub from: NodeId,
     /// The last position that the snapshot covers.
     pub last: Position,
 }
 
-/// A write, and the messages that depend on it.
+/// A write to the disk, and the messages that depend on that write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
     /// The number of this write: one more than that of the previous write.
@@ -59,11 +59,11 @@ pub struct Persist {
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
     /// Remove all entries from the log on disk and start it again at this position. A durable snapshot covers
-    /// everything before. `entries` follow it.
+    /// everything before. `entries` follow the position.
     pub reset_to: Option<Position>,
     /// Entries to append, without gaps. If the first one is not after the end of the log on disk, truncate
-    /// the log there first. If `hard_state`, `reset_to` and this are all empty, the messages only wait for
-    /// earlier writes.
+    /// the log there first. If `hard_state`, `reset_to` and `entries` are all empty, the messages only wait
+    /// for earlier writes.
     pub entries: Vec<Entry>,
     /// Messages to send after the sync, in this order.
     pub send_after: Vec<Envelope>,
@@ -88,7 +88,7 @@ pub enum ReadOutcome {
     },
 }
 
-/// Why a proposal or a read was refused. It had no effect.
+/// Why a proposal or a read was refused. The refused request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Ask `leader` if it is known, or retry after a pause.

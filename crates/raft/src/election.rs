@@ -8,8 +8,9 @@ use crate::types::{NodeId, Position, Term};
 use crate::verdict::{DropReason, Verdict};
 
 impl Node {
-    /// The election timer has run out. First asks whether a campaign could succeed, so a node that was cut
-    /// off does not raise its term and disturb the others when it returns (thesis §9.6).
+    /// Starts a pre-vote, because the election timer has run out. The pre-vote asks whether a campaign could
+    /// succeed, so a node that was cut off does not raise its term and disturb the other nodes when it
+    /// returns (thesis §9.6).
     pub(crate) fn start_pre_vote(&mut self) {
         let Some(term) = self.state.term().next() else { return };
         self.state.reset_timer();
@@ -26,8 +27,9 @@ impl Node {
         self.count_pre_votes();
     }
 
-    /// Without a known leader, this node also grants pre-votes to others. If the leader is alive, its next
-    /// heartbeat ends all this.
+    /// Handles a closed connection from node `id`. If `id` is the leader, this node forgets the leader and
+    /// shortens its election timeout. Without a known leader, this node also grants pre-votes. If the leader
+    /// is alive, its next heartbeat undoes both changes.
     pub(crate) fn unreachable(&mut self, id: NodeId) {
         sabotage!(unreachable(self, id));
         if matches!(self.role, RoleState::Follower) && self.state.leader == Some(id) {
@@ -50,7 +52,7 @@ impl Node {
         }
     }
 
-    /// Whether a candidate's log is at least as complete as this one (thesis §3.6.1).
+    /// Whether a candidate's log is at least as complete as this node's log (thesis §3.6.1).
     fn is_complete(&self, last: Position) -> bool {
         last >= self.state.log.last()
     }
@@ -69,9 +71,10 @@ impl Node {
         Ok(())
     }
 
-    /// Two nodes that ask for pre-votes at the same time would both win, and then split the votes. The
-    /// farther they are apart, the more often that happens. So one node gives way: the node with the shorter
-    /// log, or else with the higher id.
+    /// Whether this node refuses the pre-vote of a rival, and continues with its own pre-vote. Two nodes that
+    /// ask for pre-votes at the same time would both win, and then split the votes. The longer the network
+    /// delay, the more often that happens. So one node gives way: the node with the shorter log, or else with
+    /// the higher id.
     fn is_ahead_of_rival(&mut self, rival: NodeId, term: Term, last: Position) -> bool {
         sabotage!(is_ahead_of_rival());
         let is_asking = matches!(self.role, RoleState::PreCandidate(_));
@@ -135,15 +138,16 @@ impl Node {
         Ok(())
     }
 
-    /// Whether this is the first election since the last leader, as far as the log shows. Its votes were
-    /// probably split between two nodes that noticed the loss at the same time, so it is repeated soon. Later
-    /// elections use the full timeout, because a short one may be the reason for their failure if the network
-    /// is slow.
+    /// Whether this is the first election since the last leader, as far as the log shows. If that election
+    /// fails, the votes were probably split between two nodes that noticed the loss at the same time, so the
+    /// election is repeated soon. Later elections use the full timeout, because on a slow network a short
+    /// timeout may be the reason why they fail.
     fn is_first_try(&self) -> bool {
         self.state.log.last().term.next() == Some(self.state.term())
     }
 
-    /// A candidate wins only after its own vote is durable: it promises not to vote for another node.
+    /// Makes a candidate the leader if it has a majority. A candidate wins only after its own vote is
+    /// durable, because that vote is a promise not to vote for another node.
     pub(crate) fn count_votes(&mut self) {
         let RoleState::Candidate(ballot) = &mut self.role else { return };
         if !self.state.is_hard_state_durable() {

@@ -2,7 +2,7 @@
 //! only the smallest majority that keeps up gets new entries immediately, and the other followers get them
 //! once per tick. A follower with a waiting client gets everything immediately.
 //!
-//! Without this, `SET` with one client is 8 to 20 % slower.
+//! Without this optimization, `SET` with one client is 8 to 20 % slower.
 
 use crate::leader::Leader;
 use crate::node_state::NodeState;
@@ -54,8 +54,9 @@ impl Leader {
         }
     }
 
-    /// A follower with a slow or full disk acknowledges late, but its clients need not wait for that: an
-    /// append without entries brings the commit index.
+    /// Sends the commit index to followers whose acknowledgement is late. A follower with a slow or full disk
+    /// acknowledges late, but its clients need not wait for that: an append without entries brings the commit
+    /// index.
     pub(crate) fn send_late_commits(&mut self, node: &mut NodeState) {
         for &to in self.peers.clone().iter() {
             if let Some(sent) = self.progress[&to].late_commit(node.log.commit(), node.ticks, &node.limits) {
@@ -64,7 +65,7 @@ impl Leader {
         }
     }
 
-    /// A client waits at this server for entries to be committed.
+    /// Records that a client waits for a commit at the follower `to`, and sends that follower what it lacks.
     pub(crate) fn on_client_waiting(&mut self, node: &mut NodeState, to: NodeId) {
         if let Some(progress) = self.progress.get_mut(&to) {
             progress.client_waits(node.log.last().index, node.ticks);
@@ -74,7 +75,7 @@ impl Leader {
     }
 
     /// Sends what was held back, and chooses the followers for the next tick. An entry that is older than a
-    /// tick and still not committed means that one of the chosen followers is late. Then everyone gets
+    /// tick and still not committed means that one of the chosen followers is late. Then all followers get
     /// entries immediately until the next tick.
     pub(crate) fn tick_fan_out(&mut self, node: &mut NodeState) {
         sabotage!(tick_fan_out(self));

@@ -35,14 +35,16 @@ pub(crate) fn on_append(node: &mut NodeState, from: NodeId, run: LogSlice, leade
         Fit::Extends(entries) => node.append(entries),
         Fit::Replaces(entries) => node.rewrite(entries),
     }
-    // Not the last index of this log: the entries after `matched` may come from an old leader.
+    // The limit is `matched` and not the end of this log, because the entries after `matched` may come from
+    // an old leader.
     let commit = leader_commit.min(matched).max(node.log.commit());
     node.log.commit_to(commit);
     node.acknowledge(from, matched);
     Ok(())
 }
 
-/// Only a real conflict replaces entries. An old append that arrives late must not remove the newer ones.
+/// Compares the entries of an append with this log. Only a real conflict replaces entries: an old append that
+/// arrives late must not remove newer entries.
 fn fit(node: &NodeState, run: LogSlice) -> Result<Fit, DropReason> {
     let log = &node.log;
     let (base, mut entries) = run.into_parts();

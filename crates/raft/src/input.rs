@@ -25,7 +25,7 @@ pub enum Input {
         /// The number of the write.
         write: WriteId,
     },
-    /// Append this to the log, if this node is the leader.
+    /// Append the payload to the log, if this node is the leader.
     Propose {
         /// Data for the state machine, at most [`crate::Limits::entry_bytes_max`].
         payload: Bytes,
@@ -40,16 +40,16 @@ pub enum Input {
         /// Identifies the read in its outcome.
         token: ReadToken,
     },
-    /// The caller has a durable snapshot of its state machine, so entries can be removed. Ignored if it is
-    /// older than [`crate::Node::snapshot`].
+    /// The caller has a durable snapshot of its state machine, so entries can be removed. The input is
+    /// ignored if the snapshot is older than [`crate::Node::snapshot`].
     Compact {
         /// The position that the state machine had applied when the snapshot was taken. The leader offers
         /// this snapshot to followers that need removed entries, so it must remain readable until the next
         /// `Compact` or `Install`.
         snapshot: Position,
-        /// Remove the entries up to here, at most up to `snapshot.index`. The entries that remain spare
-        /// followers that are slightly behind from downloading the whole snapshot. The log on disk may be
-        /// shortened only after all writes that were issued before this step, because they may still replace
+        /// Remove the entries up to here, at most up to `snapshot.index`. If some entries remain, a follower
+        /// that is slightly behind need not download the whole snapshot. The log on disk may be shortened
+        /// only after all writes that were issued before this step, because those writes may still replace
         /// entries on disk.
         through: Index,
     },
@@ -63,8 +63,8 @@ pub enum Input {
         through: Index,
     },
     /// The snapshot of [`crate::Effects::fetch`] is complete, verified and durable: this node would start
-    /// from it after a crash. [`crate::Effects::install`] says whether the state machine must load it. This
-    /// is not necessary if the log has caught up in the meantime.
+    /// from it after a crash. [`crate::Effects::install`] says whether the state machine must load the
+    /// snapshot. Loading is not necessary if the log has caught up in the meantime.
     Install {
         /// The last position that the snapshot covers.
         last: Position,
@@ -93,20 +93,21 @@ pub enum Input {
         /// A voter; `None` for the one with the longest log.
         to: Option<NodeId>,
     },
-    /// The connection from this node was closed by the other end, for example because the process died. If it
-    /// was the leader, the election timeout becomes shorter. This is only a hint: followers that still hear
-    /// from the leader reject the pre-vote.
+    /// Another node has closed its connection, for example because its process died. If that node was the
+    /// leader, the election timeout becomes shorter. This is only a hint: followers that still hear from the
+    /// leader reject the pre-vote.
     Unreachable {
         /// The node at the other end.
         node: NodeId,
     },
     /// The caller no longer trusts its state machine, so this node must not lead until the process restarts.
-    /// It still stores the log, votes and acknowledges entries, because its log is correct and the others may
-    /// need it. If it is the only live node with the newest entries, no leader can be elected.
+    /// It still stores the log, votes and acknowledges entries, because its log is correct and the other
+    /// nodes may need that log. If it is the only live node with the newest entries, no leader can be
+    /// elected.
     Withdraw,
-    /// The state machine must not apply entries after this index, whatever is committed; `None` ends that.
-    /// Meanwhile, this node leads only if no other node can, and can install a later snapshot although its
-    /// log contains the entries.
+    /// The state machine must not apply entries after this index, whatever is committed; `None` removes the
+    /// limit. Meanwhile, this node leads only if no other node can, and can install a later snapshot although
+    /// its log contains the entries.
     ApplyUntil {
         /// The last index that may be applied.
         index: Option<Index>,

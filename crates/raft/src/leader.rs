@@ -31,8 +31,8 @@ pub(crate) struct Leader {
     pub(crate) term_start: Index,
     /// The transfer of leadership that is running.
     pub(crate) transfer: Option<Transfer>,
-    /// The commit index at the last two heartbeats, the newer one first. Shows whether a learner has caught
-    /// up. `u64::MAX` if it was unknown.
+    /// The commit index at the last two heartbeats, the newer index first; `u64::MAX` if the index was
+    /// unknown. These indexes show whether a learner has caught up.
     pub(crate) recent_commits: [Index; 2],
     /// The highest replicated time that a follower has reported; 0 if no follower knew it.
     pub(crate) reported_time: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Starts a term with a no-op. A leader can commit only entries of its own term by counting copies, and
-    /// this commits everything before them (thesis §3.6.2).
+    /// committing such an entry also commits all earlier entries (thesis §3.6.2).
     pub(crate) fn begin(node: &mut NodeState) -> Self {
         let last = node.log.last().index;
         let peers: Arc<[NodeId]> = node.membership().others(node.id).into();
@@ -90,7 +90,8 @@ impl Leader {
         Ok(position)
     }
 
-    /// Appends an entry of this term. [`Self::advance`] sends it while this node's disk still writes it.
+    /// Appends an entry of this term. [`Self::advance`] sends the entry while this node's disk still writes
+    /// it.
     pub(crate) fn append(&mut self, node: &mut NodeState, payload: Payload) -> Position {
         let position = Position::new(node.term(), node.log.last().index.next());
         node.append(vec![Entry { position, payload }]);
@@ -109,7 +110,7 @@ impl Leader {
     // --- progress ---
 
     /// Acts on new information, such as a new entry, an acknowledgement or a completed write. Entries carry
-    /// the new commit index, so it is sent alone only at the end.
+    /// the new commit index, so the commit index gets a message of its own only in the last step.
     pub(crate) fn advance(&mut self, node: &mut NodeState) {
         self.advance_commit(node);
         self.advance_change(node);
@@ -119,9 +120,9 @@ impl Leader {
         self.send_commit(node);
     }
 
-    /// Commits what a majority has on disk, if it ends with an entry of this term: an older entry could still
-    /// be replaced, even if a majority has it (figure 8 of the Raft paper). The leader counts its own log
-    /// only as far as it is durable.
+    /// Commits what a majority has on disk, if the last of those entries is from this term: an older entry
+    /// could still be replaced, even if a majority has it (figure 8 of the Raft paper). The leader counts its
+    /// own log only as far as it is durable.
     pub(crate) fn advance_commit(&mut self, node: &mut NodeState) {
         sabotage!(advance_commit(self, node));
         let held = self.majority(node, node.writes.durable(), Progress::match_index);
@@ -146,7 +147,8 @@ impl Leader {
         self.majority_of(node.membership(), node, own, value_of)
     }
 
-    /// The highest value that a majority of `membership` has reached. It need not be the latest membership.
+    /// The highest value that a majority of `membership` has reached. `membership` need not be the latest
+    /// membership.
     pub(crate) fn majority_of<V: Ord + Default + Copy>(
         &self,
         membership: &Membership,
@@ -188,8 +190,8 @@ impl Leader {
         true
     }
 
-    /// Sends one append with the entries from `next_index` to `last`. Without entries, it asks whether the
-    /// follower has everything before `next_index`.
+    /// Sends one append with the entries from `next_index` to `last`. An append without entries asks whether
+    /// the follower has everything before `next_index`.
     fn send_append(&mut self, node: &mut NodeState, to: NodeId, last: Index) {
         let progress = self.progress_of(to);
         let after = progress.next_index().previous();
@@ -297,8 +299,8 @@ impl Leader {
         }
         match progress.state() {
             ProgressState::Probe | ProgressState::Snapshot => progress.forget_probe(),
-            // An append without entries, which continues the last one that was sent. The follower rejects it
-            // if an earlier one was lost.
+            // Send an append without entries that follows the last append. The follower rejects the empty
+            // append if an earlier append was lost.
             ProgressState::Replicate => {
                 let sent = progress.next_index().previous();
                 self.send_next(node, from, sent);

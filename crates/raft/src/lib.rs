@@ -16,8 +16,8 @@
 //! 4. Answer `reads` once the state machine has applied the index that each one names.
 //! 5. Download the snapshot of `fetch`.
 //!
-//! Sending and writing may overlap. Messages may be lost, repeated, delayed and reordered. Writes may not:
-//! they complete in the order of their numbers. A process that cannot sync must stop.
+//! Sending and writing may overlap. Messages may be lost, repeated, delayed and reordered. Writes to the disk
+//! must complete in the order of their numbers. A process that cannot sync must stop.
 //!
 //! # Types, messages and effects (`types`, `message`, `effects`)
 //!
@@ -94,8 +94,8 @@
 //! a time, and the reads that arrive meanwhile share the next one. There are no leases, so reads do not
 //! depend on clocks.
 //!
-//! Heartbeat answers also carry the follower's clocks. [`Node::clocks`] says what a majority of them shows.
-//! The caller uses it for timestamps.
+//! Heartbeat answers also carry the follower's clocks. [`Node::clocks`] says what a majority of the clocks
+//! shows. The caller uses the result for timestamps.
 //!
 //! # Members (`membership`, `change`)
 //!
@@ -105,12 +105,13 @@
 //! A change of voters takes two entries (joint consensus, §4.3). During the first, the old and the new voters
 //! must both agree. Once it is committed, the leader appends the second, which contains only the new voters.
 //! Any leader can do this, so a crash cannot leave a change half done. One change runs at a time. A learner
-//! receives the log without a vote; one that is joining becomes a voter automatically when it has caught up.
+//! receives the log without a vote; a learner that is joining becomes a voter automatically when it has
+//! caught up.
 //!
 //! Requests are accepted from any server, because a node with an old log may not know its leader yet. Answers
 //! count only from members (§4.2.2). A server that a pending change removes may still be needed for an
 //! election, so it may campaign (figure 4.6). A leader that is removed stays until the change is committed,
-//! without counting itself, then hands over.
+//! without counting itself, then transfers the leadership.
 //!
 //! Each member has an **info**, a few bytes that belong to the caller. If the info changes, the leader treats
 //! the member as a different server that holds nothing yet.
@@ -118,9 +119,9 @@
 //! # Leadership transfer (`transfer`)
 //!
 //! The leader stops accepting proposals, waits until the chosen follower has its whole log, and tells it to
-//! campaign at once (§3.10). This candidate skips the pre-vote, and its vote requests say so; otherwise, the
-//! others would reject them because they still hear from the leader. If nothing happens for the longest
-//! election timeout, the leader continues.
+//! campaign at once (§3.10). This candidate skips the pre-vote, and marks its vote requests as part of a
+//! transfer. Otherwise, the other nodes would reject the requests, because those nodes still hear from the
+//! leader. If nothing happens for the longest election timeout, the leader continues.
 //!
 //! # Snapshots (`snapshot`, `log`)
 //!

@@ -25,9 +25,9 @@ pub struct Limits {
     pub entry_bytes_max: usize,
     /// The most bytes of entries in one append message. A single entry may be larger.
     pub append_bytes_max: usize,
-    /// The most bytes of entries sent to one follower and not acknowledged.
+    /// The most bytes of entries that may be sent to one follower without an acknowledgement.
     pub inflight_bytes_max: usize,
-    /// The most append messages sent to one follower and not acknowledged.
+    /// The most append messages that may be on their way to one follower.
     pub inflight_messages_max: usize,
     /// The most bytes of uncommitted entries. Further proposals get `Busy`.
     pub uncommitted_bytes_max: usize,

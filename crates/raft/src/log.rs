@@ -1,4 +1,4 @@
-//! The replicated log in memory. `writes` knows which part of it is durable.
+//! The replicated log in memory. The module `writes` knows which part of the log is durable.
 
 use std::collections::VecDeque;
 
@@ -116,8 +116,8 @@ impl Log {
         self.entries.range(from..to)
     }
 
-    /// The entries after `after`, up to `last` and `bytes_max`, but at least one if there is any. Payloads
-    /// are shared, not copied.
+    /// The entries after `after`, up to `last` and `bytes_max`, but at least one entry if there is any.
+    /// Payloads are shared, not copied.
     pub(crate) fn run_between(&self, after: Index, last: Index, bytes_max: usize) -> LogSlice {
         let term = self.term_at(after).expect("a base that this log holds");
         let mut bytes = 0;
@@ -133,7 +133,8 @@ impl Log {
     }
 
     /// The highest position whose index and term are not above those of `ceiling`; `None` if even the base is
-    /// above it. After a rejected append, both sides use it to skip whole terms (thesis §5.3).
+    /// above `ceiling`. After a rejected append, leader and follower use this function to skip whole terms
+    /// (thesis §5.3).
     pub(crate) fn highest_not_above(&self, ceiling: Position) -> Option<Position> {
         let by_index = self.offset(ceiling.index)?;
         let by_term = self.entries.partition_point(|entry| entry.position.term <= ceiling.term);
@@ -172,7 +173,7 @@ impl Log {
         }
     }
 
-    /// A newer snapshot is durable. Removes no entries.
+    /// Records that a newer snapshot is durable. Removes no entries.
     pub(crate) fn cover(&mut self, snapshot: Position) {
         assert!(snapshot.index >= self.snapshot.index, "the snapshot would fall to {snapshot}");
         assert!(snapshot.index <= self.commit, "a snapshot of {snapshot}, which is not committed");
@@ -187,7 +188,7 @@ impl Log {
         self.leave(through);
     }
 
-    /// Removes committed entries from memory. Those after the snapshot remain only on disk.
+    /// Removes committed entries from memory. Removed entries that no snapshot covers remain only on disk.
     pub(crate) fn forget(&mut self, through: Index) {
         assert!(
             through <= self.commit,
@@ -205,7 +206,7 @@ impl Log {
             self.bytes -= entry.cost();
             self.entries.pop_front();
         }
-        // Not after each call: entries leave in many small portions, and shrinking copies the rest.
+        // Do not shrink after each call: entries leave in many small portions, and shrinking copies the rest.
         if self.entries.capacity() / 4 > self.entries.len() {
             self.entries.shrink_to(self.entries.len() * 2);
         }
@@ -219,7 +220,7 @@ impl Log {
         *self = Self::new(snapshot, Vec::new(), snapshot);
     }
 
-    /// Everything up to `index` is committed.
+    /// Marks all entries up to `index` as committed.
     pub(crate) fn commit_to(&mut self, index: Index) {
         assert!(index >= self.commit, "the commit index would fall from {} to {index}", self.commit);
         assert!(index <= self.last().index, "commit {index} of entries that are not here");

@@ -13,17 +13,19 @@ mod history;
 pub use encoding::MalformedMembership;
 pub(crate) use history::Memberships;
 
-/// The highest number of members, including learners. More than seven voters are rarely useful.
+/// The most members of a cluster, including learners. More than seven voters are rarely useful.
 pub const MEMBERS_MAX: usize = 64;
-/// The highest size of one member info in bytes.
+/// The most bytes of one member info, which is the data that the caller stores for a member.
 pub const MEMBER_INFO_BYTES_MAX: usize = 512;
 
-/// A configuration of the cluster. A simple one has one set of voters. A joint one needs a majority of the
-/// incoming **and** of the outgoing voters (thesis §4.3). Learners receive the log without a vote.
+/// A configuration of the cluster. A simple configuration has one set of voters. A joint configuration needs
+/// a majority of the incoming **and** of the outgoing voters (thesis §4.3). Learners receive the log without
+/// a vote.
 ///
 /// Invariants:
 /// - There is at least one voter, and there are at most [`MEMBERS_MAX`] members.
-/// - An incoming voter is not a learner. An outgoing one may be: it votes until the joint configuration ends.
+/// - An incoming voter is not a learner. An outgoing voter may be a learner: it votes until the joint
+///   configuration ends.
 /// - A joining member is a learner.
 /// - Only members have an info.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +42,10 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A simple configuration.
+    /// Creates a simple configuration.
     ///
     /// # Panics
-    /// Without voters.
+    /// If `voters` is empty.
     pub fn simple(voters: BTreeSet<NodeId>) -> Self {
         assert!(!voters.is_empty(), "a cluster without voters");
         Self {
@@ -84,7 +86,7 @@ impl Membership {
         self.outgoing_infos.get(&id).or_else(|| self.infos.get(&id))
     }
 
-    /// Whether this member's info starts with `begins`. True without an info.
+    /// Whether this member's info starts with `begins`. True if the member has no info.
     pub(crate) fn has_info(&self, id: NodeId, begins: &Bytes) -> bool {
         self.info(id).is_none_or(|info| info.starts_with(begins))
     }
@@ -140,10 +142,10 @@ impl Membership {
 
     // --- changes of a simple configuration ---
 
-    /// Replaces all learners. None of the new ones is joining.
+    /// Replaces all learners. None of the new learners is joining.
     ///
     /// # Panics
-    /// If one of them is a voter.
+    /// If one of `learners` is a voter.
     #[must_use]
     pub fn with_learners(mut self, learners: BTreeSet<NodeId>) -> Self {
         assert!(learners.iter().all(|&id| !self.voters.contains(&id)), "a learner that votes");
@@ -153,7 +155,8 @@ impl Membership {
         self
     }
 
-    /// Adds `id` as a learner that becomes a voter once it has caught up. `replaced` leaves in the same step.
+    /// Adds `id` as a learner that becomes a voter once it has caught up. `replaced` leaves when `id` becomes
+    /// a voter.
     ///
     /// # Panics
     /// If `id` is a voter or replaces itself.

@@ -40,8 +40,8 @@ pub enum Body {
     Vote {
         /// The last position of the sender's log.
         last: Position,
-        /// The leader asked for this election ([`Self::TimeoutNow`]), so nodes that still hear from it vote
-        /// too (thesis §4.2.3).
+        /// The leader asked for this election ([`Self::TimeoutNow`]), so nodes that still hear from the
+        /// leader vote too (thesis §4.2.3).
         is_transfer: bool,
     },
     /// The answer to `Vote`. It is sent only after the vote is durable.
@@ -93,8 +93,8 @@ pub enum Body {
         round: Round,
         /// The sender's clocks; see [`crate::Node::clocks`].
         clock: ClockReading,
-        /// Up to here, the sender has the same log as the leader, perhaps not on disk yet. Zero if it is not
-        /// sure.
+        /// Up to here, the sender has the same log as the leader, perhaps not on disk yet. Zero if the sender
+        /// is not sure.
         received: Index,
     },
 }
@@ -119,7 +119,7 @@ impl Body {
 }
 
 /// Entries that follow a base position without gaps, in ascending terms. Entries from a peer are checked
-/// once, here, and all other code relies on it.
+/// once, here, and all other code relies on that check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSlice {
     base: Position,
@@ -156,7 +156,7 @@ impl LogSlice {
     /// Checks that `entries` follow `base`.
     ///
     /// # Errors
-    /// The rule that they break.
+    /// The rule that the entries break.
     pub fn parse(base: Position, entries: Vec<Entry>) -> Result<Self, Malformed> {
         if (base.index == Index::ZERO) != (base.term == Term::ZERO) {
             return Err(Malformed::Zero);

@@ -24,12 +24,12 @@ use crate::verdict::{DropReason, Dropped, Verdict};
 pub struct Config {
     /// This node's id.
     pub id: NodeId,
-    /// The founding members. Only used if neither the log nor a snapshot contains a membership. May lack
-    /// `id`: a server that is joining does not campaign until its log makes it a voter.
+    /// The founding members. Only used if neither the log nor a snapshot contains a membership. The
+    /// membership may lack `id`: a server that is joining does not campaign until its log makes it a voter.
     pub membership: Membership,
-    /// The first bytes of this node's member info. If the membership has a different info under this id, it
-    /// means another server, and this node neither votes nor campaigns in its name. Empty if member infos are
-    /// not used.
+    /// The first bytes of this node's member info. If the membership has a different info under this id, the
+    /// id belongs to another server. This node then neither votes nor campaigns in that server's name. Empty
+    /// if member infos are not used.
     pub own_info: Bytes,
     /// Timeouts and limits.
     pub limits: Limits,
@@ -46,9 +46,9 @@ pub struct Restored {
     pub base: Position,
     /// The entries after `base`, without gaps.
     pub entries: Vec<Entry>,
-    /// The position of the snapshot that the state machine was restored from; (0, 0) without one. It must be
-    /// `base` or the position of one of `entries`. If the log does not contain it, recovery must drop the log
-    /// and start a new one at the snapshot.
+    /// The position of the snapshot that the state machine was restored from; (0, 0) without one. The
+    /// position must be `base` or the position of one of `entries`. If the log does not contain the position,
+    /// recovery must drop the log and start a new one at the snapshot.
     pub snapshot: Position,
     /// The membership in the snapshot, if it is not the founding one.
     pub membership: Option<Arc<Membership>>,
@@ -102,9 +102,9 @@ impl Node {
         self.state.finish_step()
     }
 
-    /// What the caller's clocks show now. Heartbeat answers carry it, so set it before each message: the
-    /// caller may have been frozen since the last message. `steady` is the caller's monotonic clock, in the
-    /// same unit.
+    /// Sets the readings of the caller's clocks. Heartbeat answers carry the readings, so call this before
+    /// each message: the caller may have been frozen since the last message. `steady` is the caller's
+    /// monotonic clock, in the same unit.
     pub fn set_clock(&mut self, clock: ClockReading, steady: u64) {
         (self.state.clock, self.state.steady) = (clock, steady);
     }
@@ -125,7 +125,7 @@ impl Node {
         }
     }
 
-    /// A pre-vote or campaign that is running ends too.
+    /// Keeps this node from leading until the process restarts. A running pre-vote or campaign ends too.
     fn withdraw(&mut self) {
         self.state.is_withdrawn = true;
         self.stop_leading();
@@ -164,7 +164,7 @@ impl Node {
         match body {
             Body::PreVote { last } => self.on_pre_vote(from, term, last),
             Body::PreVoteReply { granted: true } => self.on_pre_vote_granted(from, term),
-            // The term was its only information.
+            // A refusal only carries a term, which the term rule has already handled.
             Body::PreVoteReply { granted: false } => Ok(()),
             Body::Vote { last, is_transfer: _ } => {
                 self.on_vote(from, last);
@@ -190,10 +190,10 @@ impl Node {
         }
     }
 
-    /// The term rule for all roles (thesis §3.3): a later term is entered, and the sender of an earlier one
-    /// learns the current term. There are two exceptions. A pre-vote names a term that no node has entered.
-    /// And a node that still hears from its leader ignores candidates (thesis §4.2.3); otherwise, a node that
-    /// reaches only half of the cluster could depose the leader.
+    /// The term rule for all roles (thesis §3.3): the node enters a later term, and the sender of an earlier
+    /// term learns the current term. There are two exceptions. A pre-vote names a term that no node has
+    /// entered. And a node that still hears from its leader ignores candidates (thesis §4.2.3); otherwise, a
+    /// node that reaches only half of the cluster could depose the leader.
     fn apply_term_rule(&mut self, from: NodeId, term: Term, body: &Body) -> Verdict {
         sabotage!(apply_term_rule(&self.state, term, body));
         if matches!(body, Body::PreVote { .. } | Body::PreVoteReply { granted: true }) {
@@ -248,14 +248,15 @@ impl Node {
         }
     }
 
-    /// Whether this node is the leader or still hears from another one. A leader that campaigns has given up
-    /// its leadership.
+    /// Whether this node is the leader, or still hears from a leader other than `candidate`. A leader that
+    /// campaigns has given up its leadership.
     pub(crate) fn has_leader_other_than(&self, candidate: NodeId) -> bool {
         let leads = matches!(self.role, RoleState::Leader(_));
         leads || (self.state.has_live_leader() && self.state.leader != Some(candidate))
     }
 
-    /// The sender is the leader of this term. There is at most one, so a second one is an error.
+    /// Accepts the sender as the leader of this term. A term has at most one leader, so a second leader is an
+    /// error.
     pub(crate) fn follow(&mut self, from: NodeId) -> Verdict {
         if self.state.leader.is_some_and(|leader| leader != from) {
             return Err(DropReason::SecondLeader);

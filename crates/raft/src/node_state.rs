@@ -18,7 +18,7 @@ use crate::state_encoder::StateEncoder;
 use crate::types::{Entry, HardState, Index, NodeId, Position, Term};
 use crate::writes::Writes;
 
-/// A node whose state machine has stopped waits this many election timeouts before it campaigns.
+/// A node whose state machine has stopped waits for this number of election timeouts before it campaigns.
 const STOPPED_PATIENCE: u32 = 3;
 
 /// The state of a node in any role.
@@ -46,7 +46,7 @@ pub(crate) struct NodeState {
     pub(crate) apply_until: Option<Index>,
     /// The last index that was handed to the state machine.
     applied: Index,
-    /// Committed entries wait for [`crate::Input::ApplyMore`], now or when there are any.
+    /// Whether committed entries are handed out only after the next [`crate::Input::ApplyMore`].
     pub(crate) applies_later: bool,
     /// The caller's clocks; see [`crate::Node::set_clock`].
     pub(crate) clock: ClockReading,
@@ -188,7 +188,8 @@ impl NodeState {
     }
 
     /// Replaces the whole log by a durable snapshot. The log must not contain the snapshot's position. Only
-    /// its committed part still counts as durable, because the rest may be from another leader.
+    /// the committed part of the old log still counts as durable, because the rest may be from another
+    /// leader.
     pub(crate) fn install(&mut self, snapshot: Position, membership: Option<Arc<Membership>>) {
         sabotage!(restart_log(self, snapshot, membership.as_ref()));
         self.writes.rewrite_from(self.log.commit().next());
@@ -238,7 +239,7 @@ impl NodeState {
     }
 
     /// The last index up to which this log certainly equals that of the leader. Entries of the current term
-    /// come only from its leader, and the logs are equal up to such an entry.
+    /// come only from that term's leader, and the logs are equal up to such an entry.
     pub(crate) fn received(&self) -> Index {
         let last = self.log.last();
         if last.term == self.term() { last.index } else { Index::ZERO }
@@ -319,7 +320,8 @@ impl NodeState {
         self.leader.is_some() && self.timer_ticks < self.limits.election_ticks_min
     }
 
-    /// Called only between steps, so the current step's fields are empty.
+    /// Encodes the state for the simulator. This runs only between steps, so the current step's fields are
+    /// empty.
     #[cfg(feature = "sabotage")]
     pub(crate) fn encode_state(&self, out: &mut StateEncoder<'_>) {
         out.id(Some(self.id));
@@ -344,7 +346,8 @@ impl NodeState {
         self.writes.encode_state(out);
     }
 
-    /// Does not wait for this node's own disk: a majority already has the committed entries.
+    /// Hands out committed entries. This does not wait for this node's disk, because a majority has the
+    /// entries.
     fn apply_committed(&mut self) {
         let commit = self.apply_until.unwrap_or(self.log.commit()).min(self.log.commit());
         if self.applied < commit && !self.applies_later {

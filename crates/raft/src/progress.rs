@@ -8,10 +8,10 @@ use crate::limits::Limits;
 use crate::state_encoder::StateEncoder;
 use crate::types::{Index, Round};
 
-/// How many times the timeout of a probe doubles at most.
+/// The most times that the timeout of a probe doubles.
 const PROBE_DOUBLINGS_MAX: u32 = 5;
-/// If a follower reports no replicated time for this many ticks, the leader assumes that it runs an older
-/// version, and never will report that time.
+/// If a follower reports no replicated time for this number of ticks, the leader assumes that the follower
+/// runs an older version, and will never report that time.
 const TIMELESS_TICKS_MAX: u64 = 200;
 
 /// How the leader sends its log to a follower.
@@ -32,7 +32,7 @@ pub enum ProgressState {
 /// Invariants:
 /// - `match_index` < `next_index`.
 /// - `match_index` never decreases: the follower has this part on disk.
-/// - Only entries between the two are in flight, and only in the state `Replicate`.
+/// - Only entries between the two indexes are in flight, and only in the state `Replicate`.
 /// - In the state `Snapshot`, `next_index` is at most the base of the leader's log.
 #[derive(Clone, Debug)]
 pub struct Progress {
@@ -53,7 +53,8 @@ pub struct Progress {
     clock: ClockReading,
     /// This leader's monotonic clock when the follower's clocks arrived.
     clock_steady: u64,
-    /// The tick of the first answer since which the follower has not known how much time has passed.
+    /// The tick at which the follower began to answer without a replicated time. `None` if its last answer
+    /// had that time.
     timeless_since: Option<u64>,
     echoed: Round,
     advertised_commit: Index,
@@ -187,7 +188,8 @@ impl Progress {
         self.advertise_commit(commit.min(last));
     }
 
-    /// The next entry is gone, and the newest snapshot is too old to offer.
+    /// Enters the state `Snapshot` without an offer. The follower's next entry is no longer in the leader's
+    /// log.
     pub(crate) fn await_snapshot(&mut self) {
         if self.state != ProgressState::Snapshot {
             self.restart_probing();
@@ -204,7 +206,7 @@ impl Progress {
         self.check();
     }
 
-    /// The follower has the log up to `matched` on disk. `base` is the base of the leader's log.
+    /// Records that the follower has the log up to `matched` on disk. `base` is the base of the leader's log.
     pub(crate) fn advance(&mut self, matched: Index, base: Index) {
         let is_news = matched > self.match_index;
         self.match_index = self.match_index.max(matched);
@@ -234,8 +236,8 @@ impl Progress {
         self.check();
     }
 
-    /// The follower has everything up to `last`, perhaps not on disk yet. That answers a probe: while its
-    /// disk is full, no other answer comes.
+    /// Records that the follower has all entries up to `last`, perhaps not on disk yet. This also answers a
+    /// probe, because a follower whose disk is full sends no other answer.
     pub(crate) fn received(&mut self, last: Index) {
         sabotage!(received(self, last));
         let is_known = last > Index::ZERO;
@@ -260,7 +262,8 @@ impl Progress {
         }
     }
 
-    /// The follower has rejected `base`. The logs may be equal up to `hint`, so the next probe starts there.
+    /// Records that the follower has rejected `base`. The logs may be equal up to `hint`, so the next probe
+    /// starts there.
     pub(crate) fn regress_next(&mut self, base: Index, hint: Index) {
         assert!(self.is_rejection_current(base), "a stale rejection");
         // Never above the rejected base, so that probing ends whatever the hint says.
@@ -269,13 +272,13 @@ impl Progress {
         self.check();
     }
 
-    /// The follower never needs entries that it has acknowledged.
+    /// The lowest value of `next_index`. The follower never needs entries that it has acknowledged.
     fn next_index_min(&self) -> Index {
         sabotage!(next_index_min());
         self.match_index.next()
     }
 
-    /// Everything in flight counts as lost.
+    /// Returns to the state `Probe`. All appends in flight count as lost.
     fn restart_probing(&mut self) {
         self.state = ProgressState::Probe;
         self.inflight.clear();
@@ -299,7 +302,7 @@ impl Progress {
         is_out && now_tick - self.sent_tick >= u64::from(ticks) << doublings
     }
 
-    /// The probe or offer counts as lost, so another one may be sent.
+    /// Counts the probe or snapshot offer as lost, so that it may be sent again.
     pub(crate) fn forget_probe(&mut self) {
         self.is_probe_out = false;
         self.probes_lost += 1;
@@ -315,7 +318,7 @@ impl Progress {
         self.advertised_commit = self.advertised_commit.max(commit);
     }
 
-    /// A client starts to wait at this follower. `last` is the last index of the log.
+    /// Records that a client starts to wait at this follower. `last` is the last index of the log.
     pub(crate) fn client_waits(&mut self, last: Index, now_tick: u64) {
         self.client_waiting = Some((now_tick, last));
     }
@@ -341,8 +344,8 @@ impl Progress {
         is_late.then_some(sent)
     }
 
-    /// Whether a client waits at this follower: it has not been told yet that everything is committed, or it
-    /// started to wait recently.
+    /// Whether a client waits at this follower: the follower has not been told yet that the client's entries
+    /// are committed, or the client started to wait recently.
     pub(crate) fn has_waiting_client(&self, now_tick: u64, limits: &Limits) -> bool {
         let has_waiting_client = |(tick, last): (u64, Index)| {
             self.advertised_commit < last || now_tick - tick < u64::from(limits.notice_ticks)
@@ -388,7 +391,7 @@ impl Progress {
         for number in [*state as u64, u64::from(*is_probe_out), echoed.0, advertised_commit.0] {
             out.number(number);
         }
-        // Only its effect on the entries in flight matters.
+        // `received` is encoded only through its effect on the appends in flight.
         out.length(inflight.len() - self.inflight_messages());
         out.length(inflight.len());
         for &(last, bytes) in inflight {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::types::NodeId;
 
-/// The size of a small set of voters.
+/// The most voters whose values are sorted without an allocation.
 const VOTERS_FEW: usize = 7;
 
 /// The highest value that a majority of `voters` has reached.

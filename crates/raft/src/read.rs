@@ -50,7 +50,7 @@ impl Reads {
         self.waiting.len() + self.confirming.as_ref().map_or(0, |round| round.tokens.len())
     }
 
-    /// The read waits for the next round.
+    /// Queues a read for the next round.
     pub(crate) fn wait(&mut self, token: ReadToken) {
         sabotage!(wait(self, token));
         self.waiting.push(token);
@@ -75,7 +75,7 @@ impl Reads {
         self.confirming.as_mut().is_some_and(|round| std::mem::take(&mut round.asks_few))
     }
 
-    /// Ends the running round if a majority has confirmed it. `who` are the followers that have.
+    /// Ends the running round if a majority has confirmed it. `who` are the followers that have confirmed it.
     fn confirm(&mut self, echoed: Round, who: impl Iterator<Item = NodeId>) -> Option<ReadRound> {
         sabotage!(confirm(self));
         if echoed < self.round {

@@ -64,7 +64,7 @@ pub(crate) fn promise(node: &mut NodeState, to: NodeId, body: &Body) -> Option<(
     Some(())
 }
 
-/// A write that was issued before an entry was replaced makes the new entry durable.
+/// With this bug, a write that was issued before an entry was replaced makes the new entry durable.
 pub(crate) fn limit_pending_writes() -> Option<()> {
     is_on("older-write").then_some(())
 }
@@ -117,7 +117,7 @@ pub(crate) fn advance_commit(leader: &Leader, node: &mut NodeState) -> Option<()
     Some(())
 }
 
-/// The next index may be as low as the match index, or lower.
+/// With this bug, the next index may be as low as the match index, or lower.
 pub(crate) fn next_index_min() -> Option<Index> {
     is_on("next-below-match").then_some(Index(1))
 }
@@ -168,24 +168,24 @@ pub(crate) fn on_heartbeat_reply(
     is_on("old-echo").then(|| correctly(|| leader.on_heartbeat_reply(node, from, reply)))
 }
 
-/// What a follower has only in memory counts as durable.
+/// With this bug, entries that a follower has only in memory count as durable.
 pub(crate) fn received(progress: &mut Progress, last: Index) -> Option<()> {
     is_on("received-is-durable").then(|| progress.advance(last, Index(1)))
 }
 
 // --- members and transfers ---
 
-/// The only voter votes again at each tick, even if its disk is slower.
+/// With this bug, the only voter votes again at each tick, even if its disk is slower.
 pub(crate) fn waits_for_disk() -> Option<bool> {
     is_on("impatient-alone").then_some(true)
 }
 
-/// A leader leaves although it alone knows how much time has passed.
+/// With this bug, a leader leaves although it alone knows how much time has passed.
 pub(crate) fn keeps_time() -> Option<bool> {
     is_on("time-leaves-with-leader").then_some(true)
 }
 
-/// A member is removed although it alone knows how much time has passed.
+/// With this bug, a member is removed although it alone knows how much time has passed.
 pub(crate) fn has_asked_for_time() -> Option<bool> {
     is_on("time-leaves-with-member").then_some(true)
 }
@@ -200,7 +200,7 @@ pub(crate) fn reached<V: Ord + Default>(
     if !is_on("learner-counts") || membership.learners().is_empty() {
         return None;
     }
-    // As many members as a majority of the voters, whether or not they are voters.
+    // The bug counts as many members as a majority of the voters, whether or not they are voters.
     let mut values: Vec<V> = membership.members().into_iter().map(value_of).collect();
     values.sort_unstable();
     let place = values.len().saturating_sub(membership.voters().len() / 2 + 1);
@@ -227,7 +227,7 @@ pub(crate) fn holds_whole_log() -> Option<bool> {
 
 // --- snapshots ---
 
-/// Ignores what is already committed.
+/// With this bug, a snapshot is installed even if it is older than the commit index.
 pub(crate) fn install(node: &mut Node, last: Position, membership: Option<&Arc<Membership>>) -> Option<()> {
     let is_wrong = is_on("snapshot-over-newer") && last.index <= node.commit() && node.role() != Role::Leader;
     is_wrong.then(|| node.state.install(last, membership.cloned()))

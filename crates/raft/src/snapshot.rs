@@ -60,7 +60,7 @@ pub(crate) fn on_offer(node: &mut NodeState, from: NodeId, last: Position) -> Ve
 }
 
 impl Node {
-    /// The caller has taken a snapshot, so entries can be removed.
+    /// Removes the entries up to `through`, because the caller has taken a snapshot.
     pub(crate) fn compact(&mut self, snapshot: Position, through: Index) {
         let node = &mut self.state;
         assert!(snapshot.index <= node.applied(), "a snapshot of {snapshot}, which was never applied");
@@ -93,7 +93,7 @@ impl Node {
         self.state.apply_until = index;
     }
 
-    /// A snapshot from the leader is durable here.
+    /// Installs a snapshot from the leader, which the caller has made durable.
     pub(crate) fn install(&mut self, last: Position, membership: Option<Arc<Membership>>) {
         sabotage!(install(self, last, membership.as_ref()));
         let node = &mut self.state;

@@ -21,7 +21,8 @@ impl StateEncoder<'_> {
         self.numbers.push(number);
     }
 
-    /// The length must come before a sequence, so that two adjacent sequences stay distinct.
+    /// Adds the length of a sequence. The length must come before the sequence, so that two adjacent
+    /// sequences stay distinct.
     pub(crate) fn length(&mut self, length: usize) {
         self.numbers.push(length as u64);
     }
@@ -30,7 +31,7 @@ impl StateEncoder<'_> {
         (self.rename)(id)
     }
 
-    /// 0 means none.
+    /// Adds a node id, or 0 for `None`.
     pub(crate) fn id(&mut self, id: Option<NodeId>) {
         let word = id.map_or(0, |id| self.renamed(id).get());
         self.numbers.push(word);

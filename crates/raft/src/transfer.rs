@@ -31,8 +31,8 @@ impl Transfer {
 }
 
 impl Leader {
-    /// Starts a transfer to `to`, or to the reachable voter with the longest log. Does nothing if there is
-    /// none or a transfer is already running.
+    /// Starts a transfer to `to`, or to the reachable voter with the longest log. Does nothing if there is no
+    /// such voter or a transfer is already running.
     pub(crate) fn start_transfer(&mut self, node: &mut NodeState, to: Option<NodeId>) {
         if self.transfer.is_some() {
             return;
@@ -70,7 +70,7 @@ impl Leader {
         }
     }
 
-    /// Tells the new leader to campaign as soon as it has the whole log. With less it could lose the
+    /// Tells the new leader to campaign as soon as it has the whole log. With a shorter log it could lose the
     /// election.
     pub(crate) fn send_timeout_now(&mut self, node: &mut NodeState) {
         let Some(transfer) = self.transfer.as_ref().filter(|transfer| !transfer.is_sent) else { return };
@@ -102,8 +102,8 @@ impl Node {
         }
     }
 
-    /// The leader wants this node to take over. There is no pre-vote: the others still hear from their leader
-    /// and would reject it.
+    /// Campaigns because the leader wants this node to take over. There is no pre-vote: the other nodes still
+    /// hear from their leader, and would reject a pre-vote.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId) -> Verdict {
         self.follow(from)?;
         if self.state.is_withdrawn || self.state.apply_until.is_some() || !self.state.may_campaign() {

@@ -19,7 +19,7 @@ use super::{Failed, Target, complain};
 
 /// How long each answer may take.
 const WAIT: Duration = Duration::from_secs(5);
-/// The commands that each server is sent, each after the name under which the file stores its reply.
+/// The commands to send to each server, each with the name under which the file stores the reply.
 const QUESTIONS: [(&str, &[&str]); 6] = [
     ("info", &["INFO"]),
     ("settings", &["CONFIG", "GET", "*"]),

@@ -34,7 +34,7 @@ const HTTP_PORT_DISTANCE: u16 = 11_000;
 const SERVING_WAIT: Duration = Duration::from_secs(120);
 /// How long a server may take to stop.
 const STOP_WAIT: Duration = Duration::from_secs(5);
-/// Lines of the servers' logs that wait to be shown.
+/// The most events, such as lines of the servers' log output, that wait to be handled.
 const LINES_WAITING_MAX: usize = 1_024;
 
 /// The arguments of `quorate demo`.
@@ -56,7 +56,7 @@ pub(crate) struct DemoArgs {
 
 /// An event while the demo runs.
 enum News {
-    /// This server has written a line to its log.
+    /// This server has written a line of log output.
     Line(u16, String),
     /// The process of this server with this process id has ended.
     Ended(u16, Option<u32>),
@@ -167,7 +167,8 @@ impl Demo {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // In a process group of its own: Ctrl-C reaches only the demo, which then stops its servers.
+            // The child gets a process group of its own, so that Ctrl-C reaches only the demo, which then
+            // stops its servers.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -212,7 +213,7 @@ impl Demo {
         while let Some(news) = self.news.recv().await {
             match news {
                 News::Line(id, line) => {
-                    // If the disk is full, the servers report that too.
+                    // An error is ignored: if the disk is full, the servers report that themselves.
                     let _ = log.write_all(prefixed(id, &line).as_bytes());
                 }
                 News::Typed(line) => self.typed(line.trim())?,
@@ -366,7 +367,8 @@ fn read_lines(report: &Sender<News>) {
     }
 }
 
-/// Without `end`, forwards the lines of a server's log. With `end`, sends that event when the stream closes.
+/// Without `end`, forwards the lines of a server's log output. With `end`, sends that event when the stream
+/// closes.
 async fn follow(id: u16, stream: impl AsyncRead + Unpin, report: Sender<News>, end: Option<News>) {
     let mut lines = BufReader::new(stream).lines();
     while let Ok(Some(line)) = lines.next_line().await {

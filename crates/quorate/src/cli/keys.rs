@@ -72,7 +72,8 @@ fn read_value(args: WriteArgs) -> io::Result<(String, Bytes, Target)> {
 fn write(target: &Target, call: impl FnOnce(&Clerk) -> Result<String, Failure>) -> Result<(), Failed> {
     let clerk = clerk(target)?;
     let answer = call(&clerk).map_err(failed)?;
-    // Otherwise each command would leave a session behind for an hour. The write counts even if this fails.
+    // An unclosed session would stay on the servers for an hour. The write has taken effect even if closing
+    // fails.
     let _ = clerk.close(CLOSE_WAIT_MAX);
     if let Err(error) = print(format!("{answer}\n")) {
         // The write has succeeded. With a failing exit code, a script would repeat it.

@@ -129,7 +129,7 @@ pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
     change(&mut leader, &request, &goal, target.timeout)
 }
 
-/// The request for the leader, and the goal that it reaches. `None` for `members list`.
+/// The request for the leader, and the goal of that request. `None` for `members list`.
 fn request(command: &MembersCommand) -> Option<(String, Goal)> {
     Some(match command {
         MembersCommand::List { .. } => return None,

@@ -172,7 +172,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
     let result = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        // Tools that rotate logs send SIGHUP. Without a handler, the process would end.
+        // Tools that rotate logs send SIGHUP. Without a handler, that signal would terminate the proxy.
         drop(signal(SignalKind::hangup())?);
         let stop = async {
             tokio::select! {
@@ -189,7 +189,7 @@ fn serve(args: ProxyArgs) -> Result<(), Failed> {
 
 async fn end_of_input() {
     let (ended, has_ended) = tokio::sync::oneshot::channel::<()>();
-    // A task of the runtime would keep the process alive while it reads.
+    // Read in a thread, because a runtime task that blocks on standard input would keep the process alive.
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         drop(ended);
@@ -245,7 +245,7 @@ fn for_clients(folder: &Path) -> anyhow::Result<Arc<ServerConfig>> {
     read().with_context(|| format!("--tls-certs {}", folder.display()))
 }
 
-/// The contents of these files; `None` for one that cannot be read.
+/// The contents of these files; `None` for a file that cannot be read.
 fn read_all(files: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
     files.iter().map(|file| std::fs::read(file).ok()).collect()
 }

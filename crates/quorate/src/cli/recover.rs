@@ -17,7 +17,7 @@ use quorate_storage::{Disk, Incarnation, Outcome};
 
 use super::{Failed, backup_file, complain, print};
 
-/// Can be typed instead of the cluster's id.
+/// The words that the operator can type to confirm the recovery, instead of the cluster's id.
 const CONFIRMATION: &str = "lose data";
 
 const WARNING: &str = "\
@@ -75,7 +75,8 @@ pub(crate) fn recover(args: &RecoverArgs) -> Result<(), Failed> {
     confirm(args, &survivor).with_context(folder)?;
     match survivor.found_again(Incarnation(random()?), &mut |_| {}) {
         Ok(recovered) => print_recovered(args, &recovered),
-        // The recovery is decided, but a power failure may undo what follows.
+        // The file that marks a confirmed recovery may exist, so the recovery may have begun. A second run
+        // finishes it.
         Err(error) if !matches!(disk.exists(RECOVERING_FILE), Ok(false)) => {
             Err(Failed::unknown(format!("{}: not finished, run this again: {error}", folder())))
         }

@@ -70,7 +70,7 @@ fn default(argument: &Arg) -> String {
     }
 }
 
-/// The name, the variable, the default and the meaning.
+/// The table row of an argument: its name, environment variable, default and meaning.
 fn row(argument: &Arg) -> Vec<String> {
     let variable = argument.get_env().map(|name| format!("`{}`", name.display()));
     vec![format!("`{argument}`"), variable.unwrap_or_default(), default(argument), meaning(argument)]

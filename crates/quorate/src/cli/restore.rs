@@ -112,7 +112,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failed> {
     ))?)
 }
 
-/// The whole cluster, or one of its groups.
+/// The part of the cluster to restore: the whole cluster, or one of its groups.
 struct Part<'a> {
     args: &'a RestoreArgs,
     target: Target,
@@ -209,7 +209,7 @@ fn create(part: &Part<'_>, from: &Path, data: &Path, id: NodeId) -> Result<(), F
         )));
     }
     let file = backup_file::open(from).with_context(backup)?;
-    // Checked before the backup is read, which can take long.
+    // Check the data directory first, because reading the backup can take long.
     if data.exists() {
         let found = FileDisk::open_existing(data).map_err(Into::into);
         found.and_then(|disk| storage::check(&disk).map_err(anyhow::Error::from)).with_context(folder)?;

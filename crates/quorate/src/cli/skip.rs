@@ -14,7 +14,7 @@ use super::{Failed, print};
 
 /// How long the server may take to answer.
 const WAIT: Duration = Duration::from_secs(10);
-/// Confirms the decision.
+/// The words that the operator types to confirm the decision.
 const CONFIRMATION: &str = "skip it";
 
 /// The arguments of `quorate skip`.

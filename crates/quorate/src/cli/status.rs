@@ -21,10 +21,10 @@ use super::{
     table,
 };
 
-/// For this long, a new leader may not know how far its followers are.
+/// The longest wait for a new leader to learn how much of the log its followers have.
 const SETTLING_MAX: Duration = Duration::from_secs(1);
 
-/// For this long, servers may still report a problem that is over.
+/// The longest wait for servers to stop reporting a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Problems of the cluster as a whole. A server may still report them when the cluster serves again.
@@ -115,7 +115,7 @@ fn ask_all(
         if !infos.iter().any(Result::is_ok) {
             return (infos, Err(Failed::not_executed("")));
         }
-        // A server that does not answer would use up the time of the others.
+        // Ask the servers that have answered first. A silent server would use up the time for all servers.
         let mut order: Vec<(&Address, &Result<Info, String>)> = servers.iter().zip(&infos).collect();
         order.sort_by_key(|(_, info)| info.is_err());
         let serving = read(Leader::new(order.into_iter().map(|(server, _)| server.clone()).collect(), wait));

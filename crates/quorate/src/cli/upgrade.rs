@@ -15,7 +15,7 @@ use super::{Failed, Target, complain, pause, print};
 /// How long the leader may take to answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// For this long, servers may still report a problem that is over.
+/// The longest wait for servers to stop reporting a problem that is over.
 const REPORTS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The arguments of `quorate upgrade`.

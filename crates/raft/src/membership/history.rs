@@ -30,7 +30,7 @@ impl Memberships {
         memberships
     }
 
-    /// The log starts again at a snapshot.
+    /// Forgets all memberships except that of the snapshot at which the log starts again.
     pub(crate) fn reset(&mut self, index: Index, snapshot: Option<Arc<Membership>>) {
         let first = match snapshot {
             Some(membership) => (index, membership),
@@ -62,7 +62,7 @@ impl Memberships {
         self.known.iter().any(|(_, membership)| membership.is_voter(id) && membership.has_info(id, info))
     }
 
-    /// Entries were added to the log.
+    /// Records the memberships among entries that were added to the log.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             if let Payload::Membership(membership) = &entry.payload
@@ -73,7 +73,7 @@ impl Memberships {
         }
     }
 
-    /// The entries from `first` on were removed from the log.
+    /// Forgets the memberships from index `first` on, because their entries were removed from the log.
     pub(crate) fn truncate_from(&mut self, first: Index) {
         while self.known.len() > 1 && self.latest_index() >= first {
             self.known.pop_back();
@@ -81,7 +81,8 @@ impl Memberships {
         assert!(self.latest_index() < first, "the membership of {} was undone", self.latest_index());
     }
 
-    /// Everything up to `commit` is committed, so older memberships cannot become current again.
+    /// Forgets the memberships that cannot become current again, because all entries up to `commit` are
+    /// committed.
     pub(crate) fn committed(&mut self, commit: Index) {
         while self.known.get(1).is_some_and(|(index, _)| *index <= commit) {
             self.known.pop_front();

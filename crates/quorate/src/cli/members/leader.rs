@@ -8,7 +8,7 @@ use quorate_resp::Frame;
 use super::super::{Failed, STATUS_WAIT_MAX, ServerConnection, ask_info, pause};
 use super::Report;
 
-/// `MOVED` replies to follow without a pause. Two servers may each believe that the other one leads.
+/// The most `MOVED` replies to follow without a pause. Two servers may each believe that the other one leads.
 const REDIRECTS_MAX: u32 = 3;
 
 /// A connection to whichever server is currently the leader.

@@ -55,7 +55,7 @@ pub(crate) struct Member {
     pub(crate) fields: Fields,
 }
 
-/// Names and values.
+/// The fields of a reply, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Fields(BTreeMap<String, Frame>);
 
@@ -231,7 +231,7 @@ impl Member {
     }
 }
 
-/// Formats a duration such as `0.3s`.
+/// Formats a duration, for example as `0.3s`.
 fn seconds(milliseconds: u64) -> String {
     format!("{}.{}s", milliseconds / 1_000, milliseconds % 1_000 / 100)
 }

@@ -49,11 +49,11 @@ impl Storage {
 enum Stage {
     /// The change is committed.
     Done,
-    /// The current step as a sentence, and its progress as done and total.
+    /// The current step as a sentence, and its progress: the amount that is done, and the total amount.
     UnderWay(String, Option<(u64, u64)>),
     /// The leader that accepted the change has failed before a majority had the change.
     Lost,
-    /// Another change was made since.
+    /// Another change was made after the request, and the goal is not reached.
     Overtaken,
 }
 

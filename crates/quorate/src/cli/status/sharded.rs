@@ -17,7 +17,7 @@ struct Look {
     is_serving: bool,
     /// Each user with its rules, if this client may see them.
     users: Option<Users>,
-    /// The machine of the leader. `followers` has the node id and the machine of each follower.
+    /// The machine of the leader.
     leader: Option<Address>,
     followers: Vec<(u64, Address)>,
 }

@@ -29,7 +29,7 @@ enum Difference {
     Salts,
 }
 
-/// The names of the users with each kind of difference. It contains no hashes.
+/// The names of the users with each kind of difference. The comparison contains no password hashes.
 pub(super) struct Comparison(BTreeMap<Difference, Vec<String>>);
 
 /// The users of this server. `None` if this client may not see them.
@@ -38,7 +38,7 @@ pub(super) fn ask_for(server: &Address, wait: Duration) -> Option<Users> {
     lines.iter().map(|line| parse(&String::from_utf8_lossy(line.as_text()?))).collect()
 }
 
-/// A line of `ACL LIST`.
+/// Parses a line of `ACL LIST`.
 fn parse(line: &str) -> Option<(String, User)> {
     let mut words = line.split(' ').skip(1).map(str::to_owned);
     let name = words.next()?;
