@@ -56,7 +56,7 @@ pub use versions::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 pub(crate) use versions::{VERSION_WITH_CLIENTS, VERSION_WITH_HELD_WRITES, fit};
 
 /// One message between servers. Its head identifies the sender's cluster, data directory and process, so that
-/// a server never counts the votes or acknowledgements of a wrong one.
+/// a server never counts votes or acknowledgements from a wrong cluster, directory or process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerEnvelope {
     /// The sender's cluster, if it belongs to one.
@@ -96,12 +96,12 @@ impl From<IdentityMessage> for PeerMessage {
     }
 }
 
-/// The size limit of a frame. Larger ones are rejected unread.
+/// The most bytes of a frame. Larger frames are rejected unread.
 pub const PEER_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// Bytes of a frame before the fields of its message.
 const HEAD_BYTES: usize = 61;
-/// The size of a message without lists, texts and payloads, at most.
+/// The most bytes of a message's fields, not counting lists, texts and payloads.
 const FIXED_FIELDS_BYTES_MAX: usize = 8 + 8 + 16 + 4;
 /// Bytes of an entry besides its payload.
 const ENTRY_HEAD_BYTES: usize = 8 + 1 + 4;

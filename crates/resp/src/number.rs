@@ -32,7 +32,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 pub fn double_text(value: f64) -> String {
     const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
     const PLAIN: std::ops::Range<f64> = 1e-5..WHOLE_MAX;
-    /// Limits the zeros that may follow the significant digits. Beyond it, the number gets an exponent.
+    /// The most zeros that may follow the significant digits. A number with more zeros gets an exponent.
     const ZEROS_MAX: usize = 7;
     if value.is_nan() {
         "nan".to_owned()

@@ -11,7 +11,7 @@ use quorate_resp::parse_integer;
 
 use crate::replies::head;
 
-/// The ids that a server assigns stay far below this number.
+/// The lowest id in the range of proxies. The ids that a server assigns stay far below this number.
 const FIRST_ID: u64 = 1 << 40;
 
 /// Parses this word if it is an id in the range of proxies.
@@ -27,7 +27,7 @@ struct Table {
     is_killed: BTreeMap<u64, bool>,
 }
 
-/// The ids of the clients of one proxy. A clone is the same table.
+/// The ids of the clients of one proxy. All clones share one table.
 #[derive(Clone, Debug, Default)]
 pub struct ClientIds(Arc<Mutex<Table>>);
 

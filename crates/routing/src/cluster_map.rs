@@ -32,7 +32,7 @@ pub struct ClusterMap {
     pub shards: Vec<Vec<ClusterNode>>,
     /// The id of the node that answers.
     pub myself: String,
-    /// Grows when a master changes.
+    /// The configuration epoch, which grows when a master changes.
     pub epoch: u64,
     /// The replication offset that is reported for all nodes.
     pub offset: u64,

@@ -73,7 +73,7 @@ impl Node {
         bytes.freeze()
     }
 
-    /// `CLUSTER subcommand arguments …`.
+    /// Answers `CLUSTER subcommand arguments …`.
     fn cluster(
         &self,
         subcommand: &[u8],

@@ -37,7 +37,7 @@ pub(crate) enum Merge {
     Loaded,
     /// `SCRIPT EXISTS`.
     Known,
-    /// `SESSION OPEN`. If a group misses it, the session's commands for that group are refused.
+    /// `SESSION OPEN`. If a group misses this command, the session's commands for that group are refused.
     Opened,
     /// `SESSION CLOSE`.
     Closed,
@@ -91,7 +91,7 @@ impl Merge {
         )
     }
 
-    /// The place of the session's id among the words.
+    /// The index of the session's id among the words of the command.
     pub(crate) fn session_at(self) -> Option<usize> {
         match self {
             Self::Closed => Some(2),
@@ -164,7 +164,7 @@ pub(crate) fn scanned(reply: Bytes, group: u8, groups: u8) -> Bytes {
 }
 
 impl Round {
-    /// `groups` must not be empty.
+    /// Begins a round through `groups`, which must not be empty.
     pub(crate) fn new(
         merge: Merge,
         words: Words,
@@ -196,7 +196,8 @@ impl Round {
         if let Some(at) = self.merge.session_at() {
             words[at] = part_of(&words[at], group).unwrap_or_default();
         }
-        // A group without a part in the session has used none of the session's sequence numbers.
+        // A group that was down when the session was opened has no part of the session, so it has used none
+        // of the session's sequence numbers.
         let is_unwrapped = matches!(self.merge, Merge::Free { .. }) && words[1].is_empty();
         command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
     }

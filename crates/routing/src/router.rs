@@ -105,12 +105,12 @@ enum Expected {
     Scan,
     /// The client gets these bytes instead of the reply.
     Replaced(Bytes),
-    /// The router has sent a setting that the group connection lacked.
+    /// The router has sent a setting, such as the login or the database, that the group connection lacked.
     Setting(Setting),
     Use,
     Number,
-    /// The router has sent `DBSIZE` to a group that has no part of the session yet. The reply shows when that
-    /// group serves.
+    /// The router has sent `DBSIZE` to a group in which the client's session does not exist. The reply shows
+    /// when that group serves.
     Probe,
     Multi,
     Ignored,
@@ -192,7 +192,7 @@ impl Router {
     /// Creates the router of a new client. The cluster has `groups` groups, and those in `serving` can serve.
     /// `proxy` is the text with which the proxy describes itself in the answer to `GROUP`.
     pub fn new(groups: u8, serving: GroupSet, proxy: &str, node: Option<Node>) -> Self {
-        // A proxy is no group, so its number is 0.
+        // A proxy is not a group, so it reports the group number 0.
         let description = encoded(|encoder| {
             encoder.array(3);
             encoder.integer(0);
@@ -423,8 +423,8 @@ impl Router {
         }
     }
 
-    /// Begins the next command. Returns false if the command must wait for an answer, as do the functions
-    /// called here.
+    /// Begins the next command. Returns false if the command must wait for an answer. The functions called
+    /// here use the same convention.
     fn begin(&mut self, target: Target, out: &mut Output) -> bool {
         let plain = Expected::Answer { blocks: false };
         match target {

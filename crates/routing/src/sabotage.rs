@@ -95,8 +95,9 @@ pub(crate) fn hold_back() -> Option<()> {
     is_on("on-after-refusal").then_some(())
 }
 
-/// The client stays connected although its `SELECT` or login was given up. Proxies of version 0.2 behave like
-/// that, and only with such a proxy does it matter whether a relay takes the refusal for an answer.
+/// The client stays connected although its `SELECT` or login was given up, as with proxies of version 0.2.
+/// The bug `unsent-is-an-answer` needs this behaviour too: only with such a proxy does it matter whether a
+/// relay mistakes the refusal for an answer.
 pub(crate) fn end_if_setting_is_given_up() -> Option<()> {
     (is_on("on-after-given-up-setting") || is_on("unsent-is-an-answer")).then_some(())
 }

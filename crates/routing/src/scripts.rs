@@ -20,9 +20,9 @@ use quorate_keyspace::scripts::{REMEMBERED_MAX, SCRIPT_BYTES_MAX, SCRIPTS_BYTES_
 use crate::GroupSet;
 use crate::target::WRAPPED_AT;
 
-/// Bytes of the scripts that are kept for one connection. Beyond that, the oldest ones are forgotten.
+/// The most bytes of scripts that are kept for one connection. Beyond that, the oldest scripts are forgotten.
 const SENT_BYTES_MAX: usize = 2 * SCRIPT_BYTES_MAX as usize;
-/// Bytes of scripts that the whole proxy remembers.
+/// The most bytes of scripts that the whole proxy remembers.
 const SHARED_BYTES_MAX: usize = SCRIPTS_BYTES_MAX as usize;
 
 /// What a command has to do with scripts.
@@ -79,7 +79,7 @@ impl ScriptList {
     }
 }
 
-/// The scripts that the routers of one proxy have given to the groups. A clone is the same list.
+/// The scripts that the routers of one proxy have given to the groups. All clones share one list.
 #[derive(Clone, Debug, Default)]
 pub struct SharedScripts(Arc<Mutex<ScriptList>>);
 
@@ -129,12 +129,12 @@ impl SentScripts {
         self.own.set(text, (group, true), SENT_BYTES_MAX);
     }
 
-    /// This group has accepted the script.
+    /// Records that this group has accepted the script.
     pub(crate) fn confirmed(&mut self, text: &Bytes, group: u8) {
         self.shared.list().set(text, (group, true), SHARED_BYTES_MAX);
     }
 
-    /// The script has perhaps not reached this group.
+    /// Records that the script may not have reached this group.
     pub(crate) fn missed(&mut self, text: &Bytes, group: u8) {
         self.own.set(text, (group, false), SENT_BYTES_MAX);
     }

@@ -18,7 +18,7 @@ pub const EXTEND_EVERY_MS: u64 = 60_000;
 
 /// Separates the parts of the groups in the id of a session.
 pub(crate) const SEPARATOR: u8 = b',';
-/// The longest id, with room to spare.
+/// The most bytes of a session's id, with room to spare.
 const ID_BYTES_MAX: usize = 128 * GROUPS_MAX as usize;
 
 /// The part of a session's id that belongs to this group. There is none if the group was down when the

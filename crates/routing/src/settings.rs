@@ -94,7 +94,7 @@ impl Settings {
         self.all.values().map(|(command, _)| command.len()).sum()
     }
 
-    /// This group has accepted a change.
+    /// Records a change that this group has accepted.
     pub(crate) fn change(&mut self, change: Change, group: u8) {
         let (setting, command) = match change {
             Change::Database(number) => {

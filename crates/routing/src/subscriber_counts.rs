@@ -31,13 +31,13 @@ impl NodeCounts {
         self.all.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One more client has this subscription.
+    /// Counts one more client with this subscription.
     pub(crate) fn add(&self, kind: Kind, name: &[u8]) {
         // A copy, because the name shares a buffer with other commands.
         *self.lock().entry((self.group, kind, Bytes::copy_from_slice(name))).or_default() += 1;
     }
 
-    /// A client no longer has this subscription.
+    /// Counts one client less with this subscription.
     pub(crate) fn remove(&self, kind: Kind, name: &Bytes) {
         if let Entry::Occupied(mut count) = self.lock().entry((self.group, kind, name.clone())) {
             *count.get_mut() -= 1;

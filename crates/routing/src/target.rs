@@ -19,7 +19,7 @@ use crate::round::Merge;
 use crate::settings::{Change, Setting};
 use crate::subscriptions::Kind;
 
-/// The place of the wrapped command in `ONCE <session> <sequence> <acknowledged> <command> …`.
+/// The index of the wrapped command's first word in `ONCE <session> <sequence> <acknowledged> <command> …`.
 pub(crate) const WRAPPED_AT: usize = 4;
 
 const OF_ONE_GROUP: &str = "ERR this command concerns one group: connect to the port of that group, or give `quorate` the flag --group or --groups";

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use crate::settings::Change;
 
-/// The limit for held commands. Beyond it, the transaction goes to any group, which refuses a transaction of
-/// this size.
+/// The most bytes of held commands. Beyond this limit, the transaction goes to any group, which refuses a
+/// transaction of this size.
 const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// How far a transaction has come.

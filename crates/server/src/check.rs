@@ -72,7 +72,8 @@ fn memory(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(format!("{limit} for data, and this machine has {}", Bytes(available)))
 }
 
-/// All ports stay open until all are tested, because two settings may name the same port.
+/// Checks that all ports are free. Each port stays open until all are tested, because two settings may name
+/// the same port.
 fn ports(config: &ServeConfig) -> anyhow::Result<String> {
     let mut open: Vec<(&str, &Address, TcpListener)> = Vec::new();
     for (name, address) in config.ports() {
@@ -100,7 +101,8 @@ fn others(config: &ServeConfig) -> anyhow::Result<String> {
     Ok(format!("the names of {} servers have addresses", all.len()))
 }
 
-/// A data directory that cannot be read passes this check: the start of the server examines it completely.
+/// Checks that a restored data directory is not used with `--join`. A directory that cannot be read passes
+/// this check, because the server examines it completely when it starts.
 fn folder(config: &ServeConfig) -> anyhow::Result<String> {
     let path = std::path::absolute(&config.data)?;
     let found = FileDisk::open_existing(&path).ok().and_then(|disk| identity::load(&disk).ok().flatten());

@@ -19,7 +19,8 @@ use quorate_frontend::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 
-/// Messages to clients may use at least this much memory, however low `--client-memory-max` is.
+/// The limit for the memory of messages to clients is at least this high, however low `--client-memory-max`
+/// is.
 const MESSAGE_BYTES_MIN: usize = 16 << 20;
 /// The largest buffer for answers that is kept.
 const ANSWER_BYTES_KEPT_MAX: usize = 64 << 10;

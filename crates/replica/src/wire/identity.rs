@@ -58,12 +58,13 @@ pub enum IdentityMessage {
     Started,
     /// Asks the process at a member's address to introduce itself.
     Introduce,
-    /// The answer to [`Self::Introduce`], never sent without it.
+    /// The answer to [`Self::Introduce`]. It is never sent unasked.
     Introduction {
         /// The nonces of the earlier boots of the sender's directory, the latest first.
         earlier: Vec<u64>,
     },
-    /// A server waits to become a member. It sends this itself, and other members pass it on to the leader.
+    /// A server waits to become a member. That server sends this message, and followers pass the message on
+    /// to the leader.
     Announce {
         /// The server that waits.
         id: NodeId,
@@ -88,7 +89,7 @@ pub enum IdentityMessage {
     Removed {
         /// The recipient's data directory.
         incarnation: Incarnation,
-        /// The index of the committed membership that lacks it.
+        /// The index of the committed membership that lacks the recipient.
         index: Index,
     },
     /// The recipient runs on an old copy of its data directory.
@@ -148,7 +149,7 @@ impl IdentityMessage {
         }
     }
 
-    /// Bytes of its lists and texts.
+    /// Bytes of the message's lists and texts.
     pub(super) fn variable_bytes(&self) -> usize {
         match self {
             Self::Introduction { earlier } => earlier.len() * 8,

@@ -100,8 +100,8 @@ pub enum ServiceMessage {
         /// The sender lacks the recipient's digest.
         asks: bool,
     },
-    /// The sender has quarantined this write, because the write has crashed it. Asks the recipient to promise
-    /// not to run the write either.
+    /// The sender has quarantined this write, because the write has crashed the sender. Asks the recipient to
+    /// promise not to run the write either.
     AskHeld {
         /// The write.
         place: WritePlace,
@@ -138,7 +138,7 @@ pub enum HeldAnswer {
     /// The server has shown no effect of the entry to anyone, and will not apply the entry before there is a
     /// verdict. This promise is durable.
     Promised {
-        /// The index of the newest membership in its log.
+        /// The index of the newest membership in the answering server's log.
         members: Index,
     },
     /// The server has applied the entry.
@@ -165,7 +165,7 @@ pub struct DiskRoom {
     pub folder: Box<str>,
 }
 
-/// Reads that a follower reports in one message.
+/// The most reads that a follower reports in one message.
 pub(crate) const READS_REPORTED_MAX: usize = 256;
 /// The size limit of [`ServiceMessage::ServerReport`].
 pub const SERVER_REPORT_BYTES_MAX: usize = 16 << 10;
@@ -238,7 +238,7 @@ impl ServiceMessage {
         }
     }
 
-    /// Bytes of its lists, texts and payloads.
+    /// Bytes of the message's lists, texts and payloads.
     pub(super) fn variable_bytes(&self) -> usize {
         match self {
             Self::Forward { items: bytes }
@@ -333,7 +333,7 @@ fn parse_place(reader: &mut Reader) -> Result<WritePlace, Malformed> {
     Ok(place)
 }
 
-/// A message that is only bytes, up to its end.
+/// Encodes a message whose only field is a byte string that extends to the end of the frame.
 fn encode_rest(kind: u8, bytes: &[u8], out: &mut BytesMut) {
     out.put_u8(kind);
     out.put_slice(bytes);

@@ -12,15 +12,15 @@ use crate::number::parse_integer;
 /// connection is closed. Beyond the last two, only the command is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandLimits {
-    /// Size of an inline command, and of a line that contains a length. Redis: 64 KiB.
+    /// The most bytes of an inline command, and of a line that contains a length. Redis: 64 KiB.
     pub inline_bytes_max: usize,
-    /// Number of arguments that a command may announce. Redis: 2^31 − 1.
+    /// The most arguments that a command may announce. Redis: 2^31 − 1.
     pub protocol_arguments_max: u64,
-    /// Size that an argument may announce. Redis: 512 MiB (`proto-max-bulk-len`).
+    /// The most bytes that an argument may announce. Redis: 512 MiB (`proto-max-bulk-len`).
     pub protocol_bulk_bytes_max: u64,
-    /// Number of arguments that are accepted.
+    /// The most arguments of an accepted command.
     pub arguments_max: u64,
-    /// Encoded size of a command that is accepted.
+    /// The most bytes of an accepted command, as encoded.
     pub command_bytes_max: u64,
 }
 
@@ -49,9 +49,9 @@ impl Default for CommandLimits {
     }
 }
 
-/// Arguments that a command may have before the client is authenticated, as in Redis.
+/// The most arguments that a command may have before the client is authenticated, as in Redis.
 pub const UNAUTHENTICATED_ARGUMENTS_MAX: u64 = 10;
-/// Size that an argument may have before the client is authenticated, as in Redis.
+/// The most bytes that an argument may have before the client is authenticated, as in Redis.
 pub const UNAUTHENTICATED_BULK_BYTES_MAX: u64 = 16_384;
 
 /// A command: its name and its arguments.
@@ -77,8 +77,8 @@ impl CommandWords {
         &self.arguments
     }
 
-    /// Whether it came as a line of text, as people and web browsers send it, and not in the form that
-    /// libraries use.
+    /// Whether the command came as a line of text, as people and web browsers send it, and not in the form
+    /// that libraries use.
     #[must_use]
     pub fn is_inline(&self) -> bool {
         self.is_inline
@@ -237,7 +237,7 @@ impl CommandDecoder {
         }
     }
 
-    /// Until the client is authenticated, it may send only small commands.
+    /// Sets whether the client is authenticated. Until then, the client may send only small commands.
     pub fn set_authenticated(&mut self, authenticated: bool) {
         self.authenticated = authenticated;
     }
@@ -280,7 +280,7 @@ impl CommandDecoder {
         }
     }
 
-    /// Whether no command is incomplete.
+    /// Whether the decoder is between two commands.
     #[must_use]
     pub fn is_at_start(&self) -> bool {
         matches!(self.expect, Expect::Command)
@@ -372,8 +372,8 @@ impl CommandDecoder {
     }
 
     fn begin(&mut self, count: u64, head_bytes: usize) {
-        /// Memory that an announced number may reserve: enough for a normal command, and useless for an
-        /// attacker.
+        /// The most arguments for which memory is reserved in advance: enough for a normal command, and
+        /// useless for an attacker.
         const ARGUMENTS_RESERVED_MAX: u64 = 8;
         let reserved = count.min(ARGUMENTS_RESERVED_MAX);
         self.announced = count;
@@ -419,7 +419,8 @@ impl CommandDecoder {
         if buffer.len() < bytes + 2 {
             return Ok(Step::More);
         }
-        // An empty slice would keep the whole read buffer in memory.
+        // An empty argument is not a slice of the read buffer, because even an empty slice would keep the
+        // whole buffer in memory.
         let argument = if bytes == 0 { Bytes::new() } else { buffer.split_to(bytes).freeze() };
         line_end(buffer)?;
         self.arguments.push(argument);

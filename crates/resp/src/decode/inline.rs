@@ -114,7 +114,7 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | 0x0b | 0x0c)
 }
 
-/// Redis ends a word only at some of the blank characters.
+/// Whether this byte ends a word. Redis ends a word only at some of the blank characters.
 fn ends_word(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
 }

@@ -42,7 +42,7 @@ impl LineScan {
     }
 
     fn terminator(&mut self, buffer: &[u8], terminator: u8, bytes_max: usize) -> Line {
-        // Only the allowed length, so that the result does not depend on how much has arrived.
+        // Search only up to the allowed length, so that the result does not depend on how much has arrived.
         let window = buffer.get(..=bytes_max).unwrap_or(buffer);
         let fresh = window.get(self.scanned..).unwrap_or_default();
         if let Some(at) = memchr::memchr(terminator, fresh) {

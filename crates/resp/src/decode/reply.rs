@@ -9,13 +9,13 @@ use crate::number::parse_integer;
 /// Limits of one reply. Beyond any of them, the connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyLimits {
-    /// Size of a status, an error, a number, or a line that contains a length.
+    /// The most bytes of a status, an error, a number, or a line that contains a length.
     pub line_bytes_max: usize,
-    /// Encoded size of a reply.
+    /// The most bytes of an encoded reply.
     pub reply_bytes_max: usize,
-    /// Number of values in a reply, including nested ones.
+    /// The most values in a reply, including nested values.
     pub elements_max: usize,
-    /// Levels of nested aggregates.
+    /// The greatest nesting depth of aggregates, such as arrays and maps.
     pub depth_max: usize,
 }
 
@@ -213,7 +213,7 @@ impl ReplyDecoder {
     }
 
     fn aggregate_head(&mut self, kind: u8, line: &[u8], aggregate: Aggregate) -> Result<Step, ReplyError> {
-        /// Elements that an announced length may reserve.
+        /// The most elements for which memory is reserved in advance.
         const ITEMS_RESERVED_MAX: usize = 16;
         let Some(length) = length(kind, line)? else { return Ok(Step::Value(Frame::Null)) };
         let missing = match aggregate {

@@ -15,7 +15,7 @@ use crate::node::{Node, is_key_event};
 use crate::subscriber_counts::{NodeCounts, SubscriberCounts};
 use crate::target::Target;
 
-/// The place of the number of keys in `EVAL`, `FCALL` and their relatives.
+/// The index of the word that gives the number of keys in `EVAL`, `FCALL` and their variants.
 const KEY_COUNT_AT: usize = 2;
 /// Commands that the proxy's plain port refuses because they concern one group. A node passes them on to its
 /// own group.

@@ -1,5 +1,5 @@
-//! Routing for a client that has a session of its own. The session has a part in each group that served when
-//! the session was opened.
+//! Routing for a client that has a session of its own. That session consists of one session, or *part*, in
+//! each group that served when the session was opened.
 
 use bytes::Bytes;
 
@@ -143,7 +143,7 @@ impl Router {
         }
     }
 
-    /// This group has answered `SESSION USE`.
+    /// Handles this group's reply to `SESSION USE`.
     pub(super) fn used(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         if is_error(&reply) {
             self.cannot_use(group, reply, out);
@@ -171,9 +171,10 @@ impl Router {
         (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
     }
 
-    /// The next command gets this refusal without reaching its group, and its retry may get another answer.
-    /// So the commands behind it must not run until `SESSION USE` shows that the client has the refusal.
-    /// Otherwise the retry could run after them, or get [`NEVER_RUN`], so that they would run twice.
+    /// Halts the session because the next command gets this refusal without reaching its group. The retry of
+    /// that command may get another answer, so the later commands must not run until `SESSION USE` shows that
+    /// the client has the refusal. Otherwise the retry could run after the later commands, or get
+    /// [`NEVER_RUN`], which would make the later commands run twice.
     pub(super) fn hold_back_after(&mut self, refusal: &[u8]) {
         sabotage!(hold_back());
         if let Some(session) = &mut self.session

@@ -16,7 +16,7 @@ impl Router {
         }
     }
 
-    /// This group has answered `WATCH`.
+    /// Handles this group's reply to `WATCH`.
     pub(super) fn has_watched(&mut self, group: u8, reply: &[u8]) {
         // A server replies `ERR` if too many keys are watched. That server must still get the next
         // transaction, so that it can refuse the transaction.

@@ -45,7 +45,7 @@ pub(crate) struct Client {
     pub(crate) active: Instant,
     /// `active`, as the time since the start of the server.
     pub(crate) arrived: Duration,
-    /// The name of its last command.
+    /// The name of the client's last command.
     pub(crate) last: &'static str,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Connection {
     reading: Cell<Reading>,
     /// The connection is being closed, and none of its commands runs any more.
     is_killed: Cell<bool>,
-    /// The number of the client's last long write, which kept all servers busy.
+    /// The number of the client's last long write, that is, a write that kept all servers busy.
     pub(crate) last_long: Cell<Option<u64>>,
     /// Memory of commands that wait, and of subscriptions.
     state_bytes: Cell<usize>,

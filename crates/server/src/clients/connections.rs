@@ -163,8 +163,9 @@ impl Connections {
         self.by_id.borrow().values().map(|connection| connection.memory_bytes(clients)).sum()
     }
 
-    /// Closes the oldest connections to free file descriptors for the other servers and the log. This happens
-    /// only if the limit of open files was lowered: otherwise, the server reserves enough descriptors.
+    /// Closes the oldest connections to free file descriptors for the other servers and the write-ahead log.
+    /// This happens only if the limit of open files was lowered: otherwise, the server reserves enough
+    /// descriptors.
     pub(crate) fn make_room(&self, counters: &Counters) {
         /// Connections to close at once.
         const CLOSED: usize = 8;
@@ -183,8 +184,8 @@ impl Connections {
 
     /// Counts memory that a connection has gained, and enforces the limit.
     ///
-    /// Adding up the memory of all connections is slow. So it is done only after they have gained enough to
-    /// exceed the limit, and at least an eighth of it.
+    /// Adding up the memory of all connections is slow. So the sum is computed only after the connections
+    /// have gained enough to exceed the limit, and at least an eighth of the limit.
     pub(crate) fn note_growth(&self, bytes: usize, clients: &Clients, counters: &Counters) {
         match self.growth_bytes_left.get().checked_sub(bytes) {
             Some(left) => self.growth_bytes_left.set(left),

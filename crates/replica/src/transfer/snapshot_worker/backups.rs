@@ -23,7 +23,8 @@ impl OpenBackups {
         match job {
             BackupJob::Open { number, cluster, position } => {
                 let name = quorate_storage::snapshot::file_name(position);
-                // A restored cluster begins with the snapshot of the original cluster, which does not count.
+                // A restored cluster begins with the snapshot of the original cluster. That snapshot counts
+                // as missing.
                 let file = match SnapshotFile::open_named(disk, &name) {
                     Ok(file) => Some(file).filter(|file| file.cluster() == cluster),
                     Err(error) if error.is_not_found() => None,

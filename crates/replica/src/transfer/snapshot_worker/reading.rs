@@ -54,7 +54,7 @@ struct Check {
 }
 
 impl Check {
-    /// Returns whether there are more blocks.
+    /// Verifies the next block. Returns whether there are more blocks.
     fn verify_block(&mut self) -> Result<bool, SnapshotError> {
         sabotage!(verify_block());
         self.check.goes_on()
