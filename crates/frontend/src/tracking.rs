@@ -37,7 +37,7 @@ const FORGOTTEN_AT_ONCE: usize = 1_000;
 /// The most comparisons of changed keys with the reads and writes of single clients, in one step. If more are
 /// needed, all clients are told that any key may have changed.
 const COMPARISONS_MAX: usize = 1_000_000;
-/// Prefixes of one client.
+/// The most prefixes that one client may track.
 const PREFIXES_MAX: usize = 1_000;
 
 /// The tracking state of all clients of this server.
@@ -107,7 +107,7 @@ pub enum Mode {
 }
 
 impl Tracker {
-    /// The arguments of `CLIENT TRACKING ON`.
+    /// Parses the options of `CLIENT TRACKING ON`.
     fn parse(mut options: &[Bytes]) -> Result<Self, String> {
         let (mut new, mut modes) = (Self::default(), Vec::new());
         while let [option, rest @ ..] = options {
@@ -149,7 +149,7 @@ impl Tracker {
         let wants_all_keys = self.mode == Mode::Prefixes && self.prefixes.is_empty();
         self.prefixes.extend(old.prefixes.iter().cloned());
         if wants_all_keys {
-            // As in Redis, the empty prefix may overlap with earlier ones.
+            // As in Redis, the empty prefix may overlap with earlier prefixes.
             self.prefixes.insert(Bytes::new());
             return Ok(self);
         }
@@ -167,7 +167,7 @@ impl Tracker {
         Ok(self)
     }
 
-    /// A command with this tag has read this key. Returns whether that is new.
+    /// Records that the command with this tag has read this key. Returns whether the key is newly tracked.
     fn reads(&mut self, key: Bytes, tag: u64) -> bool {
         let bytes = bytes_of(&key);
         let is_new = self.reads.insert(key, tag).is_none();
@@ -175,7 +175,7 @@ impl Tracker {
         is_new
     }
 
-    /// Returns the tag of the last command that has read this key.
+    /// Stops tracking this key. Returns the tag of the last command that has read the key.
     fn forgets(&mut self, key: &[u8]) -> Option<u64> {
         let tag = self.reads.remove(key)?;
         self.bytes -= bytes_of(key);
@@ -213,7 +213,7 @@ impl Tracking {
         self.by_client.is_empty()
     }
 
-    /// `CLIENT TRACKING`. `is_reported`: the replica already reports changed keys.
+    /// Handles `CLIENT TRACKING`. `is_reported` is true if the replica already reports changed keys.
     pub(crate) fn set(
         &mut self,
         id: ConnectionId,
@@ -280,7 +280,7 @@ impl Tracking {
         }
     }
 
-    /// The connection has ended, or the client has turned tracking off.
+    /// Stops tracking for a client that has disconnected or has turned tracking off.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         let Some(tracker) = self.by_client.remove(&client) else { return };
         self.change_listeners(client, &tracker, false);
@@ -306,14 +306,14 @@ impl Tracking {
         }
     }
 
-    /// This client no longer reads this key.
+    /// Removes this client from the readers of this key.
     fn remove_reader(&mut self, key: &Bytes, client: ConnectionId) {
         if self.readers.remove(&(key.clone(), client)) {
             self.bytes -= bytes_of(key);
         }
     }
 
-    /// Forgets some reads of clients that have gone.
+    /// Removes some reads of clients that have stopped tracking.
     fn forget_some(&mut self) {
         for _ in 0..FORGOTTEN_AT_ONCE {
             let Some((client, reads)) = self.gone.last_mut() else { return };
@@ -364,7 +364,7 @@ impl Tracking {
         }
     }
 
-    /// Whether a client is told about keys because it has read them.
+    /// Whether any client tracks the keys that it reads, rather than prefixes.
     pub(crate) fn follows_reads(&self) -> bool {
         self.by_client.values().any(|tracker| tracker.mode != Mode::Prefixes)
     }
@@ -448,8 +448,8 @@ impl Tracking {
         }
     }
 
-    /// For each tracked prefix of these keys: its clients and its keys. `None` if telling them takes too
-    /// long.
+    /// For each tracked prefix of the changed keys, returns the clients that track the prefix and the keys
+    /// that have it. `None` if telling the clients would need more than `COMPARISONS_MAX` comparisons.
     fn listeners_of<'a>(&self, changed: &'a [ChangedKey], notices: &Notices<'_>) -> Option<Vec<Heard<'a>>> {
         let mut found: BTreeMap<&Bytes, (&Listeners, Vec<&ChangedKey>)> = BTreeMap::new();
         for change in changed {
@@ -473,7 +473,7 @@ impl Tracking {
 
     /// Sends invalidations to clients that track a prefix of these keys. The clients share one message. A
     /// client gets its own message if it has changed one of the keys, or waits for the answer to a read of
-    /// one.
+    /// one of the keys.
     fn tell_listeners(
         &mut self,
         clients: &[ConnectionId],
@@ -591,7 +591,7 @@ impl Tracking {
 /// The clients that track a prefix, and the changed keys with that prefix.
 type Heard<'a> = (Vec<ConnectionId>, Vec<&'a ChangedKey>);
 
-/// The tag of the command that is being asked.
+/// The tag of the command that is about to be sent to the replica.
 fn tag_of_read(outbox: &Outbox) -> u64 {
     sabotage!(tag_of_read());
     outbox.next_tag()

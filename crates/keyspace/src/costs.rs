@@ -61,7 +61,7 @@ pub(crate) const TEXT_NS: u64 = 170;
 pub(crate) const ITEM_NS: u64 = 170;
 /// Reading or writing all registers of a `HyperLogLog`.
 pub(crate) const REGISTERS_NS: u64 = 16_000;
-/// Computing the distance between two locations: approximately, and with the last digit of Redis.
+/// Computing the distance between two locations: approximately, or exactly to the last digit as in Redis.
 pub(crate) const DISTANCE_NS: u64 = 120;
 pub(crate) const EXACT_DISTANCE_NS: u64 = 600;
 
@@ -117,7 +117,7 @@ pub(crate) fn charge_to_read(bytes: usize) -> bool {
     charge_ns(ns_to_read(bytes))
 }
 
-/// Charges for reading the next pair, which has this many bytes.
+/// Charges for reading the next pair, whose size is `bytes`.
 #[inline]
 pub(crate) fn charge_for_next(bytes: usize) -> bool {
     charge_ns(NEXT_NS + (bytes / READ_BYTES_PER_NS) as u64)

@@ -23,10 +23,11 @@ use crate::view::{WORK_MAX, WORK_NS};
 /// The most work of one command or transaction. The largest commands in real use need up to two thirds of
 /// this (`tests/everyday`).
 const WORK_NS_MAX: u64 = 600_000_000;
-/// The most work at format levels below [`LEVEL_OF_REAL_WORK`](crate::view::LEVEL_OF_REAL_WORK): as much as
-/// commands may estimate for themselves.
+/// The most work at format levels below [`LEVEL_OF_REAL_WORK`](crate::view::LEVEL_OF_REAL_WORK). It equals
+/// the limit for the commands' own estimates.
 const OLD_WORK_NS_MAX: u64 = WORK_MAX * WORK_NS;
-/// A read outside of the log may do this many times as much work, because it runs on a thread of its own.
+/// The factor by which a read outside of the log may do more work than a write. Such a read runs on a thread
+/// of its own.
 const OF_READS: u64 = 2;
 /// The most bytes that one command or transaction may use besides those that stay in the data: for copies,
 /// replies and undo records.
@@ -36,7 +37,7 @@ const QUICK_NS_MIN: u64 = 2_000_000;
 
 thread_local! {
     /// The charges of the command that runs on this thread. They are reset for each command, so they are not
-    /// state.
+    /// part of the replicated state.
     static PAID: Count = const { Count::endless() };
 }
 
@@ -115,7 +116,7 @@ impl Count {
         [paid(&self.work_ns_max, &self.work_ns_left), paid(&self.bytes_max, &self.bytes_left)]
     }
 
-    /// Starts a budget of this many nanoseconds and bytes.
+    /// Starts a budget of `work_ns` nanoseconds and `bytes` bytes.
     #[inline]
     fn set(&self, [work_ns, bytes]: [i64; 2]) {
         self.work_ns_left.set(work_ns);

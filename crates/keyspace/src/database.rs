@@ -175,7 +175,7 @@ impl Database {
         let count = value.unpacked().map_or(0, |fields| fields.due(now_ms)).min(count_max);
         let (key, meta) = (value.key().to_vec(), Meta { version, ..value.meta });
         let mut is_empty = false;
-        // Whether the key itself has expired does not matter.
+        // The time 0 keeps the key visible even if the key itself has expired.
         self.change((hasher, 0, version), Hashed { bytes: &key, hash }, |slot, _| {
             slot.change_unpacked(meta, |fields| {
                 fields.remove_due(now_ms, count);

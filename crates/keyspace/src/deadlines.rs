@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-/// A run with more deadlines is split.
+/// The most deadlines in one run. A longer run is split.
 const RUN_MAX: usize = 64;
-/// A run has spare capacity for at most this many deadlines.
+/// The most deadlines for which a run keeps spare capacity.
 const SPARE_MAX: usize = 8;
 
 /// The replicated time in milliseconds, and the hash of the key.

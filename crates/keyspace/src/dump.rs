@@ -25,9 +25,9 @@ const STREAM: u8 = 19;
 /// A hash whose fields expire.
 const EXPIRING_HASH: u8 = 24;
 
-/// The version of the plain forms, that of streams, and that of hashes whose fields expire.
+/// The payload versions for the plain forms, for streams, and for hashes whose fields expire.
 const VERSIONS: [u16; 3] = [9, 10, 12];
-/// Version and checksum.
+/// The bytes of the version and the checksum at the end of a payload.
 pub const FOOTER_BYTES: usize = 2 + 8;
 
 /// Which servers must be able to read a payload. The dialects differ in streams, and in hashes with field
@@ -104,12 +104,12 @@ pub fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
 }
 
-/// The payload of `DUMP`. `seed` is that of the keyspace.
+/// The payload of `DUMP`. `seed` is the hash seed of the keyspace.
 pub fn dump(value: Record<'_>, seed: u64) -> Vec<u8> {
     dump_for(Dialect::Redis, value, seed)
 }
 
-/// The payload of `DUMP` in this dialect. `seed` is that of the keyspace.
+/// The payload of `DUMP` in this dialect. `seed` is the hash seed of the keyspace.
 pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(value.len() + value.len() / 8 + 32);
     let version = match value.collection(seed) {
@@ -360,7 +360,7 @@ mod tests {
         assert!(commands(b"key", b"\0no payload", 1_000).is_none());
     }
 
-    /// As Redis 8.8 writes it.
+    /// The payload is as Redis 8.8 writes it.
     #[test]
     fn refused_entries_of_a_stream_can_be_claimed() {
         let id = [5u64.to_be_bytes(), 1u64.to_be_bytes()].concat();
@@ -385,7 +385,7 @@ mod tests {
         assert_eq!(*built.last().unwrap(), claim.map(|word| word.as_bytes().to_vec()));
     }
 
-    /// As Redis 8.10 writes them.
+    /// The payloads are as Redis 8.10 writes them.
     #[test]
     fn hashes_with_a_template_become_plain() {
         let packed = |words: &[&[u8]]| {

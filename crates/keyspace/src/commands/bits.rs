@@ -48,8 +48,8 @@ pub(super) fn offset(argument: &[u8], value_bytes_max: u64) -> Result<usize, Com
     Ok(usize::try_from(offset).map_err(|_| ErrorText::BitOffset)?)
 }
 
-/// The size of the largest value in Redis. Bits after the end of a value are 0, so offsets up to this size
-/// can be read.
+/// The size of the largest value in Redis. Reads may use offsets up to this size, because the bits after the
+/// end of a value are 0.
 pub(super) const READ_BYTES_MAX: u64 = 512 << 20;
 
 fn byte_at(value: Option<Record<'_>>, place: usize) -> u8 {
@@ -92,7 +92,7 @@ fn counts_bits(unit: &Args<'_>) -> Result<bool, CommandError> {
     }
 }
 
-/// A range of bits, from a range of bits or bytes.
+/// Converts a range that is given in bits (`in_bits`) or in bytes to a range of bits.
 fn bits(length: usize, in_bits: bool, range: impl Fn(usize) -> Range<usize>) -> Range<usize> {
     if in_bits {
         return range(length * 8);
@@ -101,7 +101,8 @@ fn bits(length: usize, in_bits: bool, range: impl Fn(usize) -> Range<usize>) -> 
     bytes.start * 8..bytes.end * 8
 }
 
-/// The bytes of a range of bits, each with its place. The other bits of the first and last byte are `fill`.
+/// The bytes that contain a range of bits, each with its offset. In the first and the last byte, the bits
+/// outside the range are set to `fill`.
 fn masked(value: Record<'_>, bits: Range<usize>, fill: bool) -> impl Iterator<Item = (usize, u8)> {
     let bytes = value.pieces(bits.start / 8, bits.end.div_ceil(8)).flatten().copied();
     (bits.start / 8..).zip(bytes).map(move |(place, byte)| {
@@ -190,7 +191,7 @@ fn bitpos(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     });
     Ok(match found {
         Some((place, byte)) => Reply::count(place * 8 + byte.leading_zeros() as usize),
-        // Without an explicit end, zeros follow the value.
+        // If the command gives no end, the value counts as followed by zeros.
         None if !wanted && last.is_none() => Reply::count(value.len() * 8),
         None => Reply::Integer(-1),
     })
@@ -198,7 +199,7 @@ fn bitpos(view: &View<'_>, args: &Args<'_>) -> CommandResult {
 
 type Combine = fn(&mut [u8], &[u8]);
 
-/// Shorter values continue with zeros.
+/// Combines `new` into `old`, byte by byte. If `new` is shorter, it counts as padded with zeros.
 fn combine(old: &mut [u8], new: &[u8], operation: impl Fn(u8, u8) -> u8) {
     let (both, rest) = old.split_at_mut(new.len());
     both.iter_mut().zip(new).for_each(|(old, new)| *old = operation(*old, *new));
@@ -207,7 +208,8 @@ fn combine(old: &mut [u8], new: &[u8], operation: impl Fn(u8, u8) -> u8) {
 
 fn bitop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let [operation, destination, sources @ ..] = args else { return syntax() };
-    // One function for each operation on whole values, because the compiler then combines many bytes at once.
+    // Each operation has its own function over whole values, so that the compiler can combine many bytes at
+    // once.
     let (is_not, combine): (bool, Combine) = match operation.to_ascii_lowercase().as_slice() {
         b"and" => (false, |old, new| combine(old, new, |a, b| a & b)),
         b"or" => (false, |old, new| combine(old, new, |a, b| a | b)),

@@ -10,11 +10,11 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec};
 use crate::view::Context;
 
-/// `XAUTOCLAIM` examines this many entries for each one that it may return.
+/// `XAUTOCLAIM` examines at most `COUNT` times this number of entries.
 const EXAMINED_PER_COUNT: usize = 10;
 /// The highest `COUNT` of `XAUTOCLAIM`, as in Redis.
 const COUNT_MAX: usize = usize::MAX >> 5;
-/// `XAUTOCLAIM` returns this many entries, unless `COUNT` says otherwise.
+/// The default `COUNT` of `XAUTOCLAIM`: the most entries that it returns.
 const CLAIMED: usize = 100;
 
 pub(super) static COMMANDS: &[Spec] = &[

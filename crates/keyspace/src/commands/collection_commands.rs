@@ -13,7 +13,7 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
 use crate::view::{Context, View};
 
-/// Steps of [`matches`] that one unit of work allows.
+/// The number of steps of [`matches`] that count as one unit of work.
 pub(super) const STEPS_PER_WORK: usize = 100;
 /// The most keys or fields that one scan call examines, whatever `COUNT` says, because nothing else runs
 /// meanwhile. **Part of the log format:** a script can write depending on the reply.
@@ -59,11 +59,11 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// `ZSCAN` returns a sorted set with up to this many members at once, in the order of the scores. Some client
-/// libraries rely on that.
+/// The most members of a sorted set that `ZSCAN` returns in one reply, in the order of the scores. Some Redis
+/// clients rely on that order.
 const ORDERED_MAX: usize = 128;
 
-/// `HSCAN`, `SSCAN` and `ZSCAN`. `item` adds a name and its value to the reply.
+/// Runs `HSCAN`, `SSCAN` or `ZSCAN`. `item` adds a name and its value to the reply.
 pub(super) fn scan(
     view: &View<'_>,
     args: &Args<'_>,

@@ -30,7 +30,7 @@ const fn write(number: u16, name: &'static str, run: Write) -> Spec {
     spec.access(|_| [Access::WRITE, Access::READ]).since("2.0.0")
 }
 
-// The errors of these commands contain their names.
+// The numbers of commands whose errors contain their name.
 const ZUNION: u16 = 185;
 const ZINTER: u16 = 186;
 const ZDIFF: u16 = 187;
@@ -143,7 +143,7 @@ impl Options {
     }
 }
 
-/// A set or a sorted set.
+/// Finds the set or sorted set with this key.
 fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Found<'a>>, CommandError> {
     view.collection(key, Kind::SortedSet).or_else(|error| match view.collection(key, Kind::Set) {
         Ok(set) => Ok(set),
@@ -163,7 +163,8 @@ fn score(set: &Collection, member: &[u8]) -> Option<f64> {
     }
 }
 
-/// The members in the order of their scores.
+/// Computes the union, intersection or difference. Returns its members in the order of their scores, and the
+/// parsed options.
 fn combine(
     view: &View<'_>,
     args: &Args<'_>,
@@ -176,7 +177,7 @@ fn combine(
     let (keys, rest) = counted_keys(args).map_err(|_| ErrorText::Syntax)?;
     let find_all = || keys.iter().map(|key| find(view, key)).collect::<Result<Vec<_>, _>>();
     if view.context.is_released() {
-        // As in Redis, a wrong type is the first error.
+        // As in Redis, a wrong type is reported before invalid options.
         find_all()?;
     }
     let options = Options::parse(rest, keys.len(), combination, stores)?;
@@ -201,7 +202,8 @@ fn combine(
         let count = set.len() as u64;
         view.context.compute(count * MAPPED_NS, count * ITEM_WORK * lookups as u64)?;
         for (member, value) in set.names(0..set.len()) {
-            // Lower format levels charge for a second lookup of the member, so they must keep it.
+            // Lower format levels charge for a second lookup of the member, so the lookup must stay at those
+            // levels.
             let is_found = view.context.has_level(LEVEL_OF_REAL_WORK);
             let own = if is_found { score_of(set, value) } else { score(set, member).unwrap_or(1.0) };
             scores.push((member, zero_if_nan(own * weight)));
@@ -232,7 +234,7 @@ fn combine(
     Ok((in_order(scores.into_iter().map(|(member, score)| (member.to_vec(), score)).collect()), options))
 }
 
-/// Members with the same score come in the order of their names.
+/// Sorts members by score, and members with equal scores by name.
 fn in_order(mut members: Vec<(Vec<u8>, f64)>) -> Box<Scored> {
     members.sort_by(|(name, one), (other_name, other)| {
         (one + 0.0).total_cmp(&(other + 0.0)).then_with(|| name.cmp(other_name))
@@ -240,8 +242,8 @@ fn in_order(mut members: Vec<(Vec<u8>, f64)>) -> Box<Scored> {
     members.into()
 }
 
-/// These members with their combined scores. Redis adds the scores of the smallest set first, which matters
-/// for infinite scores.
+/// Computes the combined scores of the members of an intersection. Redis adds the scores of the smallest set
+/// first, which matters for infinite scores.
 fn intersect(members: Vec<&[u8]>, sets: &[Option<&Collection>], options: &Options) -> Box<Scored> {
     let mut sets: Vec<(&Collection, f64)> =
         sets.iter().zip(&options.weights).filter_map(|(set, weight)| Some(((*set)?, *weight))).collect();
@@ -274,7 +276,7 @@ fn zintercard(view: &View<'_>, args: &Args<'_>) -> CommandResult {
         if is_short { ErrorText::Syntax.into() } else { error }
     })?;
     if view.context.is_released() {
-        // As in Redis, a wrong type is the first error.
+        // As in Redis, a wrong type is reported before invalid options.
         let found = keys.iter().map(|key| find(view, key)).collect::<Result<Vec<_>, _>>()?;
         let sets: Vec<Option<&Collection>> = found.iter().map(Option::as_deref).collect();
         return Ok(Reply::count(common(view.context, &sets, card_limit(options)?)?.len()));

@@ -64,7 +64,7 @@ pub(super) fn no_group_of_key(context: &Context, key: &[u8], group: &[u8]) -> Re
     Reply::other_error(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
-/// A stream and one of its groups.
+/// Finds a stream and one of its consumer groups.
 pub(super) fn find_group<'a>(
     view: &View<'a>,
     key: &[u8],
@@ -187,7 +187,7 @@ fn remove_consumer(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 
 // --- delivery ---
 
-/// Tells subscribers that a command has created its consumer.
+/// Tells subscribers that a command has created its consumer, if `is_new` is true.
 pub(super) fn announce(edit: &mut Edit<'_>, key: &[u8], is_new: bool) -> Result<(), CommandError> {
     if is_new { edit.changes(key, "xgroup-createconsumer") } else { Ok(()) }
 }

@@ -97,8 +97,8 @@ fn incrbyfloat(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::bytes(sum.as_bytes()))
 }
 
-/// An exact decimal number with 17 places after the point. The `long double` of Redis would give another
-/// result on another processor.
+/// An exact decimal number with 17 places after the point. Redis uses `long double`, whose results depend on
+/// the processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Decimal(i128);
 
@@ -106,7 +106,7 @@ const PLACES: usize = 17;
 const ONE: i128 = 10i128.pow(PLACES as u32);
 /// Numbers from 10^21 on are [`Large`].
 const MAX: i128 = ONE * 10i128.pow(21) - 1;
-/// Longer numbers are refused, as in Redis.
+/// The most bytes in the text of a number. A longer text is refused, as in Redis.
 const TEXT_BYTES_MAX: usize = 256;
 
 impl Decimal {
@@ -126,7 +126,7 @@ impl Decimal {
         if whole.len() + fraction.len() == 0 || !digits.clone().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
-        // The number of digits that stand before the last place.
+        // The number of digits to keep: all digits up to the 17th place after the point.
         let count = i64::from(exponent) + (whole.len() + PLACES) as i64;
         let mut value: i128 = 0;
         for _ in 0..count {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
     use crate::view::Limits;
 
-    /// Sums of Redis 7.0.
+    /// The expected sums are those of Redis 7.0.
     const LARGE: &[(&str, &str, &str)] = &[
         ("3e21", "1", "3000000000000000000000"),
         ("999999999999999999999", "1", "1000000000000000000000"),

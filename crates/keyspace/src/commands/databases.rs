@@ -43,7 +43,8 @@ fn flush(edit: &mut Edit<'_>, args: &Args<'_>, databases: std::ops::RangeInclusi
     }
     databases.clone().try_for_each(|database| edit.check_imported(database))?;
     if databases.start() == databases.end() {
-        // Fails if another group has this database. Otherwise the flush would seem to have emptied it.
+        // Fails if the database belongs to another group of a sharded cluster. Otherwise the flush would seem
+        // to have emptied the database.
         edit.view().data()?;
     }
     for database in databases {

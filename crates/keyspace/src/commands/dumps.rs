@@ -28,7 +28,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         ),
 ];
 
-/// Bytes of a collection that are restored with one unit of work.
+/// Restoring this number of bytes of a collection counts as one unit of work.
 const BYTES_PER_WORK: usize = 6;
 
 fn dump(view: &View<'_>, args: &Args<'_>) -> CommandResult {

@@ -163,7 +163,8 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// `old` is 0 if the key never expires, which is later than any time.
+    /// Whether the options allow the deadline `new`. `old` is 0 if the key never expires, which counts as
+    /// later than any time.
     fn are_met(&self, old: u64, new: i64) -> bool {
         let old = i64::try_from(old).ok().filter(|old| *old != 0);
         !(self.if_never && old.is_some()

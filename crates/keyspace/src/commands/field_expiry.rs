@@ -103,7 +103,7 @@ pub(super) fn fields_after<'a>(
     if count == fields.len() { Ok(fields) } else { Err(ErrorText::FieldCountWrong.into()) }
 }
 
-/// The answers for all fields.
+/// An array reply with one integer for each field.
 fn each(fields: &Args<'_>, answer: impl FnMut(&&[u8]) -> i64) -> Reply {
     Reply::Array(fields.iter().map(answer).map(Reply::Integer).collect())
 }
@@ -143,7 +143,7 @@ impl Condition {
         }
     }
 
-    /// A field that never expires counts as the latest.
+    /// Whether the deadline may change from `old` to `new`. No deadline counts as later than any time.
     fn allows(self, old: Option<u64>, new: u64) -> bool {
         match self {
             Self::Always => true,
@@ -212,7 +212,8 @@ fn persist(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     if !hash.as_ref().is_some_and(|hash| fields.iter().any(|field| answer(hash, field) == 1)) {
         return Ok(each(fields, |field| hash.as_ref().map_or(MISSING, |hash| answer(hash, field))));
     }
-    // The answers differ if a field is named twice.
+    // The answers are computed during the change, because a field that is named twice gets two different
+    // answers.
     edit.collection(args[0], Kind::Hash, |hash| {
         each(fields, |field| {
             let answer = answer(hash, field);

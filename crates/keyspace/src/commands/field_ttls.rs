@@ -159,8 +159,8 @@ fn hsetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(1))
 }
 
-/// The values of these fields. If they are deleted afterwards, a field that is named twice has its value only
-/// once.
+/// The values of these fields. With `are_deleted`, a field that is named twice has its value only the first
+/// time.
 fn values(
     edit: &Edit<'_>,
     key: &[u8],

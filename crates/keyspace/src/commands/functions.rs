@@ -125,7 +125,8 @@ fn other(text: &str) -> CommandResult {
     Ok(Reply::other_error(format!("ERR {text}")))
 }
 
-/// Splits keys from other arguments. If `numkeys` is not a number, Redis has another error than for scripts.
+/// Splits the keys from the other arguments. If `numkeys` is not a number, the error text differs from that
+/// of `EVAL`, as in Redis.
 fn split_arguments<'a>(context: &Context, args: &'a Args<'a>) -> Result<Given<'a>, CommandError> {
     let is_no_number = |error| error == ErrorText::NotAnInteger.into();
     split(context, args).map_err(|error| if is_no_number(error) { ErrorText::KeyCount.into() } else { error })
@@ -239,7 +240,7 @@ fn list(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     });
     let found: Vec<&Arc<Library>> = found.collect();
     let code = |library: &&Arc<Library>| if has_code { library.text.len() } else { 0 };
-    // Each function has about ten replies.
+    // The description of each function has about ten reply items.
     let functions = |library: &&Arc<Library>| 2_000 + 1_000 * library.functions.len();
     charge_for_texts(view.context, found.iter().map(|library| code(library) + functions(library)).sum())?;
     let describe = |library: &Arc<Library>| {

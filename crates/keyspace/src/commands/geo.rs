@@ -110,11 +110,12 @@ fn degrees(longitude: &[u8], latitude: &[u8]) -> Result<Place, CommandError> {
     Place::new(longitude, latitude).ok_or(wrong)
 }
 
-/// For a larger coordinate, the error text of Redis would show hundreds of digits.
+/// The largest coordinate that an error text shows. For huge coordinates, the text of Redis has hundreds of
+/// digits.
 const SHOWN_DEGREES_MAX: f64 = 1e9;
 
-/// Replaces the error about huge coordinates by one with a short text, because a script can cause the error
-/// many times.
+/// Replaces the error about huge coordinates by an error with a short text, because a script can cause the
+/// error many times.
 fn shortened(context: &Context, error: CommandError) -> CommandError {
     let CommandError::InvalidPlace { longitude, latitude } = error else { return error };
     let is_short = |bits| f64::from_bits(bits).abs() <= SHOWN_DEGREES_MAX;
@@ -150,7 +151,7 @@ fn geoadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     zadd(edit, &args)
 }
 
-/// The place of a member with this score.
+/// The location of a member with this score.
 fn place_of(is_corrected: bool, score: f64) -> Place {
     if is_corrected { Place::of_score(score) } else { Place::of_old_score(score) }
 }
@@ -209,7 +210,7 @@ impl Query {
 
 #[derive(Default)]
 struct Options<'a> {
-    /// `None` if there is no sorted set.
+    /// The center of the search. `None` if the sorted set does not exist.
     center: Option<Place>,
     has_center: bool,
     shape: Option<Shape>,

@@ -98,7 +98,7 @@ fn add_dense(edit: &mut Edit<'_>, key: &[u8], elements: &Args<'_>) -> CommandRes
             let bits = bits & !(0x3f << bit) | u16::from(new) << bit;
             edit.write_at(key, byte, &bits.to_le_bytes()[..end - byte])?;
             changes = true;
-            // One event is enough.
+            // The command emits only one key event.
             edit.event = "";
         }
     }

@@ -111,7 +111,7 @@ fn type_name(value: Record<'_>) -> &'static str {
     value.kind().map_or("string", Kind::name)
 }
 
-/// A value on its way to another key or database.
+/// A value that is being moved or copied to another key or database.
 struct Taken<'a> {
     from: &'a [u8],
     value: Value,
@@ -203,7 +203,8 @@ fn move_to(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(placed)
 }
 
-/// Puts a value into a database, and returns 1 if there was no key in its place, or `replaces` is set.
+/// Puts a value into a database, unless the key exists there and `replaces` is false. Replies with 1 if the
+/// value was stored, and otherwise with 0.
 fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], taken: &Taken<'_>, replaces: bool) -> CommandResult {
     let from = std::mem::replace(&mut edit.database, to);
     let is_free = replaces || edit.view().get(key)?.is_none();
@@ -287,8 +288,8 @@ fn dbsize(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(i64::try_from(view.data()?.keys).unwrap_or(i64::MAX)))
 }
 
-/// Returns the number of the last write, and the version of each key (0 = missing). The server remembers them
-/// for `EXEC`, and answers the client with `OK`.
+/// Returns the number of the last write, and the version of each key (0 = missing). The server remembers
+/// these numbers for `EXEC`, and answers the client with `OK`.
 fn watch(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let state = view.state()?;
     let number = |version: u64| Reply::Integer(i64::try_from(version).unwrap_or(i64::MAX));

@@ -150,7 +150,7 @@ fn push_if_present(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandRes
     }
 }
 
-/// Removes up to `count` elements from an end, and returns them in this order.
+/// Removes up to `count` elements from an end, and returns them in the order of their removal.
 pub(super) fn take(
     edit: &mut Edit<'_>,
     key: &[u8],
@@ -193,7 +193,8 @@ fn pop(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {
     })
 }
 
-/// The place of an index, which counts from the end if it is negative.
+/// Converts an index, which counts from the end if it is negative, to an index from the start. `None` if the
+/// index is out of range.
 fn place(index: i64, length: usize) -> Option<usize> {
     let from_start = if index < 0 { index.checked_add_unsigned(length as u64)? } else { index };
     usize::try_from(from_start).ok().filter(|place| *place < length)

@@ -7,7 +7,7 @@ use crate::news::Route;
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec};
 
-/// Bytes of the name of a channel, or of a pattern for such names.
+/// The most bytes in the name of a channel, or in a pattern for such names.
 pub const CHANNEL_BYTES_MAX: usize = 1_024;
 
 pub(super) static COMMANDS: &[Spec] = &[

@@ -15,7 +15,7 @@ use crate::scripts::{SCRIPT_BYTES_MAX, Script, edition_of, name_of, name_text, p
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_RELEASE, View};
 
-/// Compiling a byte takes as long as copying this many.
+/// Compiling one byte of a script costs as much as copying this number of bytes.
 const COMPILED_COST: usize = 100;
 
 /// From this format level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the

@@ -193,8 +193,8 @@ impl Options {
         Self { by, is_reverse: false, has_scores: false, limit: None }
     }
 
-    /// Parses the options. `is_general` allows those of `ZRANGE`, which replaces all other commands for
-    /// ranges.
+    /// Parses the options. `is_general` also allows the options of `ZRANGE`, the command that replaces all
+    /// other range commands.
     fn parse(mut rest: &Args<'_>, by: By, is_reverse: bool, is_general: bool) -> Result<Self, CommandError> {
         let mut options = Self { is_reverse, ..Self::new(by) };
         while let [option, after @ ..] = rest {

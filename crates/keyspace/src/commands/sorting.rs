@@ -47,7 +47,8 @@ pub(super) static COMMANDS: &[Spec] = &[
 const SORTED_WORK: u64 = 4;
 /// The cost of comparing two elements that are not in the processor's cache.
 const COMPARED_NS: u64 = 25;
-/// Comparisons for each element to select the first elements for `LIMIT`, before those are sorted.
+/// The comparisons for each element that are needed to select the first elements for `LIMIT`. Only the
+/// selected elements are then sorted.
 const SELECTING: u64 = 4;
 
 #[derive(Default)]
@@ -97,12 +98,13 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// A pattern without a star gives all elements the same weight, so they need not be sorted.
+    /// Whether the elements must be sorted. A `BY` pattern without a star gives all elements the same weight,
+    /// so they need no sorting.
     fn sorts(&self) -> bool {
         self.by.is_none_or(|pattern| pattern.contains(&b'*'))
     }
 
-    /// The places that are returned.
+    /// The indexes of the elements that `LIMIT` selects.
     fn places(&self, length: usize) -> std::ops::Range<usize> {
         let Some((start, count)) = self.limit else { return 0..length };
         let start = usize::try_from(start).unwrap_or(0).min(length);
@@ -193,7 +195,7 @@ impl Weight<'_> {
     }
 }
 
-/// The elements in the order in which they are stored; those of a sorted set by their scores.
+/// The elements in the order in which they are stored. A sorted set is ordered by score.
 fn elements(collection: &Collection) -> Vec<&[u8]> {
     let all = 0..collection.len();
     match collection.kind() {
@@ -219,7 +221,7 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         paid(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
     }
     let mut elements = elements(&collection);
-    // A set has no order of its own, so a command in the log sorts it anyway.
+    // A set has no order of its own, so a command in the log sorts a set even if `BY` asks for no sorting.
     let is_forced = !options.sorts() && collection.kind() == Kind::Set && view.context.is_logged();
     if options.sorts() || is_forced {
         elements = order(view, elements, options, is_forced)?;

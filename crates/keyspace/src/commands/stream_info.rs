@@ -47,7 +47,8 @@ fn info_stream(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let (length, state) = (stream.len(), stream.state());
     let mut reply = facts([
         ("length", Reply::count(length)),
-        // Redis has a radix tree of such nodes.
+        // Redis stores a stream in a radix tree. These two figures imitate a tree with 100 entries for each
+        // node.
         ("radix-tree-keys", Reply::count(length.div_ceil(100))),
         ("radix-tree-nodes", Reply::count(length.div_ceil(100) + 1)),
         ("last-generated-id", id_reply(state.last)),

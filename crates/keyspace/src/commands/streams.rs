@@ -132,7 +132,7 @@ pub(super) fn entries(
 /// The most entries that a reader without `COUNT` gets at once, from all streams together. **Part of the log
 /// format**, like the next limit: `XREADGROUP` records which entries it has delivered.
 const ENTRIES_AT_ONCE: usize = 50_000;
-/// About the most bytes that such a reader gets at once.
+/// The approximate limit for the bytes that a reader without `COUNT` gets at once.
 const BYTES_AT_ONCE: usize = 32 << 20;
 
 /// How much one command may still read. The next command gets the rest.
@@ -146,7 +146,7 @@ impl Room {
         Self { entries: ENTRIES_AT_ONCE, bytes: BYTES_AT_ONCE }
     }
 
-    /// The first of these places that fit into the remaining room, but at least one place.
+    /// Shortens these places to the entries that the command may still read, but keeps at least one entry.
     pub(super) fn take(&mut self, stream: &Collection, mut places: Range<usize>) -> Range<usize> {
         if places.is_empty() {
             return places;
@@ -163,7 +163,7 @@ impl Room {
     }
 }
 
-/// `COUNT`, where a negative number means 0.
+/// Parses the value of `COUNT`. A negative number counts as 0.
 pub(super) fn count(argument: &[u8]) -> Result<usize, CommandError> {
     Ok(usize::try_from(integer(argument)?).unwrap_or(0))
 }
@@ -267,7 +267,7 @@ impl<'a> TrimOptions<'a> {
     }
 }
 
-/// Removes the entries that must go.
+/// Removes the entries that the options trim off, and returns their number.
 fn trim(edit: &mut Edit<'_>, key: &[u8], options: &TrimOptions<'_>) -> Result<usize, CommandError> {
     if options.kept.is_none() {
         return Ok(0);
@@ -335,7 +335,7 @@ fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(Reply::Nil);
     }
     let id = new_id(name, old.map(Collection::state).unwrap_or_default().last, now_ms)?;
-    // After the entry is added, nothing may fail.
+    // The trimming is charged first, because nothing may fail after the entry is added.
     old.map_or(Ok(()), |stream| options.charge(edit.context, stream))?;
     edit.collection(args[0], Kind::Stream, |stream| {
         stream.begin_at(id.ms);
@@ -495,7 +495,7 @@ pub(crate) struct ReadOptions<'a> {
     pub(crate) ids: &'a Args<'a>,
 }
 
-/// The options, and how long the client waits if there is no entry; 0 = forever.
+/// Parses the options. Also returns the value of `BLOCK` in milliseconds; 0 = forever.
 pub(crate) fn read_options<'a>(
     mut rest: &'a Args<'a>,
     is_group: bool,
@@ -547,7 +547,7 @@ fn xread(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Vec::new();
     let starts = options.ids.iter().map(|argument| match *argument {
         b"$" => Ok(None),
-        // The last entry.
+        // `+` means the last entry.
         b"+" => Ok(Some(Id::MAX)),
         b">" => Err(ErrorText::IdOfXread.into()),
         argument => id(argument, 0).map(Some),

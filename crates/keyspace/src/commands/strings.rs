@@ -142,7 +142,8 @@ fn value(value: Option<Record<'_>>) -> Reply {
     value.map_or(Reply::Nil, |value| Reply::Value(value.value()))
 }
 
-/// With `GET` or `IFEQ`, the reply depends on the old value.
+/// `SET` also needs the permission to read with `GET` or `IFEQ`, because the reply then depends on the old
+/// value.
 fn access_of_set(args: &Args<'_>) -> [Access; 2] {
     let reads = args.iter().skip(2).any(|option| is_word(option, "get") || is_word(option, "ifeq"));
     [if reads { Access::BOTH } else { Access::WRITE }; 2]
@@ -172,7 +173,8 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Takes `NX` or `XX`. Returns `false` for any other option, or if the option contradicts an earlier one.
+    /// Parses `NX` or `XX`. Returns `false` for any other option, or if the option contradicts an earlier
+    /// option.
     fn take(&mut self, option: &[u8]) -> bool {
         let new = match option {
             _ if is_word(option, "nx") => Self::IfMissing,

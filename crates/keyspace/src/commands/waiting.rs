@@ -26,7 +26,7 @@ const fn members(number: u16, name: &'static str, arity: i32, run: Write) -> Spe
     spec.group("sorted set").since("5.0.0")
 }
 
-/// In scripts, these commands do not wait either.
+/// The blocking commands. In scripts, they do not wait.
 pub(super) static COMMANDS: &[Spec] = &[
     list(217, "blpop", -3, |edit, args| pop(edit, args, End::Left))
         .about("key [key ...] timeout", "Removes the first element of a list, or waits for one."),
@@ -83,7 +83,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// The time to wait in milliseconds; 0 = forever.
+/// Parses a timeout in seconds, and returns it in milliseconds; 0 = forever.
 pub(crate) fn timeout_ms(argument: &[u8]) -> Result<u64, CommandError> {
     let seconds =
         number(argument).filter(|seconds| *seconds <= SECONDS_MAX).ok_or(ErrorText::InvalidTimeout)?;

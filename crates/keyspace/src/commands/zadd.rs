@@ -12,8 +12,8 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
 use crate::view::LEVEL_OF_REAL_WORK;
 
-/// If a new sorted set gets at least this many members, they are sorted at once instead of inserted one by
-/// one. **Part of the log format:** the two ways have different costs.
+/// The fewest members for which a new sorted set is built by sorting them all at once, instead of inserting
+/// them one by one. **Part of the log format:** the two ways have different costs.
 const SORTED_MIN: usize = 1_000;
 
 /// The options of `ZADD`.
@@ -55,7 +55,7 @@ impl AddOptions {
         Err(error.into())
     }
 
-    /// The new score of a member, if it changes.
+    /// The score that a member gets. `None` if the options forbid the change.
     fn new_score(&self, old: Option<f64>, score: f64) -> Option<f64> {
         let new = if self.adds { old.unwrap_or(0.0) + score } else { score };
         let is_allowed = match old {

@@ -9,7 +9,7 @@ use crate::data_budget::charge_bytes;
 /// The newest version of Redis' format that is completely supported, that of Redis 7.4. Newer versions have
 /// the same types, and more.
 const VERSION_MAX: u16 = 12;
-/// The versions from this one on are those of Valkey, in which some types have other numbers.
+/// Versions from this number on belong to Valkey, in which some types have other numbers.
 pub(super) const VALKEY_VERSION: u16 = 80;
 
 // The compact forms.
@@ -52,7 +52,7 @@ pub(crate) enum Content {
 pub(crate) enum Fault {
     /// The checksum is wrong or, at a lower format level, the version is too new.
     Footer,
-    /// The payload has an unknown type, and this version, which is too new.
+    /// The payload has an unknown type, and a version that is too new. The field is that version.
     Version(u16),
     /// The content is malformed, or has a type that is not known here.
     Content,
@@ -96,7 +96,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A number with a sign, the lowest byte first.
+    /// Reads a signed little-endian number of `width` bytes.
     pub(super) fn signed(&mut self, width: usize) -> Option<i64> {
         let mut bytes = [0; 8];
         bytes.get_mut(8 - width..)?.copy_from_slice(self.take(width)?);
@@ -121,7 +121,8 @@ impl<'a> Reader<'a> {
         self.length_or_kind()?.ok()
     }
 
-    /// The number of elements that follow, each of which has at least one byte.
+    /// Reads the number of elements that follow. `None` if fewer bytes are left, because each element has at
+    /// least one byte.
     pub(super) fn count(&mut self) -> Option<usize> {
         usize::try_from(self.length()?).ok().filter(|count| *count <= self.left())
     }
@@ -194,7 +195,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    /// Since Redis 8.6, there are types that older versions do not have.
+    /// Whether the payload has the version of Redis 8.6 or later, which has additional types.
     fn is_of_redis_8_6(&self) -> bool {
         (VERSION_MAX + 1..VALKEY_VERSION).contains(&self.version)
     }
@@ -323,7 +324,7 @@ fn valkey_hash(reader: &mut Reader<'_>, seed: u64) -> Option<Collection> {
     with_deadlines(seed, &names, deadlines)
 }
 
-/// A hash that has a template in Redis: its fields, and then the values.
+/// Reads a hash that has a template in Redis: first its fields, and then the values.
 fn template_hash(reader: &mut Reader<'_>, kind: u8, seed: u64) -> Option<Collection> {
     let fields = match reader.length()? {
         0 => listpack(&reader.text()?)?,

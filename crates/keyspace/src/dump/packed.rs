@@ -129,7 +129,7 @@ pub(super) fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
         charge_for_text(0)?;
         match reader.byte()? {
             0xff => return (reader.left() == 0).then_some(elements),
-            // The length of the element before.
+            // Skips the length of the previous element.
             0xfe => drop(reader.take(4)?),
             _ => {}
         }
@@ -185,7 +185,7 @@ pub(super) fn intset(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// Decompresses LZF. `length` is the length of the result.
 pub(super) fn decompress(mut bytes: &[u8], length: usize) -> Option<Vec<u8>> {
-    // Three bytes stand for at most 264.
+    // Three compressed bytes expand to at most 264 bytes.
     if length > bytes.len().saturating_mul(88) {
         return None;
     }

@@ -9,7 +9,7 @@ use crate::collection::{Collection, Id, Kind};
 /// The most elements in one command. Far more would keep the servers busy for too long.
 const ELEMENTS_MAX: usize = 10_000;
 
-/// The most bytes of a string that one command brings.
+/// The most bytes of a string in one command.
 const STRING_PIECE_BYTES: usize = 8 << 20;
 
 /// A command with its arguments.
@@ -82,7 +82,7 @@ impl Pieces<'_> {
         self.commands.push(words.iter().map(|word| word.to_vec()).collect());
     }
 
-    /// Commands with this name and as many elements as fit.
+    /// Adds commands with this name, each with as many elements as fit.
     fn add<const N: usize>(&mut self, name: &str, elements: impl Iterator<Item = [Vec<u8>; N]>) {
         let mut bytes = 0;
         for (number, element) in elements.enumerate() {

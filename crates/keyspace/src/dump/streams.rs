@@ -13,7 +13,7 @@ use super::{put_length, put_text};
 use crate::collection::{Collection, Group, Id, Pending};
 use crate::costs::{CHANGED_ITEM_NS, charge_for};
 
-/// Flags of an entry: it was deleted, or its fields have the names that stand at the beginning.
+/// The flags of an entry: the entry was deleted, or its field names are those at the start of the listpack.
 const IS_DELETED: i64 = 1;
 const HAS_COMMON_NAMES: i64 = 2;
 
@@ -173,8 +173,8 @@ fn load_entries(stream: &mut Collection, first: Id, packed: &[u8], last: &mut Id
     Some(())
 }
 
-/// Reads a stream into an empty one. Version 2 has more counts, version 3 more times, version 4 producers,
-/// and version 5 refused entries.
+/// Reads a stream into the empty `stream`. Version 2 of the encoding adds counters, version 3 the time at
+/// which each consumer was active, version 4 producers, and version 5 entries that consumers gave back.
 pub(super) fn load(
     reader: &mut Reader<'_>,
     version: usize,
@@ -210,7 +210,8 @@ pub(super) fn load(
     Some(stream)
 }
 
-/// The ids that producers have given to entries: an entry that is sent again is still recognised.
+/// Reads the ids that producers have given to entries, so that an entry that is sent again is still
+/// recognised.
 fn load_producers(stream: &mut Collection, reader: &mut Reader<'_>) -> Option<()> {
     let seconds = Some(reader.length()?).filter(|seconds| (1..=86_400).contains(seconds));
     let ids_max = Some(reader.length()?).filter(|count| (1..=10_000).contains(count));
@@ -288,7 +289,7 @@ fn load_group(
 }
 
 /// Reads the entries that consumers have given back. In Quorate every pending entry has a consumer, so these
-/// entries go to a consumer with an empty name, from which others can claim them.
+/// entries go to a consumer with an empty name, from which other consumers can claim them.
 fn load_refused(
     stream: &mut Collection,
     group: &mut Group,

@@ -7,9 +7,9 @@ use crate::sizes::Sizes;
 use crate::value::mix;
 use crate::{Transaction, Value};
 
-/// The test exhausts the budget at each of this many first charges.
+/// The number of initial charges at each of which the test exhausts the budget.
 const FIRST_PAYMENTS: u64 = 24;
-/// The test also exhausts the budget at this many later charges.
+/// The number of randomly chosen later charges at which the test also exhausts the budget.
 const LATER_PAYMENTS: u64 = 12;
 
 /// `%` stands for many items, and `%%` for pairs of them.
@@ -237,8 +237,7 @@ fn with_data() -> Keyspace {
     keyspace
 }
 
-/// One command in all its forms: alone, in a transaction and in a script, and `RESTORE` of what it may have
-/// dumped.
+/// One command in all its forms: alone, in a transaction and in a script.
 fn forms(line: &str) -> Vec<Command> {
     let call = call(line);
     let commands = vec![self::call("incr n"), call.clone(), self::call("rpush l x")];
@@ -347,7 +346,7 @@ fn clients_and_the_past_do_not_change_what_a_command_pays() {
     }
 }
 
-/// A sorted set that was larger keeps its second tree, but not in a snapshot.
+/// A sorted set that has shrunk keeps its second tree, but has none after it is loaded from a snapshot.
 #[test]
 fn a_sorted_set_costs_the_same_after_a_restart() {
     let mut old = Keyspace::new(7);
