@@ -28,7 +28,7 @@ use super::{
 };
 use output::{Output, Received};
 
-/// Bytes to ask for at once: the most that a server sends.
+/// The number of bytes to ask for in one request. A server sends no more than this.
 const PIECE_BYTES: usize = 1 << 20;
 /// If the server that sends the backup is unreachable for longer than this, the download restarts from
 /// another server.
@@ -125,7 +125,7 @@ struct Download {
     check: StreamCheck,
 }
 
-/// When the backup last made progress, and how far it is.
+/// Tracks when the backup last made progress, and shows the progress.
 struct Watch<'a> {
     moved: Instant,
     patience: Duration,
@@ -138,7 +138,7 @@ impl Watch<'_> {
     }
 }
 
-/// Runs the command.
+/// Runs `quorate backup`.
 pub fn backup(args: &BackupArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     match (args.keep, args.continuous) {
@@ -278,7 +278,8 @@ fn download(target: &Target, mut output: Output) -> Result<(Output, Received), F
     Err(failed)
 }
 
-/// The leader has the most to do, so it comes after the followers. Servers that do not answer come last.
+/// Sorts the servers into the order in which they are asked. The leader has the most to do, so it comes after
+/// the followers. Servers that do not answer come last.
 fn followers_first(servers: &[Address], patience: Duration) -> Vec<&Address> {
     let wait = patience.min(STATUS_WAIT_MAX);
     let mut servers: Vec<&Address> = servers.iter().collect();

@@ -1,4 +1,4 @@
-//! Reads a backup, or another snapshot file, without changing anything.
+//! Reads a backup, or another snapshot file, without changing that file. Also writes a state to a new file.
 
 use std::fs::{DirBuilder, File};
 use std::io::{Read as _, Write as _};
@@ -14,7 +14,7 @@ use quorate_storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 
 use super::s3::Location;
 
-/// Bytes to download at once.
+/// The most bytes that are downloaded at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// Opens the file, and checks only its header. A file in a bucket is downloaded first.

@@ -15,8 +15,8 @@ use quorate_replica::Machine;
 use crate::archive::{end_s, time_of};
 use crate::s3::Location;
 
-/// The archives of two groups may end this many seconds apart. An archiver stores something for each group at
-/// least once a minute.
+/// The most seconds by which the ends of two groups' archives may differ. An archiver stores something for
+/// each group at least once a minute.
 const ENDS_APART_S_MAX: i64 = 3 * 60;
 
 /// The directory of this group in a directory or a bucket.
@@ -72,7 +72,8 @@ pub(crate) fn check_placement(found: Placement, (group, groups): (u8, u8)) -> an
 }
 
 /// Describes which groups' archives end long before the archive of another group, and until when all groups
-/// can be restored together. `None` if all archives end at about the same time, or if `place` is no archive.
+/// can be restored together. `None` if all archives end at about the same time, or if `place` is not an
+/// archive.
 pub fn gap_between(place: &str, groups: u8) -> anyhow::Result<Option<String>> {
     let mut ends = Vec::new();
     for group in 1..=groups {

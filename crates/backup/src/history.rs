@@ -1,6 +1,6 @@
 //! `quorate history`: shows what has changed, when, and by whom. The command replays the log of an archive,
-//! because the log alone only records attempts. It includes commands that were duplicates, were refused or
-//! changed nothing, and scripts whose keys are known only when they run.
+//! because the log alone only records attempts. The log includes commands that were duplicates, were refused
+//! or changed nothing. The log also includes scripts, whose keys are known only when they run.
 
 use std::collections::VecDeque;
 use std::io::{self, BufWriter, Write as _};
@@ -24,7 +24,7 @@ use super::archive::replay::{PointInTime, Replay, Watcher, stamp_ms};
 use super::archive::{Archive, time_of};
 use super::{Failed, complain, groups, print};
 
-/// Changed keys that are shown for one command, unless `--values` asks for everything.
+/// The most changed keys that are shown for one command, unless `--values` asks for everything.
 const KEYS_SHOWN_MAX: usize = 4;
 
 /// The arguments of `quorate history`.
@@ -78,7 +78,7 @@ pub fn parse_position(text: &str) -> Result<WritePlace, String> {
     }
 }
 
-/// Runs the command.
+/// Runs `quorate history`.
 pub fn history(args: &HistoryArgs) -> Result<(), Failed> {
     match groups::count_in(Path::new(&args.place)) {
         1 => show(args, &args.place),
@@ -108,7 +108,7 @@ fn show(args: &HistoryArgs, place: &str) -> Result<(), Failed> {
     let end = args.to.map_or(PointInTime::Latest, PointInTime::At);
     let mut ended = replay.go_to(end, &mut printer);
     while let Err(error) = &ended {
-        // The lines before the gap belong above its message.
+        // Flush first, so that the lines before the gap appear above the message about the gap.
         let is_written = printer.out.flush().is_ok();
         let gap = format!("{error:#}");
         if !is_written || !replay.skip_gap()? {
@@ -137,7 +137,7 @@ struct Printer<'a> {
     args: &'a HistoryArgs,
     out: BufWriter<io::StdoutLock<'a>>,
     failed: Option<io::Error>,
-    /// Changes up to here are printed.
+    /// The id of the last change that was handled.
     mark: Id,
     /// The writes of the current entry.
     writes: Vec<UserWrite>,
@@ -250,8 +250,8 @@ pub fn describe(calls: &[Call], has_values: bool) -> String {
     calls.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
-/// How many entries are searched for the latest command. The entries after that command only open and close
-/// sessions.
+/// The most entries that are searched for the latest command. The entries after that command only open and
+/// close sessions.
 const LATEST_ENTRIES: usize = 100;
 
 /// Remembers the latest command.

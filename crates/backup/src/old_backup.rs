@@ -12,7 +12,8 @@ use quorate_storage::{SnapshotFile, SnapshotReader};
 use super::backup_file;
 use super::state_writer::StateWriter;
 
-/// Replies of a client's session: done, nothing, integer, value, key too large, value too large.
+/// The kinds of stored replies in a client's session are numbered from 1: done, nothing, integer, value, key
+/// too large, value too large.
 const REPLY_INTEGER: u8 = 3;
 const REPLY_VALUE: u8 = 4;
 const REPLY_TOO_LARGE: [u8; 2] = [5, 6];
@@ -37,10 +38,10 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
     if !(1..=2).contains(&format) || content.take(16)? != file.cluster().get().to_le_bytes() {
         bail!("not a state of that commit");
     }
-    // Term and index.
+    // Skip the term and the index.
     content.skip_numbers(2)?;
     let digest = u64::from_le_bytes(content.take(8)?.try_into()?);
-    // The time.
+    // Skip the time.
     content.skip_numbers(1)?;
     let mut limits = StateLimits::default();
     if content.take(1)? == [1] {
@@ -49,7 +50,7 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
         content.skip_numbers(6)?;
     }
     if format == 2 {
-        // The members.
+        // Skip the members.
         content.skip_text()?;
     }
     let (gateways, clients, keys) = (content.number()?, content.number()?, content.number()?);
@@ -87,7 +88,7 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
 struct Content<'a> {
     reader: SnapshotReader<'a>,
     bytes: Vec<u8>,
-    /// Everything before this place has been read.
+    /// The offset of the first unread byte in `bytes`.
     at: usize,
 }
 
@@ -146,7 +147,7 @@ impl Content<'_> {
     }
 
     fn skip_reply(&mut self) -> anyhow::Result<()> {
-        // Sequence and checksum.
+        // Skip the sequence number and the checksum.
         self.skip_numbers(1)?;
         self.skip(4)?;
         match self.take(1)?[0] {

@@ -67,7 +67,7 @@ impl Place {
         Ok(bytes)
     }
 
-    /// Stores a file with this many bytes. The result is durable on return.
+    /// Stores a file whose size is `bytes`. The file is durable when this returns.
     pub(crate) fn store(&self, name: &str, source: impl Read, bytes: u64) -> anyhow::Result<()> {
         match self {
             Self::Folder(folder) => store_in(folder, name, &format!("{name}.part"), source),
@@ -77,7 +77,7 @@ impl Place {
                 let stored =
                     upload.write(source).and_then(|()| upload.put_rest()).and_then(|()| upload.complete());
                 if stored.is_err() {
-                    // If this fails, too, a rule of the bucket deletes the parts.
+                    // If the abort fails too, a lifecycle rule of the bucket can delete the uploaded parts.
                     let _ = upload.abort();
                 }
                 stored.map(drop)

@@ -1,4 +1,5 @@
-//! Files in a bucket of Amazon S3, or of another store with the same interface.
+//! Files in a bucket of Amazon S3, or of another object store with the same interface. A file is uploaded in
+//! pieces called parts. A tag is the `ETag` by which the store identifies the content of a part or a file.
 
 mod credentials;
 mod upload;
@@ -26,12 +27,12 @@ use credentials::CurrentCredentials;
 pub(super) use upload::Upload;
 
 const SCHEME: &str = "s3://";
-/// If the store is silent for longer, the request has failed.
+/// The longest silence of the store, after which a request counts as failed.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// The longest silence while the store joins the parts of a file.
 const COMPLETION_MAX: Duration = Duration::from_secs(10 * 60);
-/// The most attempts for a request. There are fewer if the store has never answered, because its address may
-/// be wrong.
+/// The most attempts for a request. The lower limit `FIRST_ATTEMPTS_MAX` applies if the store has never
+/// answered, because the store's address may be wrong.
 const ATTEMPTS_MAX: u32 = 9;
 const FIRST_ATTEMPTS_MAX: u32 = 4;
 /// The pause after the first failure. It doubles after each failure, so all pauses together take a minute.
@@ -42,9 +43,9 @@ const TEMPORARY: [&str; 4] = ["InternalError", "RequestTimeout", "ServiceUnavail
 /// The variable that selects the URL style: `virtual` puts the bucket into the host name, and `path` into the
 /// path.
 const STYLE: &str = "QUORATE_S3_STYLE";
-/// The namespace of all answers, except for lists of Google Cloud Storage.
+/// The XML namespace of all answers, except for lists of Google Cloud Storage.
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-/// How long a signature is valid. The store checks it only when the request begins.
+/// How long a signature is valid. The store checks the signature only when the request begins.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 
 /// A directory in a bucket, such as `s3://backups/orders`.
@@ -64,7 +65,7 @@ impl fmt::Display for Location {
     }
 }
 
-/// A variable that is set and not empty.
+/// The value of an environment variable, if it is set and not empty.
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
@@ -80,7 +81,7 @@ fn endpoint_of(region: &str) -> String {
 }
 
 impl Location {
-    /// Whether this text is a location, and not a path.
+    /// Whether this text names a location in a bucket (`s3://…`), and not a local path.
     pub(super) fn is_meant(text: &str) -> bool {
         text.starts_with(SCHEME)
     }
@@ -90,7 +91,7 @@ impl Location {
     pub(crate) fn open(text: &str) -> anyhow::Result<Self> {
         let path = text.strip_prefix(SCHEME).unwrap_or(text);
         let path = path.strip_suffix('/').unwrap_or(path);
-        // A URL could not contain such parts.
+        // A URL cannot have a path segment that is empty, `.` or `..`.
         if path.split('/').any(|part| ["", ".", ".."].contains(&part)) {
             bail!("{text} is not a location: write s3://BUCKET or s3://BUCKET/FOLDER");
         }
@@ -196,7 +197,7 @@ impl Location {
         self.send(&sign, None, name).map(drop)
     }
 
-    /// Reads a file. With a tag, only if it was not replaced since.
+    /// Reads a file. If `tag` is given, the read fails unless the file still has that tag.
     pub(super) fn read<'a>(&'a self, name: &'a str, tag: Option<&str>) -> anyhow::Result<ObjectReader<'a>> {
         let answer = self.get(name, tag, 0)?;
         let header = |name| answer.headers().get(name).and_then(|value| value.to_str().ok());
@@ -206,7 +207,7 @@ impl Location {
         Ok(ObjectReader { location: self, name, tag, bytes, done: 0, skip: 0, failures: 0, body })
     }
 
-    /// The file from this byte on.
+    /// Requests the file from the offset `from` on.
     fn get(&self, name: &str, tag: Option<&str>, from: u64) -> anyhow::Result<Response<Body>> {
         let key = self.key(name);
         let range = format!("bytes={from}-");
@@ -222,7 +223,7 @@ impl Location {
         self.send(&sign, None, name).map(drop)
     }
 
-    /// The names of all files whose names begin like this.
+    /// The names of all files whose names begin with `beginning`.
     pub(super) fn list(&self, beginning: &str) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         let mut next: Option<String> = None;
@@ -392,7 +393,7 @@ pub(super) struct ObjectReader<'a> {
     done: u64,
     /// Bytes to discard, because the store sends them again.
     skip: u64,
-    /// Broken connections since the last byte.
+    /// The number of broken connections since the last byte was received.
     failures: u32,
     body: BodyReader<'static>,
 }
@@ -443,7 +444,8 @@ fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     rest.split_once('<').map(|(text, _)| text)
 }
 
-/// Trusts the authorities of the operating system, or those in `SSL_CERT_FILE`.
+/// Creates an HTTP client that trusts the certificate authorities of the operating system, or the authorities
+/// in `SSL_CERT_FILE`.
 fn agent(silence_max: Duration) -> Agent {
     let authorities = rustls_native_certs::load_native_certs().certs;
     let authorities = authorities.iter().map(|certificate| Certificate::from_der(certificate).to_owned());
@@ -454,7 +456,7 @@ fn agent(silence_max: Duration) -> Agent {
     let config = Agent::config_builder()
         .tls_config(config)
         .http_status_as_error(false)
-        // The signature is valid for one host only.
+        // Follow no redirects, because the signature is valid for one host only.
         .max_redirects(0)
         .max_redirects_will_error(false)
         .timeout_connect(Some(SILENCE_MAX))

@@ -10,7 +10,7 @@ use quorate_replica::machine::NoObserver;
 use quorate_replica::machine::entry::{self, BundleHead, FoundingEntry, LoggedWrite};
 use quorate_storage::ClusterId;
 
-/// Bytes of the commands in one entry.
+/// An entry is complete when its commands have at least this size in bytes.
 const ENTRY_BYTES: usize = 1 << 20;
 
 pub(super) struct StateWriter {
@@ -22,7 +22,7 @@ pub(super) struct StateWriter {
 }
 
 impl StateWriter {
-    /// A state without keys.
+    /// Begins a new state without keys, by applying the founding entry.
     pub(super) fn found(cluster: ClusterId, founding: &FoundingEntry) -> anyhow::Result<Self> {
         let mut machine = Machine::new(cluster);
         apply(&mut machine, entry::founding(founding))?;

@@ -34,7 +34,7 @@ pub struct VerifyArgs {
     json: bool,
 }
 
-/// Runs the command.
+/// Runs `quorate verify`.
 pub fn verify(args: &VerifyArgs) -> Result<(), Failed> {
     let path = args.data.as_ref().or(args.path.as_ref()).expect("clap requires one of them");
     let found = match groups::count_in(path) {
@@ -67,7 +67,7 @@ fn verify_groups(args: &VerifyArgs, path: &Path, count: u8) -> anyhow::Result<St
 }
 
 /// Verifies one path. Also returns the group of a backup or an archive. Data directories return no group,
-/// because a machine need not have those of all groups.
+/// because a machine need not have the data directories of all groups.
 fn verify_one(args: &VerifyArgs, path: &Path) -> anyhow::Result<(String, Option<Placement>)> {
     let text = path.to_string_lossy();
     let (found, machine) = if args.data.is_none() && archive::is_archive(&text) {

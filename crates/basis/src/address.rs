@@ -51,7 +51,7 @@ pub fn parse_peers(text: &str) -> Result<BTreeMap<NodeId, Address>, String> {
     Ok(peers)
 }
 
-/// The text is not an address.
+/// Why a text is not an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the texts say it")]
 pub enum BadAddress {
@@ -113,7 +113,7 @@ impl Address {
 
 /// Warns about each port whose host name stands for a loopback address, although one of `servers` is on
 /// another machine. Debian's line `127.0.1.1 NAME` in `/etc/hosts` has this effect. Each port comes with the
-/// name of its flag. Resolves names, so it can take seconds.
+/// name of its flag. The function resolves names, so it can take seconds.
 pub fn unreachable_ports<'a>(
     ports: impl Iterator<Item = (&'a str, &'a Address)>,
     mut servers: impl Iterator<Item = &'a Address>,

@@ -15,19 +15,19 @@ use crate::certificates;
 
 /// How long the authority is valid. No one has to renew it.
 const AUTHORITY_VALID_FOR: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-/// The certificate of one server contains a name that starts with this.
+/// The prefix of the name that identifies one server in its certificate.
 pub const NODE_PREFIX: &str = "node-";
 
 /// A parsed cluster key, which issues certificates.
 pub struct ClusterKey {
     issuer: Issuer<'static, KeyPair>,
-    /// All authorities in the file. The first authority signs. The others are trusted too, so that the key
-    /// can be rotated.
+    /// All authorities in the file. The first authority signs. The other authorities are trusted too, so that
+    /// the key can be rotated.
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
 impl ClusterKey {
-    /// The text of a new key file.
+    /// Generates a key, and returns the text of a new key file.
     pub fn create() -> anyhow::Result<String> {
         let key = new_key()?;
         let certificate = authority(&key).self_signed(&key)?;
@@ -110,7 +110,7 @@ fn name(common: &str) -> DistinguishedName {
 }
 
 fn limit(certificate: &mut CertificateParams, valid_for: Duration) {
-    // Valid since 1970, because the clocks of other machines may be behind.
+    // The certificate is valid from 1970 on, because the clocks of other machines may be behind.
     certificate.not_before = SystemTime::UNIX_EPOCH.into();
     certificate.not_after = (SystemTime::now() + valid_for).into();
 }

@@ -80,12 +80,13 @@ pub fn files_left(folder: &Path) -> Option<u64> {
     (info.f_files > 0).then_some(info.f_favail)
 }
 
-/// How long opening a file is retried while too many files are open.
+/// The longest time for which opening a file is retried while too many files are open.
 const FILES_WAIT_MAX: Duration = Duration::from_secs(60);
 const FILES_LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Opens a file, and retries while the process or the machine has too many open files. That is no failure of
-/// the disk, and passes when clients disconnect. Call it only on threads that may wait for the disk.
+/// Opens a file, and retries while the process or the machine has too many open files. That condition is not
+/// a failure of the disk, and ends when clients disconnect. Call this function only on threads that may wait
+/// for the disk.
 fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut begun = None;
     loop {
@@ -112,7 +113,7 @@ fn open_patiently<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Other users must not read the data, even if they can read the directory.
+/// The permissions of a data file. Other users must not read the data, even if they can read the directory.
 const OWNER_ONLY: u32 = 0o600;
 
 impl Disk for FileDisk {

@@ -39,7 +39,7 @@ pub fn file_of(group: u8, file: &Path) -> PathBuf {
     file.with_file_name(folder_of(group)).join(file.file_name().unwrap_or_default())
 }
 
-/// How the verdict about a group begins if it answers no command.
+/// The beginning of the verdict about a group that answers no command.
 pub const NOT_SERVING: &str = "Not serving";
 /// The words with which a bad verdict can begin, the worst first.
 const TROUBLES: [&str; 4] = [NOT_SERVING, "Unknown", "Not accepting data", "Degraded"];

@@ -1,10 +1,10 @@
-//! Replies as JSON.
+//! Converts Redis replies to JSON.
 
 use quorate_resp::Frame;
 use serde_json::{Map, Value, json};
 
-/// A reply as JSON. JSON allows only strings as keys, so any other key of a map becomes its JSON text: 1
-/// becomes `"1"`.
+/// Converts a reply to JSON. JSON allows only strings as keys, so any other key of a map becomes its JSON
+/// text: 1 becomes `"1"`.
 pub fn to_json(frame: &Frame) -> Value {
     match frame {
         Frame::Simple(text)

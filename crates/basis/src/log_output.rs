@@ -27,7 +27,7 @@ use crate::wording::utc;
 const LINES_MAX: usize = 1_000;
 /// The most lines that wait for standard error. Further lines are kept only in memory.
 const WAITING_MAX: usize = 1_000;
-/// How long an ending process waits until the waiting lines are written.
+/// The longest time that an exiting process waits until the waiting lines are written.
 const END_WAIT: Duration = Duration::from_secs(1);
 
 static WAITING: OnceLock<SyncSender<Waiting>> = OnceLock::new();
@@ -44,7 +44,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Starts the log. `QUORATE_LOG` sets the log level, as `RUST_LOG` does elsewhere: `debug`, or
+/// Starts the log output. `QUORATE_LOG` sets the log level, as `RUST_LOG` does elsewhere: `debug`, or
 /// `info,quorate::peers=debug`.
 pub fn start(format: LogFormat) {
     write_on_thread();
@@ -58,7 +58,7 @@ pub fn start(format: LogFormat) {
     tracing_subscriber::registry().with(lines.and_then(latest).with_filter(levels)).init();
 }
 
-/// The levels of `QUORATE_LOG`, and a warning if it is invalid.
+/// The log levels that `QUORATE_LOG` sets, and a warning if its value is invalid.
 pub(crate) fn levels() -> (Targets, Option<String>) {
     let usual = Targets::new().with_default(tracing::Level::INFO);
     let text = std::env::var("QUORATE_LOG").unwrap_or_default();
@@ -83,8 +83,8 @@ pub(crate) fn levels() -> (Targets, Option<String>) {
     }
 }
 
-/// Moves the writing of standard error to a thread, so that a command continues even if nothing reads it.
-/// Does nothing on a terminal, where messages and the progress bar must stay in order.
+/// Moves the writing of standard error to a thread, so that a command continues even if nothing reads
+/// standard error. Does nothing on a terminal, where messages and the progress bar must stay in order.
 pub fn write_aside() {
     if !io::stderr().is_terminal() {
         write_on_thread();
@@ -98,7 +98,7 @@ fn write_on_thread() {
     }
 }
 
-/// Writes a plain line, which is no log event, to standard error. A failure is ignored.
+/// Writes a plain line, which is not a log event, to standard error. A failure is ignored.
 pub fn say(line: &str) {
     let _ = match WAITING.get() {
         Some(_) => StandardError.write_all(line.as_bytes()),
@@ -106,7 +106,7 @@ pub fn say(line: &str) {
     };
 }
 
-/// Waits until all lines are written, but not for long. Call it before the process ends.
+/// Waits until all lines are written, for at most `END_WAIT`. Call this function before the process exits.
 pub fn finish() {
     let (written, are_written) = sync_channel(1);
     let is_asked = WAITING.get().is_some_and(|waiting| waiting.try_send(Waiting::Asks(written)).is_ok());
@@ -123,8 +123,8 @@ enum Waiting {
     Asks(SyncSender<()>),
 }
 
-/// Writes the lines to standard error. It runs in its own thread, because the server must not stop if nothing
-/// reads its log.
+/// Writes the lines to standard error. This function runs in its own thread, because the server must not
+/// block if nothing reads its log output.
 fn write_lines(lines: &Receiver<Waiting>) {
     loop {
         let next = lines.try_recv().or_else(|_| {
@@ -166,7 +166,7 @@ pub fn latest(count: usize) -> Vec<String> {
     lines.iter().skip(lines.len().saturating_sub(count)).cloned().collect()
 }
 
-/// Keeps each line that is written to it.
+/// A writer that keeps the latest lines in memory.
 struct Latest;
 
 impl io::Write for Latest {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-/// Time between two warnings of one kind.
+/// The shortest time between two warnings of one kind.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// One kind of warning that clients or other servers can cause.

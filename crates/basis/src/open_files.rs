@@ -1,5 +1,6 @@
 //! The limit of open files of this process. Clients cannot use all file descriptors. Some are reserved for
-//! the other servers, the log and health checks, because a server that its peers cannot reach is useless.
+//! the other servers, the write-ahead log and health checks, because a server that its peers cannot reach is
+//! useless.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -10,9 +11,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The most open connections of an HTTP port. A further connection closes the oldest, so that health checks
 /// always get in.
 pub const HTTP_CONNECTIONS_MAX: u64 = 128;
-/// Open files of a server besides its clients: 64 unidentified connections to the peer port; 4 for each of 14
-/// members and 16 other servers; 30 to those servers; 3 for each connection over HTTP, and two ports for
-/// them; and 64 for the log, snapshots, backups and the runtime.
+/// The most open files that a server needs besides its client connections: 64 unidentified connections to the
+/// peer port; 4 for each of 14 members and 16 other servers; 30 to those servers; 3 for each connection over
+/// HTTP, and two ports for them; and 64 for the log, snapshots, backups and the runtime.
 const RESERVED: u64 = 64 + 4 * (14 + 16) + 30 + 2 * (3 * HTTP_CONNECTIONS_MAX + 1) + 64;
 /// This fraction (1/n) of the limit is never given to clients, however low the limit is.
 const KEPT_PART: u64 = 4;
@@ -28,7 +29,8 @@ pub enum Purpose {
     Http,
 }
 
-/// Raises the limit for this many client connections. Returns how many it allows.
+/// Raises the limit of open files for `connections` client connections. Returns how many client connections
+/// the resulting limit allows.
 pub fn raise_limit(connections: usize) -> usize {
     let wanted = connections as u64 + RESERVED;
     let limit = getrlimit(Resource::Nofile);
@@ -42,7 +44,7 @@ pub fn raise_limit(connections: usize) -> usize {
     let soft = Rlimit { current: limit.maximum.map(|maximum| maximum.min(wanted)).or(Some(wanted)), ..limit };
     let _ = setrlimit(Resource::Nofile, both).or_else(|_| setrlimit(Resource::Nofile, soft));
     let got = limit_now();
-    // The other files are rarely all open, and the log waits if it gets none.
+    // The other files are rarely all open, and the write-ahead log waits if it gets no file descriptor.
     let room = got.saturating_sub(RESERVED).max(got / 2).min(connections as u64);
     usize::try_from(room.max(1)).unwrap_or(connections)
 }
@@ -55,7 +57,7 @@ fn limit_now() -> u64 {
 /// Whether `newest`, which was just opened for this purpose, uses a descriptor that is reserved for other
 /// purposes. The system gives each new file the lowest free number below the limit, so that number shows how
 /// many are in use. The count of `open` connections is checked too, because after the limit was lowered,
-/// their numbers can be above it.
+/// their descriptor numbers can be above the limit.
 pub fn is_kept(newest: &impl AsRawFd, open: usize, purpose: Purpose) -> bool {
     let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
     number.max(open as u64) >= places(limit_now(), purpose)
@@ -85,7 +87,7 @@ pub fn shortage(connections_max: usize, open: usize, is_full: bool) -> Option<u6
     (is_lowered && (is_full || is_used_up())).then_some(limit)
 }
 
-/// Whether no file can be opened, not even for the log.
+/// Whether no file can be opened, not even for the write-ahead log.
 pub fn are_used_up() -> bool {
     newest().is_none()
 }

@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// Time between two updates of the bar.
+/// The shortest time between two updates of the bar.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
-/// Time between two lines.
+/// The shortest time between two progress lines, if there is no terminal.
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
 /// The progress of one operation. The bar disappears when this value is dropped.
@@ -29,7 +29,8 @@ impl<'a> Progress<'a> {
         self.step = step;
     }
 
-    /// `done` of `total` bytes are done. The total may be an estimate, and is 0 if it is not known.
+    /// Reports that `done` of `total` bytes are done. The total may be an estimate, and is 0 if it is not
+    /// known.
     pub fn at(&mut self, done: u64, total: u64) {
         if self.is_due() {
             self.show(&format!("{}: {}", self.step, bytes_done(done, total)), done, total);
@@ -83,7 +84,7 @@ impl Drop for Progress<'_> {
     }
 }
 
-/// Once more is done than was estimated, the total is not known.
+/// Formats the progress in MiB. The total is left out if it is not known, or if `done` exceeds it.
 fn bytes_done(done: u64, total: u64) -> String {
     if total == 0 || done > total {
         return format!("{} MiB", done >> 20);
@@ -91,7 +92,7 @@ fn bytes_done(done: u64, total: u64) -> String {
     percent(done >> 20, total >> 20, " MiB")
 }
 
-/// Never more than 100 %, even if the total was too low.
+/// Formats the progress as a percentage. The result is at most 100 %, even if the total was too low.
 fn percent(done: u64, total: u64, unit: &str) -> String {
     let total = if total == 0 { 0 } else { total.max(done) };
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(0);

@@ -87,8 +87,8 @@ impl Notes {
         unknown.chain(&self.doubts).map(String::as_str)
     }
 
-    /// Messages name settings by their flags. This adds the variable, or the file and line, of each flag in
-    /// such a message.
+    /// Adds to a message the origin of each setting that the message names by its flag: the variable, or the
+    /// file and the line.
     pub fn locate(&self, message: &str) -> String {
         let words = || message.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
         let named = self.origins.iter().filter(|(flag, _)| words().any(|word| word == flag));
@@ -200,8 +200,9 @@ impl Reader {
         in_file: Option<&Given<'_>>,
     ) -> Result<Option<OsString>, Error> {
         let variable = variables::given(setting, in_file, &mut self.notes.doubts);
-        // clap parses the variable of a global flag even if the flag is given. The variable of a path stays:
-        // a path always parses, and one setting may require another.
+        // clap parses the variable of a global flag even if the flag is given. So an overridden variable is
+        // hidden from clap. The variable of a path is not hidden, because a path always parses, and one
+        // setting may require another.
         let is_overridden = !typed.is_empty() && ValueKind::of(setting) != ValueKind::Path;
         if variable.is_none() || is_overridden {
             self.replaced_variables.extend(setting.get_env().map(OsStr::to_owned));

@@ -3,13 +3,13 @@
 //! A number without a unit is a number of bytes or milliseconds. But a user who writes `request-timeout = 5`
 //! means seconds, and `memory-max = 8` means gigabytes. No useful setting is as small as 5 ms or 8 bytes, so
 //! such numbers are errors. Larger numbers are accepted, because existing configuration files contain them.
-//! They cause a warning, except for sizes of at least 1 MiB.
+//! Such numbers cause a warning, except for sizes of at least 1 MiB.
 
 use std::time::Duration;
 
 use crate::wording::Bytes;
 
-/// The longest duration of a setting. A longer one is a typing error.
+/// The longest duration of a setting. A longer duration is a typing error.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The shortest duration, in milliseconds, that is accepted without a unit.
 const PLAIN_MS_MIN: u64 = 100;
@@ -56,7 +56,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "write a number with a unit, such as 16MiB, 1.5GiB or 2gb".to_owned())
 }
 
-/// Rounds up, because 0 means that there is no limit.
+/// Multiplies a decimal number by the factor of its unit. Rounds up, because 0 means that there is no limit.
 fn with_decimals(whole: &str, decimals: &str, factor: u64) -> Option<u64> {
     let number: u64 = format!("{whole}{decimals}").parse().ok().filter(|_| !decimals.starts_with('+'))?;
     let divisor = 10_u128.checked_pow(u32::try_from(decimals.len()).ok()?)?;

@@ -7,13 +7,13 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The end of the year 9999, in milliseconds since 1970.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
-/// Milliseconds since 1970 as `2026-11-22T23:59:03.120Z`.
+/// Formats milliseconds since 1970 as `2026-11-22T23:59:03.120Z`.
 pub fn utc(ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX));
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// `server 3`, `servers 2 and 3`, `servers 1, 2 and 3`.
+/// Names servers by their ids: `server 3`, `servers 2 and 3`, or `servers 1, 2 and 3`.
 pub fn servers(ids: impl IntoIterator<Item = u64>) -> String {
     let mut ids: Vec<String> = ids.into_iter().map(|id| id.to_string()).collect();
     match (ids.pop(), ids.is_empty()) {

@@ -32,7 +32,7 @@ struct Connection {
     codec: Box<dyn Codec>,
     input: BytesMut,
     out: BytesMut,
-    /// The commands in flight. `answered` counts those that have their reply.
+    /// The commands in flight. `answered` counts the commands that have their reply.
     batch: Vec<Kind>,
     answered: usize,
     /// When the batch began: latencies count from here.
@@ -59,7 +59,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads everything that has arrived. `is_closing`: the server has closed its end, so read up to the end.
+    /// Reads everything that has arrived. `is_closing` means that the server has closed its side, so the read
+    /// continues to the end of the stream.
     fn read(&mut self, scratch: &mut [u8], is_closing: bool) -> io::Result<()> {
         let Some(stream) = &mut self.stream else { return Ok(()) };
         loop {
@@ -89,7 +90,7 @@ pub(crate) struct Engine<'a> {
     poll: Poll,
     clock: Instant,
     connections: Vec<Connection>,
-    /// Connections that can send a batch, in the order in which they will.
+    /// Connections that can send a batch, in the order in which they are used.
     idle: VecDeque<usize>,
     generator: Generator,
     schedule: Schedule,
@@ -240,7 +241,7 @@ impl<'a> Engine<'a> {
         Ok(connection.flush()?)
     }
 
-    /// Sends what may be sent now.
+    /// Sends the requests that are due, on the idle connections.
     fn send(&mut self, now: u64) {
         while let Some(&at) = self.idle.front() {
             let connection = &mut self.connections[at];
@@ -266,7 +267,7 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Closes a connection. Its unanswered requests have failed.
+    /// Closes a connection. Its unanswered requests count as failed.
     fn lose(&mut self, at: usize, now: u64, why: &str) {
         let connection = &self.connections[at];
         let unanswered = connection.batch.len().saturating_sub(connection.answered) as u64;

@@ -138,7 +138,7 @@ impl Load {
         nanos(self.timeout)
     }
 
-    /// As fast as possible, each key once.
+    /// The load for `fill`, which writes each key once, as fast as possible.
     fn fill(&self) -> Self {
         let pipeline = match self.protocol {
             Protocol::Redis => self.pipeline.max(FILL_PIPELINE_MIN),
@@ -183,7 +183,8 @@ fn measure(args: &Args) -> Result<bool> {
     let json = args.json.as_ref().filter(|_| !is_json_printed).map(create).transpose()?;
     let html = args.html.as_ref().map(create).transpose()?;
     let is_stopped = Arc::new(AtomicBool::new(false));
-    // In this order: the first Ctrl-C ends the measurement, the second one the process.
+    // The order of these handlers matters: the first Ctrl-C ends the measurement, and the second exits the
+    // process.
     signal_hook::flag::register_conditional_shutdown(SIGINT, EXIT_INTERRUPTED, Arc::clone(&is_stopped))?;
     signal_hook::flag::register(SIGINT, Arc::clone(&is_stopped))?;
 

@@ -72,7 +72,7 @@ fn latency(run: &Run) -> String {
     lines("Latency over time", &time_axis(run), &y, &all)
 }
 
-/// The higher the percentile, the wider its part of the axis: each further nine is as wide as the one before.
+/// Draws the latency by percentile. The axis is logarithmic: 90 %, 99 % and 99.9 % are equally far apart.
 fn percentiles(run: &Run) -> String {
     const LABELS: [(f64, &str); 6] = [
         (0.0, "0 %"),

@@ -40,7 +40,7 @@ pub(crate) trait Codec {
     /// Adds a command to the batch.
     fn add(&mut self, command: &Command<'_>, out: &mut BytesMut);
 
-    /// Ends the batch: everything that belongs to it is in `out` now.
+    /// Ends the batch: afterwards, all bytes of the batch are in `out`.
     fn end_batch(&mut self, out: &mut BytesMut);
 
     /// Decodes what has arrived. An error means that the connection cannot be used any more.

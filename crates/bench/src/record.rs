@@ -1,5 +1,5 @@
 //! Records the latencies and errors of the requests, in a bounded amount of memory. Times are nanoseconds
-//! since the start of the run.
+//! since the start of the run, which is the measurement of one workload.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use serde::Serialize;
 
 use crate::workload::Kind;
 
-/// Latencies from 100 ns to an hour are told apart.
+/// The range of the recorded latencies: from 100 ns to an hour.
 const LATENCY_MIN: u64 = 100;
 const LATENCY_MAX: u64 = 3_600_000_000_000;
-/// Significant digits of latencies, of the whole run and of an interval.
+/// The significant digits of the latencies, for the whole run and for one interval.
 const DIGITS: u8 = 3;
 const INTERVAL_DIGITS: u8 = 2;
-/// If there are more intervals, adjacent pairs are merged.
+/// The most intervals. Beyond this number, adjacent pairs are merged.
 const INTERVALS_MAX: usize = 600;
 const INTERVAL_NANOS: u64 = 100_000_000;
 const ERROR_CLASSES_MAX: usize = 32;
@@ -96,7 +96,7 @@ impl Record {
         self.interval(now).latencies.saturating_record(now - begun);
     }
 
-    /// `text` begins with the class of the error, as Redis errors do.
+    /// Records `count` failed requests. `text` begins with the class of the error, as Redis errors do.
     pub(crate) fn failed(&mut self, begun: u64, now: u64, text: &str, count: u64) {
         if begun < self.start || count == 0 {
             return;

@@ -38,9 +38,9 @@ use crate::record::{ErrorClass, Latencies, Record, latencies};
 use crate::schedule::SECOND;
 use crate::workload::Workload;
 
-/// A generator that uses this much of a core may be slower than the servers.
+/// The fraction of a core above which the load generator counts as busy, and may be slower than the servers.
 const BUSY: f64 = 0.9;
-/// Pauses from this length on are mentioned.
+/// The shortest pause that the notes mention.
 const PAUSE_MS_MIN: f64 = 100.0;
 
 #[derive(Debug, Serialize)]
@@ -67,7 +67,7 @@ pub(crate) struct Run {
     pub(crate) total: Summary,
     /// A summary for each command of a mix.
     pub(crate) commands: BTreeMap<&'static str, Summary>,
-    /// Answers that there is no such key.
+    /// The number of replies that say that the key does not exist.
     pub(crate) not_found: u64,
     pub(crate) errors: u64,
     pub(crate) error_classes: BTreeMap<String, ErrorClass>,
@@ -84,7 +84,7 @@ pub(crate) struct Run {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
-    /// Answers without an error.
+    /// The number of replies without an error.
     pub(crate) requests: u64,
     pub(crate) requests_per_second: f64,
     pub(crate) latency_ms: Quantiles,
@@ -111,7 +111,7 @@ pub(crate) struct Interval {
     pub(crate) max_ms: f64,
 }
 
-/// This share of the requests took at most `ms`.
+/// A point of the latency distribution: `percent` % of the requests took at most `ms` milliseconds.
 #[derive(Debug, Serialize)]
 pub(crate) struct Percentile {
     pub(crate) percent: f64,
@@ -131,7 +131,7 @@ impl Report {
         }
     }
 
-    /// How it was measured, in a sentence.
+    /// Describes the conditions of the measurement in one line.
     pub(crate) fn conditions(&self) -> String {
         let load = &self.settings;
         let pace = match load.rate {
@@ -301,7 +301,8 @@ fn intervals(record: &Record) -> Vec<Interval> {
     merged.into_iter().map(interval).collect()
 }
 
-/// Each half of the distance to 100 % has the same number of points.
+/// The points of the latency distribution. The ranges from 0 to 50 %, from 50 to 75 %, and so on, each have
+/// the same number of points.
 fn percentiles(latencies: &Latencies) -> Vec<Percentile> {
     const POINTS_EACH_HALF: u32 = 5;
     let points = latencies.iter_quantiles(POINTS_EACH_HALF);
@@ -319,7 +320,7 @@ pub(crate) fn cpu_seconds() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// `AMD EPYC, 2 cores, Linux 6.18.44`.
+/// Describes this machine, such as `AMD EPYC, 2 cores, Linux 6.18.44`.
 fn machine() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
@@ -334,12 +335,12 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / SECOND as f64
 }
 
-/// To the microsecond.
+/// Converts nanoseconds to milliseconds, rounded to a microsecond.
 fn ms(nanos: u64) -> f64 {
     (nanos as f64 / 1e3).round() / 1e3
 }
 
-/// `1,234,567`.
+/// Formats a number with thousands separators, such as `1,234,567`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

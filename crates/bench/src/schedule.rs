@@ -1,4 +1,4 @@
-//! When requests begin. Times are nanoseconds since the start of the run.
+//! Decides when requests begin. Times are nanoseconds since the start of the run.
 //!
 //! In a **closed loop** a request begins when it is sent, and a client that waits for an answer sends
 //! nothing. In an **open loop** (`--rate`) a request begins when it is due, even if no connection is free
@@ -15,14 +15,14 @@ pub(crate) struct Schedule {
     pub(crate) measured_from: u64,
     /// No request begins after this.
     pub(crate) until: u64,
-    /// Measured requests that may still begin.
+    /// The number of measured requests that may still begin.
     left: u64,
-    /// Requests that have begun, with the warm-up.
+    /// The number of requests that have begun, including the warm-up.
     begun: u64,
 }
 
 impl Schedule {
-    /// Measures for `duration` nanoseconds, or `requests` of them, whichever comes first.
+    /// Measures for `duration` nanoseconds, or until `requests` requests have begun, whichever comes first.
     pub(crate) fn new(rate: Option<u64>, warm_up: u64, duration: u64, requests: u64) -> Self {
         let until = warm_up.saturating_add(duration);
         Self { rate, measured_from: warm_up, until, left: requests, begun: 0 }

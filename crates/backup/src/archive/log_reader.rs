@@ -11,7 +11,7 @@ use quorate_storage::ClusterId;
 
 use crate::server_connection::{Info, ServerConnection, refusal};
 
-/// Bytes to ask for at once: the most that a server sends.
+/// The number of bytes to ask for in one request. A server sends no more than this.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// How long to wait for servers that do not answer, if the other servers no longer have the entries.
@@ -47,11 +47,11 @@ pub(super) struct LogReader<'a> {
     learned: Option<Instant>,
 }
 
-/// What a server that sends its log has said about its cluster.
+/// The cluster and its members, as reported by the server that sends the log.
 struct Members {
     cluster: String,
     /// The client addresses of that server and of its connected peers. This machine may be unable to reach
-    /// them.
+    /// these addresses.
     servers: Vec<Address>,
     remembers_archives: bool,
 }
@@ -61,8 +61,8 @@ impl<'a> LogReader<'a> {
         Self { given, next: 0, connection: None, wait, gone_since: None, members: None, learned: None }
     }
 
-    /// The entries after this position. Tries each given server once, and the other members if none of them
-    /// answers.
+    /// Reads the entries after this position. Tries each given server once, and the other members if no given
+    /// server answers.
     pub(super) fn read(&mut self, after: Position, stored_ms: u64) -> anyhow::Result<Piece> {
         let mut gone = None;
         let mut failed = None;

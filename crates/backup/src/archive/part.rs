@@ -26,7 +26,7 @@ const CHECKSUM_AT: usize = 80;
 const HEAD_BYTES: usize = 88;
 /// The most bytes of entries in one part. A single entry can have up to 32 MiB.
 const ENTRIES_BYTES_MAX: u64 = 64 << 20;
-/// Higher compression levels take much more time to save a few percent.
+/// The compression level of Zstandard. Higher compression levels take much more time to save a few percent.
 const COMPRESSION_LEVEL: i32 = 3;
 
 /// The content of one part, with the fields of its header.

@@ -22,15 +22,15 @@ use crate::{Target, backup_file, complain};
 /// The point in time to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PointInTime {
-    /// After everything up to this replicated time in milliseconds.
+    /// The state after all entries up to this replicated time in milliseconds.
     At(u64),
-    /// Before this write.
+    /// The state before this write.
     Before(WritePlace),
     /// The end of the archive.
     Latest,
 }
 
-/// Observes each entry before and after it is applied.
+/// Observes each entry of a replay before and after the entry is applied.
 pub trait Watcher: ApplyObserver {
     /// Called before the entry is applied.
     fn begins(&mut self, _entry: &Entry, _before: &Machine) {}
@@ -86,7 +86,8 @@ impl<'a> Replay<'a> {
             };
             let until_ms = machine.now_ms();
             let replay = Self { place, contents: contents.clone(), machine, until_ms };
-            // The state in a snapshot is a little older than its name, unless the clocks differ.
+            // The state in a snapshot is a little older than the time in the snapshot's name, unless the
+            // clocks differ.
             if replay.is_before(moment) {
                 complain_of(damage);
                 return Ok(replay);
@@ -152,7 +153,7 @@ impl<'a> Replay<'a> {
         let logs = self.next_logs();
         let place = self.place;
         let later = thread::scope(|scope| {
-            // While a part is applied, the next one is read.
+            // While a part of the log is applied, another thread reads the next part.
             let (ahead, parts) = sync_channel(0);
             let names = &logs;
             scope.spawn(move || names.iter().all(|log| ahead.send(read(place, log)).is_ok()));
@@ -317,8 +318,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The state for a new cluster. Each TTL is extended, so that a key has as much time left as it had at
-    /// the restored point in time.
+    /// Returns the state for a new cluster. Each TTL is extended, so that a key has as much time left as it
+    /// had at the restored point in time.
     pub fn finish(self, now_ms: u64) -> anyhow::Result<Machine> {
         if self.machine.now_ms() == 0 {
             bail!("there was no cluster yet at that time: choose a later point in time");
@@ -346,8 +347,8 @@ pub fn verify(place: &Archive) -> anyhow::Result<(String, Machine)> {
         let moments = if from == to { to } else { format!("every point in time from {from}, to {to}") };
         text.push_str(&format!("{place}: {moments} can be restored\n"));
         if let Err(error) = &ended {
-            // A gap is no damage, and was reported when it arose. Any other error means that a file cannot be
-            // applied.
+            // A gap does not count as damage, and was reported when it arose. Any other error means that a
+            // file cannot be applied.
             let applied = replay.machine.applied();
             is_intact &= replay.gap().is_some()
                 && !replay.contents.logs.iter().any(|log| log.after <= applied && log.last > applied);

@@ -1,5 +1,5 @@
-//! The spool: parts of the log that are not in the archive yet. They wait on the disk of this machine, so
-//! that nothing is lost while the archive is unreachable.
+//! The spool: parts of the log that are not in the archive yet. The parts wait on the disk of this machine,
+//! so that nothing is lost while the archive is unreachable.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -13,14 +13,14 @@ use crate::place::{names_in, store_in};
 use crate::s3::Location;
 
 const LOCK: &str = "lock";
-/// The file that names the last archived entry, as a part without entries. With it, the archiver can continue
-/// while the archive is unreachable.
+/// The file that names the last archived entry, as a part without entries. With this file, the archiver can
+/// continue while the archive is unreachable.
 const LATEST: &str = "latest";
 /// The temporary name of a file that is being written.
 const PART: &str = "part";
 /// A marker file that exists as soon as the archive has a file.
 pub(super) const STORED: &str = "stored";
-/// A snapshot on its way from a server to the archive.
+/// The name of a snapshot on its way from a server to the archive.
 pub(super) const SNAPSHOT: &str = "snapshot";
 /// The temporary name of the encrypted copy of a snapshot.
 pub(super) const ENCRYPTED: &str = "encrypted";
@@ -58,7 +58,7 @@ impl Spool {
         Ok(Self { folder, _lock: lock })
     }
 
-    /// Complete parts, the oldest first.
+    /// The names of the complete parts, the oldest first.
     pub(super) fn names(&self) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         for name in names_in(&self.folder).with_context(|| self.folder.display().to_string())? {

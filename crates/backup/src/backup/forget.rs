@@ -25,7 +25,7 @@ pub(super) fn forget_archives(groups: &[Target]) -> Result<(), Failed> {
 /// Tries one server after another. The command is idempotent.
 fn forget(target: &Target) -> Result<(), Failed> {
     let (servers, deadline) = (&target.access.servers, Instant::now() + target.timeout);
-    // A server that hangs must leave time for the others.
+    // Limit the wait, so that a server that hangs leaves time for the other servers.
     let wait = target.timeout / servers.len().clamp(1, 3) as u32;
     let mut may_have_run = false;
     for server in servers.iter().cycle() {

@@ -17,7 +17,7 @@ use super::super::{Failed, backup_file::describe_damage, complain, place::Place,
 use super::series;
 use file::BackupFile;
 
-/// Bytes to read back at once.
+/// The most bytes that are read back at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// A complete backup, as it was received.
@@ -34,7 +34,8 @@ impl Received {
         format!("{bytes} bytes, the state of cluster {cluster} at {position}, digest {digest:016x}")
     }
 
-    /// Checks what was written. Needs little memory, because it may run beside a server.
+    /// Checks that the written backup equals the received backup. Needs little memory, because the tool may
+    /// run beside a server.
     fn compare(&self, name: &str, written: &mut dyn Read) -> anyhow::Result<()> {
         let mut progress = Progress::new(format!("verifying {name}"), &complain);
         let mut check = StreamCheck::new("the written backup", self.cluster, self.position);

@@ -16,7 +16,7 @@ pub(crate) struct Upload {
     pub(crate) location: Arc<Location>,
     pub(crate) name: String,
     id: String,
-    /// The tags of the uploaded parts.
+    /// The tags (`ETag` values) of the uploaded parts.
     tags: Vec<String>,
     part: Vec<u8>,
     part_bytes: usize,

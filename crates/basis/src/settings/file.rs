@@ -12,9 +12,10 @@ use super::values::ValueKind;
 use super::{Given, Origin, is_in_file, most_similar, redis_names};
 use crate::text_file;
 
-/// How similar the name of a setting must be to be suggested, from 0 to 1.
+/// The similarity, from 0 to 1, above which the name of a setting is suggested for an unknown name.
 const SIMILARITY_MIN: f64 = 0.7;
-/// Web pages contain this space, which TOML does not know.
+/// The no-break space. Text that is copied from a web page can contain it, and TOML does not accept it as
+/// white space.
 const NO_BREAK_SPACE: char = '\u{a0}';
 
 /// The values in the file. `flags` are all arguments of the command.
@@ -97,7 +98,7 @@ fn syntax_error(text: &str, error: &toml::de::Error, settings: &[&Arg]) -> Strin
     problem
 }
 
-/// A value of the file as a flag takes it. A list is `a,b`, and a table `1=a,2=b`.
+/// Converts a TOML value to the text that a flag takes. A list becomes `a,b`, and a table becomes `1=a,2=b`.
 fn flag_text(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => text.to_string(),

@@ -2,8 +2,8 @@
 
 use clap::Arg;
 
-/// Names in `redis.conf`; our flags for the same purpose, of which a command has at most one; and what else
-/// the user must know.
+/// The translation of one Redis setting: its names in `redis.conf`, Quorate's flags for the same purpose (a
+/// command has at most one of these flags), and a note for the user.
 type Row = (&'static [&'static str], &'static [&'static str], &'static str);
 
 const ROWS: [Row; 21] = [

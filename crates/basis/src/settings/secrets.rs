@@ -1,5 +1,5 @@
-//! Passwords and certificates with characters that their owner probably does not know about. No warning shows
-//! a part of a secret.
+//! Warns about passwords and certificates with characters that their owner probably does not know about. No
+//! warning shows a part of a secret.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,8 @@ use super::values::inside_quotes;
 use crate::certificates::{AUTHORITIES_FILE, CERTIFICATE_FILE};
 use crate::text_file;
 
-/// Larger files are not inspected. The certificates of all public authorities together are smaller.
+/// The size of the largest file that is inspected. The certificates of all public authorities together are
+/// smaller.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The start of each certificate and key in a PEM file.
 const PEM_START: &str = "-----BEGIN ";
@@ -59,8 +60,8 @@ fn text(path: &Path) -> Option<String> {
     text_file::read(path).ok()
 }
 
-/// A parser of PEM skips a block that does not begin at the start of a line. That happens if files with byte
-/// order marks are joined.
+/// A warning if a PEM block does not begin at the start of a line, because a PEM parser skips such a block.
+/// That happens if files with byte order marks are joined.
 fn pem_doubt(path: &Path) -> Option<String> {
     let is_skipped =
         |line: &str| line.contains(PEM_START) && !line.starts_with(PEM_START) && !line.starts_with('#');

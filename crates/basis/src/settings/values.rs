@@ -16,7 +16,7 @@ use crate::units::{bytes_doubt, duration_doubt};
 /// The pairs of quotes that editors and files with variables put around a value.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
-/// How the value of a setting is read. It follows from the name that the value has in the help.
+/// How the value of a setting is read. The kind follows from the name that the value has in the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValueKind {
     /// `FILE` or `DIR`. A path is never changed, because every character can be a part of it.
@@ -39,7 +39,7 @@ pub(super) enum ValueKind {
     Verbatim,
 }
 
-/// The items of a list.
+/// The kind of the items of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ItemKind {
     /// `HOST`: a host name or an IP address, without a port.
@@ -134,7 +134,8 @@ pub(super) fn parse(setting: &Arg, text: &OsStr) -> Result<(), Error> {
     let Some(long) = setting.get_long().filter(|_| setting.get_action().takes_values()) else {
         return Ok(());
     };
-    // A copy of the setting would bring along the rules that relate it to other settings.
+    // Build a new argument, because a copy of the setting would bring along the rules that relate it to other
+    // settings.
     let alone = Arg::new(setting.get_id()).long(LONG).value_parser(setting.get_value_parser().clone());
     let alone = alone.value_delimiter(setting.get_value_delimiter()).action(ArgAction::Append);
     let command = Command::new("quorate").no_binary_name(true).disable_help_flag(true).arg(alone);
@@ -150,8 +151,8 @@ fn value_name(setting: &Arg) -> &str {
     setting.get_value_names().and_then(<[_]>::first).map_or("", Str::as_str)
 }
 
-/// A text without the white space and the pair of quotes around it. `docker run --env-file` and
-/// `env $(cat FILE)` keep both.
+/// A text without the white space and the pair of quotes around it. `docker run --env-file` and `env $(cat
+/// FILE)` keep both the white space and the quotes.
 pub fn unquoted(text: &str) -> &str {
     inside_quotes(text).unwrap_or(text).trim()
 }
@@ -169,7 +170,7 @@ fn word(setting: &Arg, typed: &str) -> OsString {
     if needs_lower { lower.into() } else { word.into() }
 }
 
-/// The items of a list.
+/// Splits a list into its items, and adds warnings to `doubts`.
 fn list<'a>(typed: &'a str, kind: ItemKind, doubts: &mut Vec<String>) -> Vec<&'a str> {
     // In `"a","b"`, the outer quotes are not a pair.
     let is_pair = |inside: &&str| !inside.contains(|letter| QUOTES.iter().any(|(open, _)| *open == letter));
@@ -231,8 +232,8 @@ fn address_doubt(text: &str) -> Option<String> {
     (!is_host(&host)).then(|| format!("{shown} is not a host name or an IP address"))
 }
 
-/// Says how a path is read if it looks as if a shell should have changed it, or if it has characters that
-/// cannot be seen.
+/// A warning about a path that contains shell syntax, such as `~` or `$HOME`, or invisible characters. The
+/// warning says how the path is read.
 fn path_doubt(path: &str) -> Option<String> {
     let is_in_bucket = path.starts_with("s3://");
     // The source of `import` is a file or a running server.

@@ -14,7 +14,7 @@ const PREFIX: &str = "QUORATE_";
 /// The variables that belong to no flag, and that no help names. A server sets `QUORATE_READY_SAID` when it
 /// restarts itself.
 const WITHOUT_FLAG: [&str; 3] = ["QUORATE_LOG", "QUORATE_S3_STYLE", "QUORATE_READY_SAID"];
-/// How similar a known name must be to be suggested, from 0 to 1.
+/// The similarity, from 0 to 1, above which a known name is suggested for an unknown name.
 const SIMILARITY_MIN: f64 = 0.8;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -27,8 +27,8 @@ pub struct UnknownVariable {
     pub is_misspelled: bool,
 }
 
-/// The variable of a setting, if it is set. Templates leave variables empty, so an empty one counts as not
-/// set.
+/// The variable of a setting, if it is set. Templates leave variables empty, so an empty variable counts as
+/// not set.
 pub(super) fn given<'a>(
     setting: &'a Arg,
     in_file: Option<&Given<'_>>,
@@ -98,7 +98,7 @@ fn variable_of(setting: &Arg) -> Option<&str> {
 }
 
 /// The variables that the help of a setting names. A password has no flag, because other users can read
-/// command lines. The help of its file names the variable instead.
+/// command lines. The help of the flag for the password file names the variable instead.
 fn names_in_help(setting: &Arg) -> Vec<String> {
     let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
     let words = help.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
@@ -134,7 +134,7 @@ fn unknown(name: &str, known: &BTreeSet<String>, settings: &[&Arg]) -> Option<Un
         (None, Some(other)) => format!("do you mean {PREFIX}{other}?"),
         (None, None) => "it is ignored. The help of each command lists its variables".to_owned(),
     };
-    // At most two letters, and a quarter of all, are wrong.
+    // A typing error affects at most two letters, and at most a quarter of the name.
     let is_near = |other: &str| strsim::damerau_levenshtein(rest, other) <= (other.len() / 4).min(2);
     let mut own =
         settings.iter().filter(|setting| is_in_file(setting)).filter_map(|setting| variable_of(setting));

@@ -9,7 +9,8 @@ use crate::workload::{Command, Kind};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
-/// etcd accepts 64 KiB before it has processed anything, and acknowledges a quarter of them late.
+/// The most bytes in a batch. etcd accepts 64 KiB before it has processed anything, and acknowledges a
+/// quarter of those bytes late.
 const BATCH_BYTES_MAX: usize = 48 << 10;
 /// The most operations in a transaction, with etcd's default settings.
 const OPERATIONS_MAX: usize = 128;
@@ -89,7 +90,8 @@ impl Etcd {
         if self.response.is_empty() {
             return Reply::Error("REFUSED etcd refused the call".to_owned());
         }
-        // Five bytes of gRPC, the header (field 1), and then the values that were found (field 2).
+        // The response consists of a gRPC prefix of five bytes, the header (field 1), and then the values
+        // that were found (field 2).
         let header_bytes = self.response.get(6).copied().unwrap_or(0);
         let is_found = self.response.get(7 + usize::from(header_bytes)) == Some(&0x12);
         if self.reads && !is_found { Reply::NotFound } else { Reply::Done }

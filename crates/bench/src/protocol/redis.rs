@@ -9,7 +9,8 @@ use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use super::{Codec, Reply};
 use crate::workload::{Command, Kind};
 
-/// The replies of `MULTI` and of the commands that it queues come before the reply of `EXEC`.
+/// The number of replies to a transaction: one for `MULTI`, three for the queued commands, and one for
+/// `EXEC`.
 const TRANSACTION_REPLIES: u8 = 5;
 
 /// Milliseconds that `WAIT` waits for replicas.
@@ -44,7 +45,7 @@ impl Codec for Redis {
             Kind::Append => encode_command(out, &[b"APPEND", command.key, command.value]),
             Kind::Incr => encode_command(out, &[&b"INCR"[..], &counter(command.key)]),
             Kind::Mset => {
-                // The ten keys that differ in the last digit.
+                // `MSET` writes the ten keys that differ in the last digit.
                 let (_, tens) = command.key.split_last().expect("a key has ten digits");
                 let keys = (b'0'..=b'9').map(|digit| [tens, &[digit]].concat()).collect::<Vec<_>>();
                 let mut words = vec![&b"MSET"[..]];
@@ -95,7 +96,8 @@ impl Codec for Redis {
     }
 }
 
-/// A counter of its own for each key, because the values of the other commands are not numbers.
+/// The name of the counter that belongs to a key. `INCR` needs a separate key, because the values of the
+/// other commands are not numbers.
 fn counter(key: &[u8]) -> Vec<u8> {
     [key, b":counter"].concat()
 }

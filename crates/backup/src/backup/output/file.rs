@@ -11,7 +11,7 @@ use super::super::super::place::names_in;
 use super::super::series;
 use super::{Failed, Received};
 
-/// Bytes between two syncs, so that the final sync is short.
+/// The number of bytes that are written between two syncs, so that the final sync is short.
 const SYNC_STEP_BYTES: u64 = 16 << 20;
 const PART: &str = ".part";
 
@@ -19,14 +19,14 @@ pub(in super::super) struct BackupFile {
     path: PathBuf,
     /// The file's name until the backup is complete.
     part: PathBuf,
-    /// Locked, so that no other backup writes or deletes it.
+    /// The open file. It is locked, so that no other backup writes or deletes it.
     file: File,
     unsynced_bytes: u64,
 }
 
 impl BackupFile {
-    /// Creates the `.part` file, and replaces that of an earlier attempt. `None` if another process is
-    /// writing a backup to this path.
+    /// Creates the `.part` file, and replaces the `.part` file of an earlier attempt. `None` if another
+    /// process is writing a backup to this path.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>, Failed> {
         let mut part = path.to_owned().into_os_string();
         part.push(PART);
@@ -84,14 +84,15 @@ impl BackupFile {
 
     fn check(&mut self, received: &Received) -> anyhow::Result<()> {
         self.file.sync_all()?;
-        // Drop the cached pages, so that the check reads from the disk. If this fails, it reads from memory.
+        // Drop the cached pages, so that the check reads from the disk. If this fails, the check reads from
+        // memory.
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
         io::Seek::rewind(&mut self.file)?;
         received.compare(&self.path.display().to_string(), &mut self.file)
     }
 
     pub(super) fn abandon(self) {
-        // A file that ends in `.part` does no harm if this fails.
+        // A failure is ignored, because a leftover `.part` file does no harm.
         let _ = std::fs::remove_file(self.part);
     }
 }
@@ -113,7 +114,7 @@ pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()>
     let newest = newest.file_name().unwrap_or_default().to_string_lossy();
     for name in series::outdated(names, keep, &newest) {
         match std::fs::remove_file(folder.join(name)) {
-            // Another backup has deleted it.
+            // Another backup has deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,
         }
@@ -121,7 +122,8 @@ pub(super) fn prune(folder: &Path, keep: usize, newest: &Path) -> io::Result<()>
     Ok(())
 }
 
-/// Locks the file. Some file systems have no locks, and on those, backups must not run at the same time.
+/// Locks the file. Some file systems have no locks, and on such a file system, backups must not run at the
+/// same time.
 fn lock(file: &File) -> Result<(), TryLockError> {
     match file.try_lock() {
         Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => Ok(()),

@@ -1,4 +1,4 @@
-//! A backup in a bucket. It is read back once it has its name.
+//! A backup in a bucket. The backup is read back as soon as the upload is complete.
 
 use std::io;
 use std::sync::Arc;
