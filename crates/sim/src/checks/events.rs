@@ -14,7 +14,7 @@ const REMEMBERED_MS: u64 = 100_000;
 /// The stream entries that were acknowledged to their producers.
 #[derive(Debug, Default)]
 pub struct Events {
-    /// The ids of the entries that were acknowledged.
+    /// For each acknowledged event, the id of its stream entry.
     added: BTreeMap<String, String>,
 }
 

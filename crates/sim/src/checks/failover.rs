@@ -20,7 +20,7 @@ fn outage(seed: u64, strike: impl FnOnce(&mut Service, HostIndex)) -> Result<Mic
     let key = Bytes::from_static(b"k");
     let append = service.append(clerk);
     service.call(clerk, key.clone(), append)?;
-    // At any point between two heartbeats.
+    // The fault may come at any point between two heartbeats.
     service.run_for(seed * 7 % 100 * MS)?;
     let struck = service.now();
     strike(&mut service, leader);
@@ -42,7 +42,8 @@ fn outages(strike: impl Fn(&mut Service, HostIndex)) -> (Micros, Micros) {
     (median, worst)
 }
 
-/// Without the closed connections as a hint, it would take as long as for a paused leader.
+/// The closed connections tell the followers that the leader is dead. Without that hint, the failover would
+/// take as long as for a paused leader.
 #[test]
 fn a_dead_leader_is_replaced_quickly() {
     let (median, worst) = outages(|service, leader| service.stop(leader, false));
@@ -113,7 +114,8 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_server_with_room() {
     }
 }
 
-/// Without the third server, a majority needs the disk that has little space. But that server must not lead.
+/// With the third server down, a majority needs the server that has little disk space. But that server must
+/// not lead.
 #[test]
 fn a_leader_with_little_space_is_replaced_although_another_server_is_down() {
     let replaced = |seed| -> Result<bool, Violation> {
@@ -122,7 +124,7 @@ fn a_leader_with_little_space_is_replaced_although_another_server_is_down() {
         let process = service.world.hosts[short].process.as_ref().expect("it leads");
         let reserve_bytes = process.replica.status().disk.map_or(0, |disk| disk.reserve_bytes);
         if reserve_bytes == 0 {
-            // The server may keep leading.
+            // Without a disk reserve, the server may keep leading.
             return Ok(false);
         }
         service.world.invariants.steady.disturbed();
@@ -143,7 +145,7 @@ fn a_leader_with_little_space_is_replaced_although_another_server_is_down() {
     assert!((1..=20).filter(was_tried).count() > 5);
 }
 
-/// An election takes two such syncs: the candidate stores its own vote, then a voter stores its vote.
+/// An election takes two slow syncs: the candidate stores its own vote, then a voter stores its vote.
 #[test]
 fn syncs_as_long_as_an_election_timeout_allow_an_election() {
     let elected = || -> Result<Micros, Violation> {

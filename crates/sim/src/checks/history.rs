@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::report::jsonl::text;
 use crate::world::schedule::Micros;
 
-/// A place in the order of all calls and returns. No two of them share a stamp.
+/// A place in the order of all calls and returns. Each call and each return has its own stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp(pub u64);
 
@@ -249,7 +249,8 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// The last tokens of a value without their padding, such as `… 3.17 4.18`. For any other value its end.
+/// Prints a value briefly: its last tokens without their padding, such as `… 3.17 4.18`. Of a value that does
+/// not consist of tokens, the last bytes are printed.
 struct Short<'a>(&'a Bytes);
 
 impl fmt::Display for Short<'_> {
@@ -268,7 +269,8 @@ impl fmt::Display for Short<'_> {
     }
 }
 
-/// Tokens have the form `client.number`, are padded with `-` and end with `;`.
+/// Splits a value into its tokens. A token has the form `client.number`, is padded with `-` and ends with
+/// `;`.
 fn tokens(value: &[u8]) -> Option<Vec<&str>> {
     let text = std::str::from_utf8(value).ok()?.strip_suffix(';')?;
     let tokens: Vec<&str> = text.split(';').map(|token| token.trim_end_matches('-')).collect();

@@ -40,10 +40,11 @@ fn undelivered(read: &dyn Fn(&[&str]) -> Reply) -> Vec<Bytes> {
 /// The jobs that clients have added and received.
 #[derive(Debug, Default)]
 pub struct Jobs {
-    /// Elements that were acknowledged.
+    /// The jobs whose addition was acknowledged.
     pushed: BTreeSet<Bytes>,
     taken: BTreeMap<Bytes, ClientIndex>,
-    /// Commands that may have taken an element that no client has seen.
+    /// The number of blocking reads without a known outcome. Each may have taken a job that no client has
+    /// seen.
     open: u64,
 }
 
@@ -52,17 +53,17 @@ impl Jobs {
         self.pushed.insert(job);
     }
 
-    /// A client begins to wait.
+    /// Records that a client begins a blocking read.
     pub fn asked(&mut self) {
         self.open += 1;
     }
 
-    /// A waiting client was told that there is no job, so it has taken none.
+    /// Records that a blocking read has ended without a job.
     pub fn has_nothing(&mut self) {
         self.open -= 1;
     }
 
-    /// A waiting client has received a job.
+    /// Records that a client has received a job. Fails if the job was delivered before.
     pub fn took(&mut self, client: ClientIndex, job: &Bytes) -> Result<(), Violation> {
         self.open -= 1;
         match self.taken.insert(job.clone(), client) {

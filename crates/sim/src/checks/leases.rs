@@ -27,7 +27,8 @@ impl Leases {
         self.acquired.insert(token, times.1);
     }
 
-    /// A client has read the lease.
+    /// Records that a client has read the lease. Fails if the token was known to be gone before the read
+    /// began.
     pub fn seen(&mut self, token: Option<&[u8]>, times: Times) -> Result<(), Violation> {
         if let Some(token) = token
             && let Some(gone) = self.gone.get(token).filter(|gone| **gone < times.0)
@@ -42,7 +43,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Every token that was acquired before this request, except `token`, has expired.
+    /// Records that every token that was acquired before this request, except `token`, has expired.
     fn others_are_gone(&mut self, token: Option<&[u8]>, (called, returned): Times) {
         for (other, acquired) in &self.acquired {
             if token != Some(&**other) && *acquired < called {

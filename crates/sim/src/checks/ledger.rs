@@ -164,8 +164,8 @@ impl Ledger {
         self.hosts.len()
     }
 
-    /// A server hands a write to its disk. If the write resets the log, `base` is the chain there. Returns
-    /// false if the entries leave a gap.
+    /// Records that a server hands a write to its disk. If the write resets the log, `base` is the chain at
+    /// the new base. Returns false if the entries leave a gap.
     #[must_use]
     pub fn wrote(&mut self, host: HostIndex, write: &DiskWrite, base: Chain) -> bool {
         let ledger = &mut self.hosts[host];
@@ -183,7 +183,7 @@ impl Ledger {
         gapless
     }
 
-    /// All writes of a server up to this one are synced.
+    /// Records that all writes of a server up to `through` are synced.
     pub fn synced(&mut self, host: HostIndex, through: WriteId) {
         let ledger = &mut self.hosts[host];
         while let Some(written) = ledger.unsynced.pop_front_if(|written| written.write <= through) {
@@ -191,20 +191,20 @@ impl Ledger {
         }
     }
 
-    /// A server has lost its data directory.
+    /// Records that a server has lost its data directory.
     pub fn wiped(&mut self, host: HostIndex) {
         let ledger = &mut self.hosts[host];
         *ledger = HostLedger { lost_log: std::mem::take(&mut ledger.durable_log), ..HostLedger::default() };
     }
 
-    /// A server returns to an older copy of its data directory.
+    /// Records that a server has returned to an older copy of its data directory.
     pub fn put_back(&mut self, host: HostIndex, was: HostLedger) {
         let ledger = &mut self.hosts[host];
         *ledger = HostLedger { lost_log: std::mem::take(&mut ledger.durable_log), ..was };
     }
 
-    /// A server starts from this state. The state must consist of everything durable, and possibly a prefix
-    /// of the later writes, in order.
+    /// Checks the state from which a server restarts. The state must consist of everything durable, and
+    /// possibly a prefix of the later writes, in order.
     pub fn restarted(
         &mut self,
         host: HostIndex,
@@ -260,8 +260,8 @@ fn apply(log: &mut LogModel, hard_state: &mut HardState, written: &Written) {
     }
 }
 
-/// Whether `found` is the durable log followed by a prefix of the unsynced writes. The last of those may be
-/// incomplete, because a large write consists of several records.
+/// Whether `found` is the durable log followed by a prefix of the unsynced writes. The last write of the
+/// prefix may be incomplete, because a large write consists of several records.
 fn matches(
     ledger: &HostLedger,
     unsynced: &VecDeque<Written>,

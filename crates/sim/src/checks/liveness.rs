@@ -34,7 +34,7 @@ const DRAINS_WITHIN: Micros = 25 * SECOND;
 
 /// Time limit for all servers to reach the same state.
 const CONVERGES_WITHIN: Micros = 10 * SECOND;
-/// What each entry that a server replays after a start adds to [`CONVERGES_WITHIN`].
+/// The time that is added to [`CONVERGES_WITHIN`] for each entry that a server replays after a start.
 const CONVERGES_WITHIN_PER_ENTRY: Micros = MS / 4;
 
 impl World {
@@ -49,9 +49,9 @@ impl World {
             self.wake_idle_clerks();
         }
         let committed = self.invariants.committed.index();
-        // If memory is full, all Clerks may be retrying a refused write until their deadline. That does not
-        // mean that the cluster has no leader. But something must be committed, because the refusal may be an
-        // old one that was still on its way.
+        // If memory is full, all Clerks may be retrying a refused write until their deadline, although the
+        // cluster has a leader. So a refusal counts as service. But a new entry must also be committed,
+        // because the refusal may have been sent before the faults ended.
         let is_served = move |world: &Self| {
             let is_led = world.invariants.committed.index() > committed;
             world.has_served_since(operations) || world.is_short_of_memory && is_led
@@ -146,7 +146,8 @@ impl World {
         })
     }
 
-    /// Running servers that are not members. They keep clients waiting for a leader that they do not know.
+    /// The number of running servers that are not members. Such a server knows no leader, and keeps its
+    /// clients waiting.
     fn non_members(&self) -> u64 {
         let (_, membership) = self.invariants.members.committed();
         self.living().filter(|(host, _)| !membership.contains(node_id(*host))).count() as u64

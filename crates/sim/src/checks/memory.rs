@@ -11,11 +11,11 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::SECOND;
 use crate::world::{SimEvent, World};
 
-/// Several reports arrive in this time.
+/// How long the memory limit is watched. Several reports of the servers arrive in this time.
 const WATCHED_SECONDS: u64 = 4;
 
 impl World {
-    /// The first of these voters runs out of memory.
+    /// Lets the first of these voters run out of memory, and checks the writes during and after the shortage.
     pub(super) fn run_out_of_memory(&mut self, voters: &[HostIndex]) -> Result<(), Violation> {
         let (ailing, others) = (voters[0], &voters[1..]);
         self.probe(|probe| probe.ask_at(voters));
@@ -25,7 +25,7 @@ impl World {
         if let Some(leader) = self.leading().filter(|leader| *leader != ailing) {
             self.tell_to_stop(leader);
         }
-        // Deletions make room for single writes, so not all are refused.
+        // Deletions make room for single writes, so the check requires only that some write is refused.
         let since = self.now() + SECOND;
         let is_refused = |world: &Self| world.probes().any(|probe| probe.refused_at > since);
         if !self.run_until(since + SERVES_WITHIN, is_refused)? {

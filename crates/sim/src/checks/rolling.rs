@@ -16,10 +16,10 @@ const SLOW_STEP: Micros = 8 * MS;
 const REPLAY_MAX: Micros = 20 * SECOND;
 /// The longest pause of a client before its next operation.
 pub(super) const QUIET_PAUSE: Micros = 300 * MS;
-/// Time limit for a server with an empty log.
+/// Time limit for a restarted server to become ready, if its log is empty.
 const READY_WITHIN: Micros = 120 * SECOND;
-/// What each entry of the log adds to [`READY_WITHIN`]. Clients write during the replay, so an entry costs
-/// more than one step.
+/// The time that each entry of the log adds to [`READY_WITHIN`]. Clients write during the replay, so an entry
+/// costs more than one step.
 const READY_WITHIN_PER_ENTRY: Micros = 2 * SLOW_STEP;
 
 impl World {
@@ -55,7 +55,7 @@ impl World {
         self.hosts[host].process.as_ref().is_some_and(|process| process.replica.has_caught_up())
     }
 
-    /// The entries that a server applies again when it starts.
+    /// The number of entries that a server applies again when it starts.
     pub(crate) fn log_length(&self, host: HostIndex) -> u64 {
         let node = self.hosts[host].process.as_ref().and_then(|process| process.replica.raft());
         node.map_or(0, |node| node.last().index.distance_from(node.snapshot().index))

@@ -11,7 +11,7 @@ use quorate_sim::run::run;
 /// The run that is ahead hands over its trace in blocks of this many bytes.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// How many blocks that run can be ahead of the other run.
+/// The most blocks by which one run can be ahead of the other run.
 const BLOCKS_AHEAD: usize = 4;
 
 #[derive(Debug, Default)]
@@ -98,7 +98,7 @@ impl Other {
     }
 }
 
-/// The other run writes here, one line per call.
+/// The output of the run that is behind. Compares each written line with the trace of the run that is ahead.
 struct Behind {
     other: Rc<RefCell<Other>>,
     found: Rc<RefCell<Found>>,
@@ -123,7 +123,7 @@ impl Write for Behind {
 }
 
 impl Found {
-    /// Only the first difference counts.
+    /// Records a difference, unless an earlier difference was recorded.
     fn differs(&mut self, first: &[u8], second: &[u8]) {
         let text = |line: &[u8]| String::from_utf8_lossy(line).trim_end().to_owned();
         self.difference.get_or_insert([text(first), text(second)]);

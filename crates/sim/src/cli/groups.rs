@@ -4,7 +4,7 @@ use std::io;
 
 use quorate_sim::groups::{self, BUGS};
 
-/// Returns false if a seed fails.
+/// Runs `count` seeds, beginning with `from`. Returns false if a seed fails.
 pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64) -> io::Result<bool> {
     let run = |seed| {
         groups::run(seed)
@@ -25,7 +25,7 @@ pub(crate) fn trace(out: &mut impl io::Write, seed: u64) -> io::Result<bool> {
     run(out, seed, 1)
 }
 
-/// Returns false if a bug is not found.
+/// Searches for a seed that finds each deliberate bug. Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
     super::migrations::hunt_all(out, &BUGS.map(|(bug, about, _)| (bug, about)), |bug| groups::hunt(bug, from))
 }

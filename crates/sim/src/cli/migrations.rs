@@ -4,7 +4,8 @@ use std::io;
 
 use quorate_sim::migrations::{self, BUGS, SHARED_BUGS, Summary};
 
-/// Returns false if a seed fails. `is_shared`: two sources compete for the same databases.
+/// Runs `count` seeds, and returns false if a seed fails. With `is_shared`, two sources compete for the same
+/// databases.
 pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bool) -> io::Result<bool> {
     let run = if is_shared { migrations::run_shared } else { migrations::run };
     let mut all = Summary::default();
@@ -34,13 +35,13 @@ pub(crate) fn run(out: &mut impl io::Write, from: u64, count: u64, is_shared: bo
     Ok(true)
 }
 
-/// Returns false if a bug is not found.
+/// Searches for a seed that finds each deliberate bug. Returns false if a bug is not found.
 pub(crate) fn hunt(out: &mut impl io::Write, from: u64) -> io::Result<bool> {
     let is_found = hunt_all(out, &SHARED_BUGS, |bug| migrations::hunt_shared(bug, from))?;
     Ok(hunt_all(out, &BUGS, |bug| migrations::hunt(bug, from))? && is_found)
 }
 
-/// `hunt` returns the seed that finds a bug.
+/// Prints for each deliberate bug the seed that `hunt` returns. Returns false if a bug is not found.
 pub(super) fn hunt_all(
     out: &mut impl io::Write,
     bugs: &[(&'static str, &str)],

@@ -1,5 +1,5 @@
 //! The subcommands of `quorate-sim`, such as the tools for a failing seed. They write files and start
-//! threads, which a run must not do, so they are not part of the library.
+//! threads, which a simulated run must not do, so they are not part of the library.
 
 pub(crate) mod determinism;
 pub(crate) mod groups;

@@ -6,7 +6,7 @@ use quorate_sim::run::Report;
 use quorate_sim::run::case::Case;
 use quorate_sim::world::schedule::SECOND;
 
-/// One line if the run passed. Otherwise the violation, and the commands to continue with.
+/// Prints one line if the run passed. Otherwise prints the violation, and the commands that investigate it.
 pub(crate) fn print_report(out: &mut impl io::Write, case: Option<&Case>, report: &Report) -> io::Result<()> {
     let Report { seed, simulated, operations: (called, completed), counts, violation, .. } = report;
     let seconds = *simulated as f64 / SECOND as f64;

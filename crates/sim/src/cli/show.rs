@@ -67,7 +67,7 @@ pub(crate) struct OutputArgs {
     pub(crate) options: bool,
 }
 
-/// Returns true if nothing was violated.
+/// Runs the case and writes the requested outputs. Returns true if nothing was violated.
 pub(crate) fn show(out: &mut impl io::Write, case: &Case, shown: &OutputArgs) -> anyhow::Result<bool> {
     let (options, _) = case.options()?;
     if shown.options {

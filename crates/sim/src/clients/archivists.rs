@@ -155,7 +155,8 @@ impl Archivist {
         Ok(())
     }
 
-    /// A server has just answered a request with a report, which may still be on its way into the log.
+    /// Follows up a request whose report may still be on its way into the log: either forgets the archive, or
+    /// begins a round (see `reports.rs`).
     fn follow_report(&mut self, world: &mut World, connection: u64) {
         if world.now() >= self.ends_at {
             self.ends_at = world.now() + self.prng.between(MS, self.lifetime_max);

@@ -162,14 +162,14 @@ impl BackupTaker {
             (Stage::Reading(reading), Reply::Data(Data::Ok)) => {
                 return reading.check(world, self.client, self.host);
             }
-            // Not available now or no longer: try again later.
+            // The backup is not available, or no longer. The client starts another backup later.
             (_, Reply::Error(_)) => {}
             (stage, reply) => return violation("backup", format!("{stage:?} was answered {reply:?}")),
         }
         Ok(())
     }
 
-    /// The backup continues on another connection.
+    /// Handles a lost connection. The backup continues on another connection.
     pub(crate) fn lost(&mut self, connection: u64) {
         if self.connection == Some(connection) {
             self.connection = None;
@@ -177,7 +177,7 @@ impl BackupTaker {
         }
     }
 
-    /// A new client without any memory takes its place.
+    /// Resets the client, as if it had died and a new client had taken its place.
     pub(crate) fn forget(&mut self) {
         self.connection = None;
         self.asked = None;

@@ -90,7 +90,7 @@ impl ClerkClient {
         Self { clerk, depth: 1, script: Some(VecDeque::new()), ..Self::new(client, options, prng) }
     }
 
-    /// The process dies, and a Clerk without any memory takes its place.
+    /// Simulates the death of the process: a new Clerk takes its place, and remembers nothing.
     pub(crate) fn replace(&mut self, world: &mut World) {
         let prng = self.prng.fork();
         *self = Self::new(self.client, &world.options, prng);
@@ -211,8 +211,8 @@ impl ClerkClient {
         }
     }
 
-    /// A deletion has no token, so its session and sequence number identify it. Deletions of one key are sent
-    /// in the order of their calls.
+    /// Gives a deletion its token in the history. A deletion has no value, so its session and sequence number
+    /// identify it. Deletions of one key are sent in the order of their calls.
     fn name_delete(&self, world: &mut World, key: &Bytes, name: Bytes) {
         let deletes = self.calls.values().filter(|id| {
             let history::Operation { key: deleted, action, .. } = world.history.get(**id);
@@ -233,7 +233,8 @@ impl ClerkClient {
         }
     }
 
-    /// After silence, the next request uses a new connection. The old one may still deliver replies.
+    /// Handles a silent server: the next request uses a new connection. In half of the cases, the previous
+    /// connection stays open and may still deliver replies.
     fn suspect(&mut self, world: &mut World, server: &str) {
         if self.prng.chance(0.5) {
             self.connections.remove(&host_named(server));
@@ -285,7 +286,7 @@ fn host_named(server: &str) -> HostIndex {
     digits[..1].parse::<usize>().expect("a server of this simulation") - 1
 }
 
-/// What a call of a Clerk tells its caller.
+/// Converts the result of a Clerk's call into an outcome for the history.
 pub fn outcome_of(result: Result<client::Reply, client::Failure>) -> Outcome {
     match result {
         Ok(client::Reply::Ok) => Outcome::Ok,

@@ -13,7 +13,7 @@ use crate::invariants::{Violation, violation};
 use crate::world::prng::Prng;
 
 const FEED: &str = "__changes@0__:*";
-/// Keys that are compared at once.
+/// The most keys that are compared at once.
 const COMPARED_MAX: usize = 12;
 
 type Key = Vec<u8>;
@@ -40,7 +40,8 @@ pub(super) struct Follower {
 /// The question that has no answer yet.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The changes, the names of all keys, and the values of the keys in `compared`. More changes may remain.
+    /// The changes, the names of all keys, and the values of the keys in `compared`. If `count` limits the
+    /// changes, more changes may remain.
     Changes { compared: Vec<Key>, count: Option<u64> },
     /// The names of all keys, because changes were lost.
     Names,
@@ -146,7 +147,7 @@ impl Follower {
         };
         let (value, dump, expires) = (take("value"), take("dump"), take("expires").is_some());
         match take("type").as_deref() {
-            // A later change follows.
+            // The entry has no value, because a later change of the key follows.
             None => {}
             Some(b"none") => drop(self.keys.remove(&key)),
             Some(_) => {

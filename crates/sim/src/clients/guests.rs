@@ -21,7 +21,7 @@ use crate::world::{ClientIndex, Phase, SimEvent, World};
 
 /// How long the administrator waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
-/// Requests of the guest that may wait for a reply.
+/// The most requests of the guest that may wait for a reply.
 const IN_FLIGHT_MAX: usize = 8;
 /// How often the guest's key is read after its permissions are gone.
 const READS: u32 = 4;
@@ -179,7 +179,8 @@ impl GuestClient {
         let name = self.name();
         match (&mut self.stage, reply) {
             (Stage::New, Reply::Data(Data::Ok)) => self.stage = Stage::Allowed,
-            // This user may still get the permissions later.
+            // The outcome is unknown, so this user may still get the permissions later. Continue with a new
+            // user.
             (Stage::New, _) => self.next_guest(world),
             (Stage::Allowed, Reply::Data(Data::Ok)) => self.stage = Stage::Gone { value: None, reads: 0 },
             (Stage::Gone { value: Some(first), .. }, Reply::Data(found)) if first != found => {

@@ -5,24 +5,24 @@ use quorate_resp::Frame;
 use crate::invariants::{Violation, violation};
 use crate::world::{ClientIndex, World};
 
-/// What a connection receives.
+/// The position of a subscriber in the order of all published messages.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Messages {
     None,
-    /// The next message is not known yet. Its place in the order of all messages is at most this one, so that
-    /// no message since the subscription is missed.
+    /// The next message is not known yet. Its position is at most this number; otherwise a message since the
+    /// subscription would be missed.
     FromAtMost(usize),
-    /// The next message is the one at this place.
+    /// The next message must be the message at this position.
     From(usize),
 }
 
 impl Messages {
-    /// A subscription was confirmed.
+    /// The state right after a subscription was confirmed.
     pub(super) fn from_now(world: &World) -> Self {
         Self::FromAtMost(world.effects().map_or(0, |effects| effects.published().len()))
     }
 
-    /// A message has come.
+    /// Checks that a received message is the next expected message.
     pub(super) fn heard(
         &mut self,
         world: &World,

@@ -10,14 +10,15 @@ use crate::world::prng::Prng;
 
 const MIRRORS: [&str; 4] = ["mirror.list", "mirror.hash", "mirror.set", "mirror.zset"];
 const LOTTERY: &str = "lottery";
-/// Elements of each client.
+/// The number of different elements that each client uses.
 const ELEMENTS: u64 = 40;
 
 fn transaction(commands: Vec<Call>) -> Command {
     Command::Transaction(Box::new(Transaction { watched: Vec::new(), commands }))
 }
 
-/// Adds an element everywhere, or removes it.
+/// Returns a random write. Usually it adds an element to all four collections, or removes it from them;
+/// sometimes it changes the second set.
 pub(super) fn change(client: usize, prng: &mut Prng) -> Command {
     let element = format!("{client}.{}", prng.below(ELEMENTS));
     if prng.chance(0.3) {

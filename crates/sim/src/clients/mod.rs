@@ -134,7 +134,7 @@ impl Client {
         }
     }
 
-    /// The client dies, and no one will see the replies to its requests. A new client takes its place.
+    /// Lets the client die, so that the replies to its requests are never seen. A new client takes its place.
     pub fn replace(&mut self, world: &mut World) {
         match self {
             Self::Clerk(clerk) => clerk.replace(world),
@@ -198,7 +198,7 @@ impl Client {
         }
     }
 
-    /// The server refused the connection, so no request was sent.
+    /// Tells the client that the server refused the connection, so no request was sent.
     pub fn refused(&mut self, world: &mut World, connection: u64) {
         match self {
             Self::Clerk(clerk) => clerk.refused(world, connection),
@@ -269,7 +269,7 @@ impl World {
         }
     }
 
-    /// Clerks that had nothing to do check again for work.
+    /// Wakes all Clerks, so that idle Clerks check again for work.
     pub(crate) fn wake_idle_clerks(&mut self) {
         for client in 0..self.clients.len() {
             if matches!(self.clients[client], Client::Clerk(_)) {

@@ -23,10 +23,10 @@ use crate::world::{ClientIndex, Phase, SimEvent, World};
 const DATABASE: u8 = 13;
 /// How long the client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
-/// The deadline that arrives late, and the one after it, in milliseconds since 1970.
+/// Two deadlines in milliseconds since 1970: the deadline that has passed when it arrives, and its extension.
 const PAST: &str = "1";
 const FUTURE: &str = "9999999999999";
-/// Keys of one import.
+/// The number of keys that one import copies.
 const KEYS: u64 = 5;
 
 #[derive(Debug)]
@@ -44,8 +44,8 @@ pub struct Mover {
     connection: Option<u64>,
     asked: Option<(u64, Micros)>,
     intruder: Option<u64>,
-    /// The requests of the application, and the import during which each was sent; 0 if none was certainly
-    /// open.
+    /// The open requests of the application: the tag, and the number of the import during which the request
+    /// was sent. The number is 0 unless an import was certainly open.
     intrusions: Vec<(u64, u64)>,
 }
 
@@ -153,7 +153,7 @@ impl Mover {
         Operation::InSession(cluster, write)
     }
 
-    /// An application tries to write.
+    /// Sometimes lets the application try to write to the database of the import.
     fn intrude(&mut self, world: &mut World) {
         if self.prng.chance(0.7) || self.intrusions.len() > 4 {
             return;

@@ -20,7 +20,8 @@ use crate::world::{ClientIndex, SimEvent, World};
 /// How long a client waits for a reply; longer than a server keeps a request open.
 const PATIENCE: Micros = 12 * SECOND;
 
-/// A pipeline carries many operations, so it is sent less often than a call of a Clerk.
+/// The factor by which the pause between two pipelines is longer than the pause between two calls of a Clerk.
+/// A pipeline carries many operations, so it is sent less often.
 const THOUGHTS_A_PIPELINE: u64 = 4;
 
 #[derive(Debug)]
@@ -131,7 +132,7 @@ impl PipelinedClient {
         Ok(())
     }
 
-    /// No request has left, so none was executed.
+    /// Handles a refused connection. No request was sent, so all are recorded as not executed.
     pub(crate) fn refused(&mut self, world: &mut World, connection: u64) {
         if self.connection == Some(connection) {
             let now = world.now();

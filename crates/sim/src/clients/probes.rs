@@ -42,7 +42,8 @@ impl ProbeClient {
         self.probes = hosts.iter().map(|host| (*host, Probe::default())).collect();
     }
 
-    /// One of these servers that has accepted no write since the given time, and its latest refusal.
+    /// Finds a server that has accepted no write since `since`, among the servers for which `counts` is true.
+    /// Returns the server and its latest refusal.
     pub(crate) fn unserved(
         &self,
         since: Micros,

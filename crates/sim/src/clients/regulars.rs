@@ -67,7 +67,7 @@ enum Goal {
 /// The value in the only entry of the only stream.
 pub(super) fn job_of(streams: &[Frame]) -> Option<&Bytes> {
     let mut frame = streams.first()?;
-    // The stream has a name and entries, an entry an id and fields.
+    // A stream consists of a name and entries. An entry consists of an id and fields.
     for place in [1, 0, 1, 1] {
         let Frame::Array(parts) = frame else { return None };
         frame = parts.get(place)?;
@@ -185,7 +185,8 @@ impl Regular {
     fn say(&mut self, world: &mut World, mut output: BytesMut) {
         let Some(connection) = self.connection.filter(|_| !output.is_empty()) else { return };
         self.sent_at = world.now();
-        // Sometimes the command is still on its way when it is sent again.
+        // With a short timeout, a command is sometimes sent again while the first attempt is still on its
+        // way.
         let is_patient = world.phase == Phase::Draining || self.prng.chance(0.7);
         self.patience = if is_patient { PATIENCE } else { self.prng.below(SECOND) };
         let mut decoder = CommandDecoder::new(CommandLimits::default());
@@ -261,7 +262,8 @@ impl Regular {
                 continue;
             }
             if error.starts_with(b"SESSIONEXPIRED") {
-                // All servers were off for long, as far as their clocks know.
+                // The session has expired, because according to their clocks all servers were down for a long
+                // time.
                 self.begin_again(world);
                 return Ok(());
             }
@@ -331,7 +333,7 @@ impl Regular {
         }
     }
 
-    /// The connection has ended. Commands without an answer are sent again on the next connection.
+    /// Handles the end of the connection. Commands without an answer are sent again on the next connection.
     pub(crate) fn lost(&mut self, connection: u64) {
         if self.connection == Some(connection) {
             self.connection = None;

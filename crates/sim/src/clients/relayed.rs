@@ -221,7 +221,8 @@ impl Relayed {
                 self.say(world, &["incr", &name]);
                 self.expect(world, Expected::Next(next), &["incr", &name]);
             }
-            // The entry before may still be on its way, although the command that waited for it has ended.
+            // The previous entry may still be on its way, although the command that waited for it has ended.
+            // So the second connection must be idle.
             5 if database == 0 && self.other.relay().is_idle() => {
                 self.entries += 1;
                 self.has_added = false;
@@ -264,8 +265,8 @@ impl Relayed {
 
     pub(crate) fn lost(&mut self, world: &World, connection: u64) {
         self.other.lost(connection);
-        // Some of the servers that are taken for crashed are healthy. So the relay stops commands that have
-        // run, or are still on their way.
+        // Half of the lost connections are reported as crashes, even if the server is healthy. So the relay
+        // also stops commands that have run, or are still on their way.
         let is_crash = connection.is_multiple_of(2);
         let answers = if is_crash { self.line.crashed(connection) } else { self.line.lost(connection) };
         self.check_later(world, answers);
@@ -318,8 +319,8 @@ impl Relayed {
         if let Frame::Error(error) = &frame {
             self.database = None;
             if error.starts_with(b"SESSIONEXPIRED") || error.starts_with(b"INDOUBT") {
-                // All servers were off for long, as far as their clocks know. Or they had no memory to settle
-                // what has run.
+                // Either the session has expired, because according to their clocks all servers were down for
+                // a long time. Or the servers had no memory left to settle which commands have run.
                 if let Some((counter, increments)) = expected.increments() {
                     self.counters[counter].unsure += increments;
                 }
@@ -371,7 +372,8 @@ impl Expected {
 }
 
 impl Counter {
-    /// Whether the counter can have this value after this number of increments.
+    /// Takes `value` as the new value of the counter. Returns whether that value is possible after this
+    /// number of increments.
     fn is_next(&mut self, value: i64, increments: i64) -> bool {
         let others = value - self.value - increments;
         let is_right = (0..=self.unsure).contains(&others);

@@ -34,7 +34,7 @@ pub(super) struct RelayedConnection {
     bugs: Bugs,
 }
 
-/// What the deliberate bugs remember.
+/// The state that the deliberate bugs need.
 #[derive(Debug, Default)]
 struct Bugs {
     /// The transaction has begun on some connection.
@@ -65,7 +65,7 @@ impl RelayedConnection {
         &self.relay
     }
 
-    /// The application sends a command.
+    /// Passes a command of the application to the relay. Returns the answers that are available at once.
     pub(super) fn say(&mut self, world: &mut World, words: &[&str]) -> Vec<Answer<Frame>> {
         if words[0] == "multi" {
             self.bugs.has_begun = false;
@@ -112,7 +112,7 @@ impl RelayedConnection {
         answers
     }
 
-    /// The application waits no longer.
+    /// Gives up the open commands, because the application waits no longer.
     pub(super) fn give_up(&mut self, world: &mut World) -> Vec<Answer<Frame>> {
         let mut answers = Vec::new();
         if let Some(connection) = self.connection {
@@ -178,7 +178,7 @@ impl RelayedConnection {
         self.decoder = ReplyDecoder::new(ReplyLimits::default());
     }
 
-    /// Bytes have come from a server.
+    /// Passes the bytes from a server to the relay. Returns the answers for the application.
     pub(super) fn reads(
         &mut self,
         world: &mut World,
@@ -231,7 +231,8 @@ impl RelayedConnection {
         }
         let Some(connection) = self.connection.filter(|_| !out.server.is_empty()) else { return answers };
         self.sent_at = world.now();
-        // Sometimes the command is still on its way when it is sent again.
+        // With a short timeout, a command is sometimes sent again while the first attempt is still on its
+        // way.
         let is_patient = world.phase == Phase::Draining || self.prng.chance(0.7);
         self.patience = if is_patient { PATIENCE } else { self.prng.below(SECOND) };
         for mut words in split(&mut out.server) {

@@ -33,7 +33,7 @@ use crate::world::{ClientIndex, Phase, SimEvent, World};
 const PATIENCE: Micros = 12 * SECOND;
 /// The longest TTL of a lease or a cached value, in milliseconds.
 const LIFETIME_MS_MAX: u64 = 1_500;
-/// Keys of the cache. Its values fill the memory, so that keys must be evicted.
+/// The number of keys in the cache. Its values fill the memory, so that keys must be evicted.
 const CACHE_KEYS: u64 = 50;
 
 const LEASE: &str = "lease";
@@ -67,7 +67,7 @@ pub struct TransactionClient {
 
 #[derive(Clone, Debug)]
 enum Question {
-    /// Nothing follows from the reply.
+    /// The reply needs no check and no further request.
     Other,
     Watch,
     /// The watched counter after `WATCH`.
@@ -265,7 +265,7 @@ impl TransactionClient {
                 world.leases.seen(Some(&token.to_bytes()), times)?;
             }
             (Question::Acquire(token), Data::Ok) => world.leases.acquired(token, times),
-            // Refused, or not acquired.
+            // The request was refused, the lease was not acquired, or there is nothing to check.
             _ => {}
         }
         Ok(())

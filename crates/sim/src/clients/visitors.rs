@@ -46,7 +46,7 @@ pub struct Visitor {
     /// The last stream entry got no reply, so the client retries it.
     sends_again: bool,
     messages: Messages,
-    /// The cached value; `None` if this client does not cache.
+    /// The cached value. `None` if this client does not cache, and `Some(None)` while its cache is empty.
     cache: Option<Option<i64>>,
     /// The last number to which the client set its own key.
     own: i64,
@@ -54,7 +54,7 @@ pub struct Visitor {
 
 #[derive(Debug)]
 enum Question {
-    /// Nothing follows from the answer.
+    /// The answer needs no check and no further request.
     Other,
     /// Adds these elements.
     Push(Vec<String>),
@@ -281,7 +281,7 @@ impl Visitor {
         Ok(())
     }
 
-    /// Nothing has arrived, so nothing was taken.
+    /// Handles a refused connection. No command has reached the server, so no job was taken.
     pub(crate) fn refused(&mut self, world: &mut World, connection: u64) {
         if self.connection == Some(connection) {
             let takes = self.asked.iter().filter(|(question, _)| matches!(question, Question::Take));

@@ -9,7 +9,7 @@ use crate::checks::history::Action;
 use crate::run::options::WorkloadOptions;
 use crate::world::prng::Prng;
 
-/// After this many appends a new key takes the place of the old one, so that values stay short.
+/// After this number of appends, a new key replaces the previous key, so that values stay short.
 const APPENDS_A_KEY: u64 = 120;
 
 const APPEND_PADDING_MAX: u64 = 24;

@@ -1,6 +1,6 @@
-//! Stores each state of a node, each message and each history once and numbers it. Each step of a node is
-//! executed only once. So the state of the whole cluster is a few numbers. The numbers stand for complete
-//! values, not hashes.
+//! Stores each state of a node, each message and each history once, and gives each such *item* a number. So
+//! the state of the whole cluster is a few numbers. The numbers stand for complete values, not hashes. Each
+//! step of a node is executed only once, and its result is cached.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use super::Sabotage;
 use super::judge::History;
 use super::local::{Act, Local, NODES, Outcome, Packet, node_id, place_of};
 
-/// All ways to rename three nodes, as the new place of each. The first one changes nothing.
+/// All permutations of the three nodes, as the new place of each node. The first permutation changes nothing.
 pub(super) const RENAMINGS: [[usize; NODES]; 6] =
     [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// The number of an item under each renaming. Equal numbers mean equal items.
+/// The *names* of an item: one number for each renaming. Equal names mean equal items.
 pub(super) type Names = [u32; RENAMINGS.len()];
 
 /// An event of one node.
@@ -31,7 +31,7 @@ pub(super) enum Event {
 pub(super) struct Step {
     /// The next state of the node.
     pub(super) local: u32,
-    /// Including messages that the receiver will ignore.
+    /// The messages that the node has sent, including messages that the receiver will ignore.
     pub(super) sent: Vec<u32>,
     /// Finished reads.
     pub(super) reads: Vec<ReadOutcome>,

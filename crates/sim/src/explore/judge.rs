@@ -1,5 +1,5 @@
-//! Checks the properties of figure 3 of the Raft paper, and remembers what they need: the leader of each
-//! term, and everything that was ever committed.
+//! Checks the properties of figure 3 of the Raft paper, and remembers what those checks need: the leader of
+//! each term, and everything that was ever committed.
 
 use quorate_raft::{Entry, Index, Node, NodeId, ReadOutcome, Role, Term};
 
@@ -35,7 +35,7 @@ impl History {
         self.read = Some((of, Index(self.committed.len() as u64)));
     }
 
-    /// A node crashes, so its read gets no reply.
+    /// Records the crash of a node. A read of that node gets no reply.
     pub(super) fn crashed(&mut self, node: NodeId) {
         if self.read.is_some_and(|(reader, _)| reader == node) {
             self.read = None;

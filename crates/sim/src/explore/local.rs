@@ -161,7 +161,7 @@ impl Local {
         }
     }
 
-    /// Fails if an assertion of the node fails, or if it considers a correct peer broken.
+    /// Applies an event to a copy of the node. Fails if an assertion of the node fails.
     pub(super) fn act(&self, act: Act, sabotage: Option<Sabotage>, grants: bool) -> Result<Outcome, String> {
         match act {
             Act::Crash => Ok(self.crashed(sabotage)),
@@ -197,8 +197,8 @@ impl Local {
         }
     }
 
-    /// The disk compacts its log only without pending writes, because one of them may overwrite the same
-    /// entries.
+    /// Takes a snapshot, and compacts the log of the node. The log on the disk is compacted only if no writes
+    /// are pending, because a pending write may overwrite the same entries.
     fn compacted(&self, sabotage: Option<Sabotage>) -> Result<Outcome, String> {
         let mut local = self.clone();
         let through = local.node.applied();
@@ -346,11 +346,11 @@ impl Packet {
             Body::VoteReply { granted: true } => durable >= term && !asks(Role::Candidate),
             // This reply only shows that the sender is alive, which matters only if time passes.
             Body::HeartbeatReply { round: Round(0), .. } if bounds.heartbeats == 0 => durable >= term,
-            // The first heartbeat of a term asks for the clock. Everything else is in the append that leaves
-            // with it, so this search assumes that the heartbeat is lost.
+            // The first heartbeat of a term asks for the follower's clock. All its other information is also
+            // in the append that is sent with it, so this search assumes that the heartbeat is lost.
             Body::Heartbeat { round: Round(0), commit: Index::ZERO } if bounds.heartbeats == 0 => true,
             // A candidate may still become leader, and may get a reply in this term to a request from the
-            // previous one.
+            // previous term.
             Body::Appended { .. } | Body::Rejected { .. } | Body::HeartbeatReply { .. } => {
                 durable >= term && !asks(Role::Leader) && !asks(Role::Candidate)
             }

@@ -1,8 +1,9 @@
 //! Exhaustive search: three real `quorate_raft::Node`s, and **every** order in which timeouts, messages,
-//! syncs, crashes and proposals can happen within bounds. `world` draws single random runs; this module tries
-//! all of them, but only for elections and replication. In searches that were started by hand, up to 7
-//! million states (three terms) were explored without a violation. Figure 8 of the Raft paper takes four
-//! terms; the seeds reach it.
+//! syncs, crashes and proposals can happen within bounds. A *node* is the Raft state machine of one server.
+//!
+//! `world` draws single random runs; this module tries all runs, but only for elections and replication. In
+//! searches that were started by hand, up to 7 million states (three terms) were explored without a
+//! violation. Figure 8 of the Raft paper takes four terms, so only the random runs reach it.
 //!
 //! # Events
 //!
@@ -42,18 +43,18 @@ use std::fmt;
 pub struct Bounds {
     /// The highest term in which a node may start an election.
     pub terms: u64,
-    /// Crashes of all nodes together.
+    /// The most crashes of all nodes together.
     pub crashes: u8,
     pub proposals: u8,
     pub heartbeats: u8,
-    /// Messages that arrive twice.
+    /// The most messages that arrive twice.
     pub duplicates: u8,
     pub reads: u8,
-    /// Snapshots of all nodes together.
+    /// The most snapshots of all nodes together.
     pub compactions: u8,
     /// States with more messages in flight are counted but not searched. With a limit, messages can be lost.
     pub in_flight: usize,
-    /// Unsynced writes of a node. If there are more, the oldest are synced at once.
+    /// The most unsynced writes of a node. If there are more, the oldest are synced at once.
     pub writes_waiting: usize,
     /// Nodes get their pre-votes at any time.
     pub granted_pre_votes: bool,

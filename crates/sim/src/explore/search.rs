@@ -11,7 +11,7 @@ use super::local::{Act, Local, NODES, node_id, place_of};
 use super::{Bounds, Report, Sabotage, Violation};
 use crate::report::trace_format::BodyText;
 
-/// The events that may still happen.
+/// How many events of each kind may still happen.
 #[derive(Clone, Copy, Debug)]
 struct Left {
     crashes: u8,
@@ -37,7 +37,7 @@ struct World {
 struct Move {
     place: u8,
     event: Event,
-    /// The message arrives and stays in flight.
+    /// The message is duplicated: it arrives, and also stays in flight.
     stays: bool,
 }
 
@@ -197,7 +197,7 @@ impl Search<'_> {
         Ok(Some(after))
     }
 
-    /// Adds new messages that are not useless. Returns whether there were any.
+    /// Puts new messages in flight, unless their receivers would ignore them. Returns whether any was added.
     fn send(&self, world: &mut World, sent: Vec<u32>) -> bool {
         let mut has_sent = false;
         for number in sent {
@@ -237,8 +237,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// A name that is equal for states that differ only in the names of their nodes: the smallest name under
-    /// all renamings. It has 128 bits, so among 10^9 states two share one by chance with a probability below
+    /// A hash that is equal for states that differ only in the ids of their nodes: the smallest hash under
+    /// all renamings. The hash has 128 bits, so among 10^9 states, the probability of a collision is below
     /// 10^-20.
     fn name(&self, world: &World) -> u128 {
         let mut names = RENAMINGS.iter().enumerate().map(|(way, renaming)| {

@@ -1,4 +1,5 @@
-//! An application with its router. The application numbers its writes, and pipelines them.
+//! Simulates an application with its router, and checks the answers. The application numbers its writes, and
+//! pipelines them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,9 +11,9 @@ use quorate_routing::{GroupSet, Output, Router};
 use super::group::{Group, GroupConnection};
 use crate::world::prng::Prng;
 
-/// Writes a second key that the command does not declare as a key.
+/// A script that writes a second key, which the command does not declare as a key.
 const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('set', ARGV[1], 1)";
-/// Declares no key, so in database 0 it would count the keys of only one group.
+/// A script that declares no key, so in database 0 it would count the keys of only one group.
 const COUNTING_SCRIPT: &str = "return redis.call('dbsize')";
 /// Keys with this prefix are written only in transactions.
 pub(super) const OF_TRANSACTIONS: &str = "t";

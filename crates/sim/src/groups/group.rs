@@ -21,11 +21,11 @@ pub(super) struct Group {
     pub(super) users: BTreeSet<String>,
 }
 
-/// A group connection with its relay.
+/// The router's connection to one group, together with a model of its relay.
 #[derive(Default)]
 pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
-    /// `None` is the end of the connection.
+    /// The replies on their way to the router. `None` marks the end of the connection.
     pub(super) replies: VecDeque<Option<Bytes>>,
     pub(super) database: u8,
     pub(super) user: String,
@@ -40,8 +40,8 @@ fn confirmation(kind: &str, count: u8) -> Bytes {
 }
 
 impl GroupConnection {
-    /// The relay gives up a command, because the group is down. Like the real relay, the model then answers
-    /// the rest of a transaction itself.
+    /// Gives up a command, as the relay does if the group is down. Like the real relay, the model then
+    /// answers the rest of a transaction itself.
     pub(super) fn give_up(&mut self, name: &str) -> Bytes {
         self.is_aborted =
             name == "multi" || self.transaction.is_some() && !["exec", "discard"].contains(&name);

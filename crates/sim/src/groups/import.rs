@@ -1,6 +1,7 @@
-//! Migrates another Quorate cluster, the source, into two groups. Runs of `quorate import` crash and sleep
-//! between any two of their requests, and several run at once. Applications write unique numbers to whichever
-//! side accepts writes. Even numbers belong to the first group.
+//! Migrates another Quorate cluster, the source, into two groups. A *run* is one execution of `quorate
+//! import`. A run can crash or sleep between any two of its requests, and several runs can be active at once.
+//! Applications write unique numbers to whichever side accepts writes. Even numbers belong to the first
+//! group.
 //!
 //! Checks that the source and a group never both accept writes, that the last cutover opens all groups, and
 //! that the groups have each acknowledged number exactly once.

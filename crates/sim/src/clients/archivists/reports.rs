@@ -9,7 +9,8 @@ use crate::world::schedule::{Micros, SECOND};
 
 /// A server passes on at most one report in this time.
 const ROUND_EVERY: Micros = SECOND;
-/// A fault can make a server drop a report. After this many rounds, one of them must have reached the log.
+/// The most rounds until a reported time must have reached the log. Several rounds are allowed, because a
+/// fault can make a server drop a report.
 const ROUNDS_MAX: u32 = 5;
 
 /// In a *round*, a server answers a request with a report, and then acknowledges a write on the same
@@ -33,7 +34,8 @@ impl Reports {
         is_due
     }
 
-    /// The write of a round was acknowledged. `committed` is the state after all committed entries.
+    /// Checks the state after the write of a round was acknowledged. `committed` is the state after all
+    /// committed entries.
     pub(super) fn round_ended(&mut self, committed: &Machine) -> Result<(), Violation> {
         let is_unknown =
             |stored_ms| committed.remembers_archives() && committed.archive().is_behind(stored_ms);
@@ -55,7 +57,8 @@ impl Reports {
     }
 }
 
-/// The archiver has sent nothing since the cluster acknowledged `BACKUP FORGET`.
+/// Checks that the state expects no archive. The archiver must not have reported anything since the cluster
+/// acknowledged `BACKUP FORGET`.
 pub(super) fn check_forgotten(committed: &Machine) -> Result<(), Violation> {
     let mark = committed.archive();
     if mark.is_expected() {
