@@ -54,7 +54,8 @@ use table::Found;
 pub(crate) struct Call<'a> {
     pub(crate) server: &'a Server,
     pub(crate) client: &'a mut Client,
-    /// The command as it was sent, including its name, and for a subcommand the name of its container.
+    /// The command as it was sent, including its name. A subcommand begins with the name of its *container*,
+    /// such as `CLIENT` in `CLIENT LIST`.
     pub(crate) arguments: &'a [Bytes],
     /// The results that the command has waited for.
     pub(crate) known: &'a Known,
@@ -99,7 +100,7 @@ impl Call<'_> {
         Encoder::new(self.out, self.protocol())
     }
 
-    /// The protocol of its client.
+    /// The protocol version of the client that sent this command.
     pub(crate) fn protocol(&self) -> Protocol {
         self.server.clients.states().get(self.client.id).map(|state| state.protocol).unwrap_or_default()
     }
@@ -223,7 +224,7 @@ pub(crate) fn failed(arguments: &[Bytes], error: &CommandError, text: &str) -> O
 /// Finds the command, and checks the number of arguments.
 pub(crate) fn find(arguments: &[Bytes]) -> Result<Found, CommandError> {
     let name = &arguments[0];
-    // `COMMAND` is a command and a container.
+    // `COMMAND` works both alone and with subcommands.
     let is_container = arguments.len() > 1 && is_word(name, "command");
     let command = match table::command(name) {
         Some(command) if !is_container => command,

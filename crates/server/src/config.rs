@@ -287,7 +287,8 @@ impl ServeConfig {
         })
     }
 
-    /// `serve` is the definition of the command, and `given` has its arguments.
+    /// Checks the settings against each other. `serve` is the definition of the command, and `given` has its
+    /// arguments.
     fn check(&mut self, serve: &Command, given: &ArgMatches) -> Result<(), String> {
         self.enter_group()?;
         let own = self.peers.get(&self.id);
@@ -360,7 +361,7 @@ impl ServeConfig {
         self.peer_listen.as_ref().or_else(|| self.peers.get(&self.id)).expect("checked at the start")
     }
 
-    /// The address that the other servers use for this one.
+    /// The address that the other servers use for this server.
     pub(crate) fn peer_advertise(&self) -> &Address {
         let own = self.peer_advertise.as_ref().or_else(|| self.peers.get(&self.id));
         own.unwrap_or_else(|| self.peer_listen())

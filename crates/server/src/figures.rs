@@ -19,7 +19,7 @@ use latencies::Latencies;
 use log_times::LogTimes;
 use slow_commands::SlowCommands;
 
-/// All figures of this server.
+/// All statistics of this server.
 #[derive(Default)]
 pub(crate) struct Figures {
     pub(crate) counters: Counters,

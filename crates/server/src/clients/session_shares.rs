@@ -11,12 +11,11 @@ use quorate_replica::machine::users::DEFAULT_USER;
 
 use crate::users::passwords::network;
 
-/// Through one server, one address or one user can open this part (1/n) of all sessions.
+/// Through one server, one address or one user can open at most this fraction (1/n) of all sessions.
 const PART: u64 = 4;
 /// The server warns when this fraction of the possible sessions is open.
 pub(crate) const SESSIONS_PART: (u64, u64) = (9, 10);
-/// Addresses and users that are remembered. Beyond that, those that have opened fewest sessions are
-/// forgotten.
+/// When this many addresses and users are remembered, those with fewer than two open sessions are forgotten.
 const REMEMBERED_MAX: usize = 20_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -102,7 +101,7 @@ impl SessionShares {
         is_crowd(count).then_some((name, count as u64, share()))
     }
 
-    /// A session was closed, or not opened after all.
+    /// Takes one session off the counts, because the session was closed or could not be opened.
     pub(crate) fn close(&self, address: IpAddr, user: &[u8], now: Instant) {
         let mut all = self.opened.borrow_mut();
         for opener in openers(address, user) {

@@ -29,14 +29,14 @@ use crate::users::first_user::ADMIN;
 use crate::users::identity::Identity;
 use crate::users::passwords::{self, Guesser, HashJob};
 
-/// `ACL GENPASS`: bits of a random password.
+/// The default length of a password from `ACL GENPASS`, in bits.
 const PASSWORD_BITS: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = 4_096;
 /// The number of entries that `ACL LOG` returns by default.
 const DENIALS_SHOWN: usize = 10;
 /// Time between two attempts to create the first user, until the cluster has a leader.
 const TRY_EVERY: Duration = Duration::from_millis(200);
-/// No client has this id.
+/// The connection id for the server's own requests. No client has this id.
 const NO_CLIENT: ConnectionId = ConnectionId(0);
 
 impl Call<'_> {
@@ -234,7 +234,7 @@ fn without_password(rule: &[u8]) -> String {
     }
 }
 
-/// Replaces a password in a rule by its hash. `earlier` are the rules before it.
+/// Replaces a password in a rule by its hash. `earlier` has the preceding rules of the same command.
 fn hash_rule(
     call: &Call<'_>,
     (name, user): (&[u8], Option<&User>),

@@ -1,4 +1,4 @@
-//! `SUBSCRIBE` and its relatives. The subscriptions are in `quorate-frontend`.
+//! `SUBSCRIBE` and the related commands. `quorate-frontend` stores the subscriptions.
 
 use quorate_frontend::{ClientRequest, Counted, Kind};
 use quorate_keyspace::{Flags, Spec, matches};

@@ -17,8 +17,9 @@ use super::{Call, CommandError, Handler, Outcome, integer, is_word, sentinel::ru
 use crate::config::PortKind;
 use crate::server::Server;
 
-/// The most keys for `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT`. These commands scan all keys,
-/// because keys are not stored by slot. That takes about 0.2 µs per key, and nothing else runs meanwhile.
+/// The most keys that a group may have for `CLUSTER COUNTKEYSINSLOT` and `CLUSTER GETKEYSINSLOT` to work.
+/// These commands scan all keys, because keys are not stored by slot. That takes about 0.2 µs per key, and
+/// nothing else runs meanwhile.
 const COUNTED_MAX: u64 = 500_000;
 
 const fn row(name: &'static str, arity: i32, run: Handler) -> (Spec, Handler) {
@@ -206,7 +207,7 @@ fn myshardid(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// Whether this server is the master, in the words of Redis.
+/// The role of this server in the words of Redis: `master` or `replica`.
 pub(super) fn role(server: &Server) -> &'static str {
     if map(server).unwrap_or_default().is_master() { "master" } else { "replica" }
 }

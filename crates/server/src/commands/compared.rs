@@ -11,7 +11,7 @@ use super::unsupported::MISSING;
 /// The names of all commands of Redis 7.4, as `COMMAND LIST` returns them.
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
-/// Groups in the order of the page.
+/// The subjects of commands (`Spec::group`), in the order of the page.
 const GROUPS: [&str; 16] = [
     "string",
     "hash",

@@ -33,7 +33,7 @@ pub(super) fn no_file(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
     ))
 }
 
-/// Redis settings with the values that describe this server, then our own settings.
+/// The settings of Redis, with the values that describe this server, followed by Quorate's own settings.
 fn settings(call: &Call<'_>) -> Vec<(String, String)> {
     let (config, changeable) = (&call.server.config, &call.server.settings);
     let slow = &call.server.figures.slow_commands;
@@ -114,7 +114,7 @@ enum Change {
     SlowCommandsMax(usize),
 }
 
-/// `CONFIG SET parameter value …`. Changes all of them or none.
+/// `CONFIG SET parameter value …`. Changes all of the named settings, or none.
 pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let pairs = &call.arguments[2..];
     if !pairs.len().is_multiple_of(2) {
@@ -185,10 +185,10 @@ pub(super) fn set(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.ok()
 }
 
-/// The most that `slowlog-max-len` can be.
+/// The highest value of `slowlog-max-len`.
 const SLOW_COMMANDS_MAX: usize = 10_000;
 
-/// Bytes as Redis writes them: `100mb` is 100 × 2^20, and `100m` is 100 × 10^6.
+/// Parses a size in the notation of Redis: `100mb` is 100 × 2^20 bytes, and `100m` is 100 × 10^6.
 fn parse_memory(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|unit: char| unit.is_ascii_alphabetic());
     let unit = match &*text[digits.len()..].to_lowercase() {

@@ -34,7 +34,7 @@ pub(super) fn ping(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// With RESP2, a subscriber expects only lists.
+/// Whether the reply must be a list, because a RESP2 subscriber expects only lists.
 fn must_look_like_a_message(call: &Call<'_>) -> bool {
     call.protocol() == Protocol::Resp2 && call.server.clients.states().channels().count(call.client.id) > 0
 }
@@ -109,7 +109,7 @@ pub(super) fn hello(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
     let id = i64::try_from(call.client.id.0).unwrap_or(i64::MAX);
     let (mode, role) = match call.client.port {
-        // Every server accepts every command, so clients need not look for another one.
+        // Every server accepts every command, so clients need not look for another server.
         PortKind::Plain => ("standalone", Some("master")),
         PortKind::Sentinel => ("sentinel", None),
         PortKind::Cluster => ("cluster", Some(cluster::role(call.server))),
@@ -255,7 +255,7 @@ struct KillFilter {
     address: Option<Bytes>,
     local_address: Option<Bytes>,
     kind: Option<ClientKind>,
-    /// Only older connections match.
+    /// Only connections that are older than this duration match.
     age_max: Option<Duration>,
     skip_me: bool,
 }

@@ -12,7 +12,8 @@ use super::key_specifications::{self, KeyFlags};
 use super::table::{self, CONTAINERS};
 use super::{Call, CommandError, Outcome, is_word, session, syntax, tips};
 
-/// The answer about all commands, in each protocol. Many clients ask for it when they connect.
+/// The cached answer about all commands, for each protocol version. Many clients ask for this answer when
+/// they connect.
 type Whole = [OnceLock<Message>; 2];
 
 fn answer_whole(call: &Call<'_>, whole: &Whole, put: impl FnOnce(&mut Encoder<'_>)) -> Outcome {
@@ -113,7 +114,7 @@ fn document_all(reply: &mut Encoder<'_>, found: &[&Spec]) {
     }
 }
 
-/// `HELP` of any container, such as `CLIENT HELP`.
+/// The subcommand `HELP` of any command with subcommands, such as `CLIENT HELP`.
 pub(super) fn help(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let container = String::from_utf8_lossy(call.argument(0)).to_lowercase();
     let mut lines = vec![format!("{} <subcommand> [<arg> ...]. Subcommands are:", container.to_uppercase())];
@@ -154,7 +155,7 @@ pub(super) fn getkeysandflags(call: &mut Call<'_>) -> Result<Outcome, CommandErr
     Ok(Outcome::Answered)
 }
 
-/// The keys of a command, with those behind options such as `STORE`.
+/// The keys of a command, including the keys that follow options such as `STORE`.
 fn keys(arguments: &[Bytes]) -> Result<Vec<(Bytes, KeyFlags)>, CommandError> {
     let no_keys = || CommandError::err("The command has no key arguments");
     let spec = match super::find(arguments) {
@@ -180,7 +181,7 @@ fn keys(arguments: &[Bytes]) -> Result<Vec<(Bytes, KeyFlags)>, CommandError> {
     }
     let words: Vec<&[u8]> = arguments[spec.names()..].iter().map(|argument| &argument[..]).collect();
     let listed = spec.accesses(&words);
-    // Patterns, such as those of `SORT … GET`, are no keys.
+    // Patterns, such as those of `SORT … GET`, are not keys.
     let others = (spec.other_keys)(&words).into_iter().filter(|(_, access)| !access.begins);
     let flags = |at, access| key_specifications::flags(spec, at == 0, access);
     let keys = listed.chain(others).enumerate();

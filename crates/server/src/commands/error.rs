@@ -18,7 +18,7 @@ pub(crate) enum CommandError {
         arguments: String,
     },
     UnknownSubcommand {
-        /// The container's name, in upper case.
+        /// The name of the command that has subcommands, in upper case.
         container: String,
         /// The name as it was sent, shortened.
         name: String,
@@ -35,7 +35,7 @@ pub(crate) enum CommandError {
     },
     Syntax,
     NotAnInteger,
-    /// An error of the replica that is known without asking it.
+    /// An error that the replica would give, and that is known without asking the replica.
     Reply(ReplyError),
     /// The password or the user of this connection was removed. The connection must end.
     LoginLost,
@@ -58,12 +58,12 @@ pub(crate) enum Wait {
         /// Set if the password belongs to a login.
         guesser: Option<Guesser>,
     },
-    /// All changes to users that have been acknowledged. Without them, this server might refuse a command
-    /// that was just allowed through another server.
+    /// All changes to users that have been acknowledged. Without those changes, this server might refuse a
+    /// command that was just allowed through another server.
     Users,
 }
 
-/// Bytes of a client's arguments that an error repeats, as in Redis.
+/// The most bytes of a client's arguments that an error repeats, as in Redis.
 const REPEATED_BYTES_MAX: usize = 128;
 
 impl CommandError {

@@ -72,8 +72,8 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         ));
         return Err(CommandError::Text(NO_PASSWORDS.to_owned()));
     }
-    // A private command shows or changes something that strangers must not see. `MEMBERS` is exempt, because
-    // the leader answers it, and the leader knows the users.
+    // A private command shows or changes something that unauthorized clients must not see. `MEMBERS` is
+    // exempt, because the leader answers that command, and the leader knows the users.
     let is_private = spec.has(Flags::ADMIN) && !spec.has(Flags::BY_LEADER);
     if is_private && !is_owner && !call.server.replica.knows_users() {
         return Err(match call.server.replica.loading() {

@@ -28,7 +28,7 @@ pub(super) fn end(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::ask(Operation::Write(LoggedWrite::EndImport { number })))
 }
 
-/// `IMPORT MOVE …`: the steps are those of [`MigrationStep`].
+/// `IMPORT MOVE …`: takes one [`MigrationStep`].
 pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let words = &call.arguments[2..];
     let text = |word: &Bytes| {
@@ -103,7 +103,8 @@ fn user_copy(call: &mut Call<'_>, words: &[Bytes]) -> Result<UserCopy, CommandEr
         }
         _ => return Err(CommandError::Syntax),
     };
-    // Otherwise, the permission to import would be enough to get every other permission.
+    // Check the permission for `ACL`, too. Otherwise, the permission to import would be enough to get every
+    // other permission.
     let spec = table::subcommand(b"acl", command.as_bytes()).expect("the table has this command").spec;
     if !identity::still_allows(call, spec, &[]) {
         call.check_users()?;

@@ -141,7 +141,8 @@ fn memory(server: &Server, status: &Status, text: &mut String) {
     let expected = used + status.log_memory_bytes + server.process.resident_at_start;
     line(text, "mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / expected.max(1) as f64));
     line(text, "mem_clients_normal", client_bytes);
-    // The log is limited by --log-max instead, and deleting keys does not shrink it.
+    // The memory of the Raft log does not count towards eviction: `--log-max` limits the log, and deleting
+    // keys does not shrink it.
     line(text, "mem_not_counted_for_evict", status.log_memory_bytes);
     line(text, "quorate_memory_keys_overhead", memory.overhead_bytes);
     line(text, "quorate_memory_sessions", memory.session_bytes);
@@ -252,7 +253,7 @@ fn processor_seconds(path: &str) -> [f64; 2] {
     })
 }
 
-/// The time of a command includes replication.
+/// Writes the section `Commandstats`. The time of a command includes replication.
 fn command_stats(server: &Server, _: &Status, text: &mut String) {
     let (mut latencies, failed) = (server.figures.latencies.latest(), server.figures.failures.commands());
     for name in failed.keys() {

@@ -127,7 +127,8 @@ fn address(call: &Call<'_>, at: usize) -> Result<Box<str>, CommandError> {
     Ok(address.into())
 }
 
-/// Addresses and versions of all servers that this one knows.
+/// The addresses of all servers that this server knows, and this server's own version. The replica adds the
+/// versions of the other servers.
 fn neighbours(server: &Server) -> BTreeMap<NodeId, Neighbour> {
     let config = &server.config;
     let others = server.peers.addresses().into_iter().map(|(id, address)| {

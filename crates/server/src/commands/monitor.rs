@@ -7,7 +7,7 @@ use quorate_keyspace::{self as keyspace, Flags, Spec};
 
 use super::{Call, CommandError, Outcome};
 
-/// Commands whose arguments can be secret.
+/// The flags of the commands whose arguments can be secret.
 const SECRET: Flags = Flags::ADMIN.and(Flags::NO_LOGIN);
 
 /// `MONITOR`.

@@ -1,4 +1,4 @@
-//! The scripting commands that need no keys and no log. The other scripting commands are in
+//! The scripting commands that need neither keys nor a log entry. The other scripting commands are in
 //! `quorate-keyspace`.
 
 use quorate_keyspace::Spec;
@@ -6,8 +6,8 @@ use quorate_keyspace::scripts::{DEBUGGER_REFUSED, SCRIPT_FOR_DEBUGGER};
 
 use super::{Call, CommandError, Outcome, is_word};
 
-/// A script runs as one command, so it cannot be interrupted. A script that runs too long exceeds its budget
-/// and ends.
+/// `SCRIPT KILL` and `FUNCTION KILL` always fail. A script runs as one command, so it cannot be interrupted.
+/// A script that runs too long exceeds its budget and ends.
 pub(super) fn kill(_: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Err(CommandError::Text("NOTBUSY No scripts in execution right now.".to_owned()))
 }

@@ -101,7 +101,7 @@ pub(super) fn run_id(server: &Server, id: NodeId) -> String {
     format!("{cluster:0>32.32}{:08x}", id.get() & u64::from(u32::MAX))
 }
 
-/// Fails unless the master has this name.
+/// Fails unless the master name in the command is one of `--sentinel-names`.
 fn check_name(call: &Call<'_>) -> Result<(), CommandError> {
     if is_name(call) { Ok(()) } else { Err(CommandError::err("No such master with that name")) }
 }

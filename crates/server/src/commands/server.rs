@@ -103,7 +103,8 @@ pub(super) fn lastsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// The time of the newest snapshot in seconds. Before the first one: when this process started, as in Redis.
+/// The time of the newest snapshot in seconds. Before the first snapshot, this is the start time of the
+/// process, as in Redis.
 pub(super) fn last_save_seconds(server: &Server, snapshot_ms: u64) -> u64 {
     match snapshot_ms {
         0 => {
@@ -140,7 +141,7 @@ pub(super) fn wait(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `WAITAOF numlocal numreplicas timeout`. One of the disks counts as the local one.
+/// `WAITAOF numlocal numreplicas timeout`. One disk of the majority counts as the local disk.
 pub(super) fn waitaof(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let local = integer(call.argument(1))?;
     integer(call.argument(2))?;

@@ -38,7 +38,7 @@ struct View {
 struct PlacementView {
     group: u8,
     groups: u8,
-    /// How much higher the ports of this group are than those in the settings.
+    /// The number that is added to each port in the settings to get the port of this group.
     port_offset: u16,
 }
 
@@ -79,7 +79,8 @@ fn short_verdict(call: &mut Call<'_>) -> Outcome {
     Outcome::Answered
 }
 
-/// `GROUP`. Proxies trust this answer, so it comes from the replicated state and not from the settings.
+/// `GROUP`. Proxies trust this answer, so the group comes from the replicated state and not from the
+/// settings.
 fn claim(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     let replica = server.replica.get();

@@ -12,7 +12,7 @@ use quorate_replica::machine::entry::LoggedWrite;
 use super::table::Found;
 use super::{Call, CommandError, Outcome, find, integer, is_word, transaction};
 
-/// The place of the wrapped command in `ONCE <session> <sequence> <acknowledged> <command> …`.
+/// The index of the wrapped command's first word in `ONCE <session> <sequence> <acknowledged> <command> …`.
 pub(super) const WRAPPED_AT: usize = 4;
 
 /// `SESSION OPEN [TTL milliseconds]`.
@@ -54,7 +54,8 @@ pub(super) fn close(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
                 Operation::InSession(session.cluster, LoggedWrite::CloseSession { session: session.key });
             Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, Then::CloseSession)))))
         }
-        // This cannot be the id of a session. Closing a closed session is no error either.
+        // The argument is not the id of any session. That is not an error, just as closing a closed session
+        // is not.
         None => call.ok(),
     }
 }
@@ -138,7 +139,7 @@ pub(super) fn once(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, then)))))
 }
 
-/// Session, sequence and acknowledged sequence of a command.
+/// Parses the session, the sequence number and the acknowledged sequence number of `ONCE`.
 fn name(call: &Call<'_>) -> Result<Once, CommandError> {
     let seq = number(call.argument(2))?;
     let acknowledged = number(call.argument(3))?;

@@ -1,5 +1,5 @@
 //! Translates the notation of the command table, such as `key value [NX | XX]`, into the descriptions of
-//! `COMMAND DOCS`. `redis-cli` makes its hints from them.
+//! `COMMAND DOCS`. `redis-cli` makes its hints from these descriptions.
 
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
@@ -59,7 +59,7 @@ const INTEGERS: [&str; 18] = [
 
 type Words<'a> = Peekable<SplitWhitespace<'a>>;
 
-/// The arguments of a command.
+/// Parses the syntax of a command into its arguments.
 pub(super) fn parse(syntax: &str) -> Vec<Argument> {
     // Brackets become words of their own.
     let spaced = syntax.replace('[', " [ ").replace(']', " ] ");
@@ -100,7 +100,7 @@ fn sequence(words: &mut Words<'_>) -> Vec<Argument> {
     arguments
 }
 
-/// The name of `...`.
+/// The word that marks a repetition. It is parsed as an argument with this name.
 const REPEATED: &str = "...";
 
 fn single(word: &str, words: &mut Words<'_>) -> Argument {
@@ -126,7 +126,7 @@ fn single(word: &str, words: &mut Words<'_>) -> Argument {
     }
 }
 
-/// Several arguments as one.
+/// Combines several arguments into one block.
 fn block(mut parts: Vec<Argument>) -> Argument {
     if parts.len() == 1 {
         return parts.remove(0);
@@ -136,7 +136,7 @@ fn block(mut parts: Vec<Argument>) -> Argument {
 }
 
 impl Argument {
-    /// Appends its description.
+    /// Appends the description of this argument to the reply.
     pub(super) fn put(&self, reply: &mut Encoder<'_>) {
         let kind = match self.kind {
             Kind::Text => "string",

@@ -11,11 +11,11 @@ use super::{Handler, is_word};
 
 mod rows;
 
-/// Any command.
+/// A command that was found in the table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Found {
     pub(crate) spec: &'static Spec,
-    /// `None` if the replica answers it.
+    /// The function that runs the command; `None` if the replica answers the command.
     pub(crate) run: Option<Handler>,
 }
 
@@ -23,7 +23,7 @@ const fn first_word(name: &'static str, group: &'static str, summary: &'static s
     Spec::server(name, -2).group(group).about("", summary).with(Flags::CONTAINER)
 }
 
-/// The first words of subcommands.
+/// The *containers*: commands that have subcommands, such as `CLIENT` in `CLIENT LIST`.
 pub(crate) static CONTAINERS: [Spec; 18] = [
     first_word("acl", "server", "Contains the commands about users."),
     first_word("backup", "server", "Contains the commands about backups."),

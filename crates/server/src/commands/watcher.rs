@@ -17,18 +17,18 @@ use crate::server::Server;
 
 /// The prefix of the names that Sentinels give to their connections.
 const NAME: &[u8] = b"sentinel-";
-/// The longest name of a host.
+/// The most bytes of a host name.
 const HOST_BYTES_MAX: usize = 255;
 
-/// The master that clients see; `None` if it is this server. With `--sentinel-listen` it is always this
-/// server: clients that were sent here by that port expect a master, whatever other Sentinels say.
+/// The master that clients see; `None` if this server is the master. With `--sentinel-listen`, this server
+/// always is: clients that were sent here by that port expect a master, whatever other Sentinels say.
 pub(super) fn master(server: &Server) -> Option<Address> {
     let role = &server.given_role;
     role.master().filter(|_| role.is_watched() && server.config.sentinel_listen.is_none())
 }
 
-/// Sentinels send these commands in a transaction, together with other commands that are not allowed in a
-/// transaction.
+/// Describes `REPLICAOF` or `SLAVEOF`. Sentinels send these commands in a transaction, together with commands
+/// that are not allowed there. So these commands run at once, and are not queued.
 const fn row(name: &'static str) -> (Spec, Handler) {
     let flags = Flags::ADMIN.and(Flags::IN_MULTI_AT_ONCE).and(Flags::NOT_IN_SCRIPTS);
     (Spec::server(name, 3).group("server").with(flags), replicaof)
@@ -56,7 +56,7 @@ fn replicaof(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         None
     } else {
         let port = port.parse().map_err(|_| CommandError::err("Invalid master port"))?;
-        // `INFO` has one field on each line.
+        // `INFO` has one field on each line, so the host must not contain a line break.
         if host.len() > HOST_BYTES_MAX || host.contains(char::is_control) {
             return Err(CommandError::err("Invalid master host"));
         }

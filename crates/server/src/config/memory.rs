@@ -31,7 +31,7 @@ pub(super) struct Defaults {
 impl Defaults {
     pub(super) fn of(available: u64) -> Self {
         let known = if available == 0 { u64::MAX } else { available };
-        // Whole MiB, so that they are easy to read.
+        // The limits are rounded down to whole MiB, so that they are easy to read.
         let part = |part: u64, most: u64| ((known / part) >> 20 << 20).clamp(1 << 20, most);
         Self { data: available / 2, clients: part(8, CLIENT_BYTES_MAX), log: part(16, LOG_BYTES_MAX) }
     }

@@ -3,11 +3,11 @@
 use std::num::NonZero;
 use std::thread::available_parallelism;
 
-/// The most socket threads. The main loop becomes the bottleneck with far fewer.
+/// The most socket threads. The main loop already becomes the bottleneck with far fewer threads.
 const THREADS_MAX: usize = 16;
 const AUTO_THREADS_MAX: usize = 8;
 
-/// The value of `--socket-threads`.
+/// Parses the value of `--socket-threads`.
 pub(super) fn parse(text: &str) -> Result<usize, String> {
     if text == "auto" {
         // `available_parallelism` respects the CPU quota of a container.
@@ -17,7 +17,8 @@ pub(super) fn parse(text: &str) -> Result<usize, String> {
     count.ok_or_else(|| format!("expected auto, or a number from 0 to {THREADS_MAX}"))
 }
 
-/// The other cores are for the main loop, links, disk, snapshots and the kernel.
+/// The number of socket threads for `auto`. The other cores are left for the main loop, the connections
+/// between servers, the disk, snapshots and the kernel.
 fn for_cores(cores: usize) -> usize {
     (cores / 2).saturating_sub(1).min(AUTO_THREADS_MAX)
 }

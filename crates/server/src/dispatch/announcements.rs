@@ -11,11 +11,12 @@ use crate::commands::{maintenance_notices, sentinel};
 use crate::server::Server;
 use crate::topology::LOOK_EVERY;
 
-/// Updates the topology regularly, and when a link is lost, as long as this server runs.
+/// Updates the topology at regular intervals, and whenever the connection to another server is lost. Runs as
+/// long as this server runs.
 pub(crate) async fn follow(server: Rc<Server>) {
     let mut looks = interval(LOOK_EVERY);
-    // Only one tick after a pause: the silence of the leader while this process slept does not mean that the
-    // leader is dead.
+    // After a pause of this process, the timer ticks only once: the silence of the leader during the pause
+    // does not mean that the leader is dead.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let is_regular = tokio::select! {

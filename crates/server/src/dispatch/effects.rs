@@ -140,7 +140,7 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
             errors.iter().for_each(|error| note_error(server, error));
             server.figures.failures.ends(asked.name, first.starts_with("OOM "));
         }
-        // After an error, the log has no times by which to split the duration.
+        // A command that has failed has no times in the Raft log by which its duration could be split.
         let log = Some(&server.figures.log_times).filter(|_| !is_error);
         server.figures.slow_commands.note(&asked, (took, now), log, || {
             let connection = server.clients.connections.get(from)?;
@@ -150,8 +150,8 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
     }
 }
 
-/// Lets blocked clients take the elements that have arrived. `changed` are the keys that have changed since
-/// the last look; `None` if any key may have changed.
+/// Lets blocked clients take the elements that have arrived. `changed` has the keys that have changed since
+/// the last call, or is `None` if any key may have changed.
 pub(crate) fn look_for_elements(server: &Server, changed: Option<&[ChangedKey]>) {
     let (wants_look, has_subscribers) = {
         let clients = server.clients.states();

@@ -19,11 +19,11 @@ use crate::commands::{self, Call, CommandError, Outcome, Wait, identity};
 use crate::figures::counters::Counters;
 use crate::server::Server;
 
-/// The fair share: how many queued commands of one client run before the next client's.
+/// The fair share: the most queued commands of one client that run before those of the next client.
 const COMMANDS_PER_TURN: usize = 16;
 /// The longest time for writing answers to sockets in one go. The tasks of the sockets write the rest.
 const FLUSH_MAX: Duration = Duration::from_millis(10);
-/// Sockets that are written to between two looks at the clock.
+/// The number of sockets that are written to between two readings of the clock.
 const FLUSHES_PER_LOOK: usize = 8;
 
 const TOO_MANY_LOGINS: &str =
@@ -88,7 +88,8 @@ fn end_turn(server: &Server, connection: &Connection) {
     connection.limit_reading(backlog, |client| reading(server, client));
 }
 
-/// Until a client has logged in, it sends one small command at a time.
+/// What the client's socket may read. Until a client has logged in, the socket reads one small command at a
+/// time.
 pub(super) fn reading(server: &Server, client: &mut Client) -> Reading {
     if identity::is_known(server, client) { Reading::All } else { Reading::One }
 }
@@ -114,7 +115,7 @@ fn reads(server: &Server, connection: &Connection, pace: Pace) {
     let leaves_answers = match pace {
         Pace::Fast => false,
         Pace::Slow => true,
-        // A protected client is never disconnected, so nothing else would limit its answers.
+        // A client with `CLIENT NO-EVICT` is never disconnected, so nothing else would limit its answers.
         Pace::Never => connection.is_protected(),
     };
     server.clients.states().leaves_answers(connection.id, leaves_answers);
@@ -126,7 +127,7 @@ pub(crate) fn limit_memory(server: &Server) {
     server.clients.connections.note_growth(growth, &states, &server.figures.counters);
 }
 
-/// The connection of a client has ended.
+/// Cleans up after the connection of a client has ended.
 pub(super) fn closed(server: &Server, connection: &Connection, why: Closed) {
     match why {
         Closed::Regularly => {}
@@ -286,7 +287,7 @@ fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
 fn release(server: &Rc<Server>, id: ConnectionId) {
     server.clients.states().release(id);
     serve_waiting(server);
-    // Perhaps only its last answer or the end of its connection has waited.
+    // The client may have no command left, but its last answer or the end of its connection may have waited.
     if let Some(connection) = server.clients.connections.get(id) {
         send_now(server, &connection);
     }
@@ -307,7 +308,7 @@ pub(crate) fn has_run_long(server: &Rc<Server>, id: ConnectionId, lasted: Durati
     }
 }
 
-/// Sends answers to their clients.
+/// Sends the answers that are ready to their clients.
 pub(crate) fn send_answers(server: &Server, now: Instant) {
     let answered = &mut *server.clients.answered.borrow_mut();
     take_answered(server, answered, now);

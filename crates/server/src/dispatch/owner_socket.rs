@@ -56,7 +56,7 @@ fn to_client_stream(stream: UnixStream) -> io::Result<ClientStream> {
             "it came from the user with number {other}, who does not own this server"
         )));
     }
-    // A connected socket is read and written in the same way, whatever its kind.
+    // A connected Unix socket is read and written like a TCP socket, so it can be wrapped as one.
     let stream = std::net::TcpStream::from(OwnedFd::from(stream.into_std()?));
     Ok(ClientStream::new(TcpStream::from_std(stream)?, None))
 }

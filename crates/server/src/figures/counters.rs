@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Counters of `INFO`. `CONFIG RESETSTAT` sets them to zero.
+/// Counters of `INFO`. `CONFIG RESETSTAT` sets them to zero, except `leader_changes`, `commands_per_s` and
+/// `peak_bytes`.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     /// Accepted client connections.

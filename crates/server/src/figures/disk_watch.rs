@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::figures::latencies::Latency;
 
-/// For this long, a slow sync counts as recent.
+/// The time for which a slow sync counts as recent.
 const RECENT: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ impl DiskWatch {
         result
     }
 
-    /// The time of the slowest recent sync, or of the current one.
+    /// The duration of the slowest recent sync, including a sync that is still running.
     pub(crate) fn slowest_recently(&self) -> Duration {
         let syncs = self.syncs();
         let current = syncs.began.map_or(Duration::ZERO, |began| began.elapsed());

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 /// The most error classes that are counted. Scripts can invent any number of classes.
 const CLASSES_MAX: usize = 128;
-/// Bytes of the name of a class. Longer ones are cut off.
+/// The most characters of the name of a class. Longer names are cut off.
 const CLASS_BYTES_MAX: usize = 64;
 
 /// The calls of one command that got an error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Failed {
-    /// Calls that did not begin: the number of arguments was wrong, or a permission was missing.
+    /// Calls that did not begin, for example because the number of arguments was wrong or a permission was
+    /// missing.
     pub(crate) rejected: u64,
     /// Calls that ended with an error.
     pub(crate) failed: u64,
@@ -47,7 +48,7 @@ impl Failures {
         *(if is_rejected { rejected } else { failed }) += 1;
     }
 
-    /// The classes with their numbers.
+    /// The number of errors of each class.
     pub(crate) fn classes(&self) -> BTreeMap<String, u64> {
         self.classes.borrow().clone()
     }

@@ -58,7 +58,7 @@ impl Latency {
     }
 }
 
-/// Commands by name.
+/// The histograms of commands, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
     /// The commands that the replica has answered.
@@ -86,7 +86,7 @@ impl Latencies {
         self.own.borrow_mut().clear();
     }
 
-    /// All commands since [`Latencies::reset`].
+    /// The histograms of all commands since [`Latencies::reset`].
     pub(crate) fn latest(&self) -> BTreeMap<&'static str, Latency> {
         let (mut latest, reset) = (self.own.borrow().clone(), self.reset.borrow());
         for (name, latency) in self.asked.borrow().iter() {
@@ -101,7 +101,7 @@ impl Latencies {
         self.asked.borrow().clone()
     }
 
-    /// All commands together.
+    /// One histogram of all commands that the replica has answered.
     pub(crate) fn total(&self) -> Latency {
         let mut total = Latency::default();
         self.asked.borrow().values().for_each(|latency| total.add(latency));

@@ -1,5 +1,5 @@
-//! How long writes spend in each stage of the log. After each step of the replica, the main loop records the
-//! progress of the log.
+//! How long writes spend in each stage of the Raft log. After each step of the replica, the main loop records
+//! the progress of the log as a *mark*.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,14 +28,14 @@ struct Mark {
 /// The parts of the time that a write took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parts {
-    /// Until the write was in the log of this server. On a follower, this includes the round trip to the
-    /// leader.
+    /// The time until the write was in the log of this server. On a follower, this includes the round trip to
+    /// the leader.
     pub(crate) queue: Duration,
-    /// Until this server had synced the write, or the write was committed without this server.
+    /// The time until this server had synced the write, or the write was committed without this server.
     pub(crate) disk: Duration,
-    /// Until a majority had the write.
+    /// The time until a majority had the write.
     pub(crate) replication: Duration,
-    /// Until the write was executed and answered.
+    /// The time until the write was executed and answered.
     pub(crate) execution: Duration,
 }
 
@@ -70,8 +70,8 @@ impl LogTimes {
         }
     }
 
-    /// The entries that a step applies were committed by the events at its start. So the duration of a long
-    /// step counts as execution.
+    /// Adds the marks of one step. The entries that a step applies were committed by the events at its start,
+    /// so the duration of a long step counts as execution.
     fn add_step(&self, begun: Instant, mark: Mark) {
         let applied = self.marks.borrow().back().map_or(0, |last| last.applied);
         if mark.at - begun >= MARK_EVERY && mark.applied > applied {

@@ -25,10 +25,10 @@ const WORD_BYTES_MAX: usize = 128;
 pub(crate) struct SlowCommand {
     /// Unique in this process.
     pub(crate) id: i64,
-    /// When it was answered, in seconds since 1970.
+    /// When the command was answered, in seconds since 1970.
     pub(crate) unix_s: i64,
     pub(crate) took_us: i64,
-    /// The name of the command, its arguments, and for a write the parts of its time.
+    /// The name of the command, its arguments, and for a write the time that it spent in each stage.
     pub(crate) words: Vec<Bytes>,
     pub(crate) address: String,
     /// The name of the connection.
@@ -37,7 +37,7 @@ pub(crate) struct SlowCommand {
 
 /// The latest slow commands.
 pub(crate) struct SlowCommands {
-    /// `slowlog-log-slower-than`, in microseconds; negative = none.
+    /// `slowlog-log-slower-than`, in microseconds. With a negative value, no command is recorded.
     pub(crate) slow_us: Cell<i64>,
     /// `slowlog-max-len`.
     pub(crate) count_max: Cell<usize>,
@@ -81,8 +81,8 @@ fn command_words(asked: &Asked) -> Vec<Bytes> {
     words
 }
 
-/// The words of an entry. The parts of a write's time are added as a word, because some Redis clients fail if
-/// an entry has more fields than in Redis.
+/// The words of a `SLOWLOG` entry. The times of a write's stages are added as one more word, because some
+/// Redis clients fail if an entry has more fields than in Redis.
 fn words(asked: &Asked, (began, now): (Instant, Instant), log: Option<&LogTimes>) -> Vec<Bytes> {
     let mut words = command_words(asked);
     if let Some(log) = log.filter(|_| asked.is_write) {
@@ -126,7 +126,7 @@ impl SlowCommands {
         latest.truncate(self.count_max.get());
     }
 
-    /// The latest first.
+    /// At most `count` slow commands, the latest first.
     pub(crate) fn latest(&self, count: usize) -> Vec<SlowCommand> {
         self.latest.borrow().iter().take(count).cloned().collect()
     }

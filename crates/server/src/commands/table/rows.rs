@@ -14,8 +14,8 @@ use crate::commands::{
 pub(super) struct Row {
     pub(super) spec: Spec,
     pub(super) run: Handler,
-    /// In a sharded cluster, the answer of any one group is right. The router cannot read this table, so a
-    /// test compares its rules with this field.
+    /// Whether the answer of any one group is right in a sharded cluster. The router cannot read this table,
+    /// so a test compares the router's rules with this field.
     #[cfg_attr(not(test), expect(dead_code, reason = "only that test reads it"))]
     is_for_any_group: bool,
 }
@@ -25,9 +25,9 @@ const SLOW: Flags = Flags::LOADING.and(Flags::STALE);
 const FAST: Flags = SLOW.and(Flags::FAST);
 const NO_LOGIN: Flags = FAST.and(Flags::NO_LOGIN);
 const ADMIN: Flags = SLOW.and(Flags::ADMIN);
-/// The command changes this server.
+/// The flags of a command that changes this server.
 const CHANGES: Flags = ADMIN.and(AUDITED).and(NOT_IN_MULTI);
-/// The command changes the members.
+/// The flags of a command that changes the members.
 const MEMBERS: Flags = CHANGES.and(Flags::BY_LEADER);
 const AUDITED: Flags = Flags::AUDITED;
 const NOT_IN_MULTI: Flags = Flags::NOT_IN_MULTI;
@@ -37,7 +37,7 @@ const OF_SUBSCRIBERS: Flags = SLOW.and(NOT_IN_MULTI).and(FOR_SUBSCRIBERS);
 const RECEIVES: Flags = OF_SUBSCRIBERS.and(Flags::RECEIVES);
 const TAKES_COMMAND: Flags = Flags::TAKES_COMMAND;
 
-/// The version of commands that Redis does not have.
+/// The version that `COMMAND DOCS` reports for commands that Redis does not have.
 const OURS: &str = "quorate 0.1.0";
 
 const fn row(
@@ -56,7 +56,7 @@ const fn row(
 }
 
 impl Row {
-    /// The arguments and one sentence for the documentation.
+    /// Sets the syntax of the arguments, and a summary of one sentence for the documentation.
     const fn about(self, syntax: &'static str, summary: &'static str) -> Self {
         Self { spec: self.spec.about(syntax, summary), ..self }
     }
