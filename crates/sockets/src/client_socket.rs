@@ -60,7 +60,7 @@ impl ClientSocket {
         }
     }
 
-    /// The connection ends when everything was written.
+    /// Ends the connection after all output is written.
     pub fn end(&self) {
         match &self.0 {
             Here(socket) => socket.end(),
@@ -68,7 +68,7 @@ impl ClientSocket {
         }
     }
 
-    /// The connection ends at once.
+    /// Ends the connection at once.
     pub fn close(&self) {
         match &self.0 {
             Here(socket) => socket.close(),
@@ -84,7 +84,8 @@ impl ClientSocket {
         }
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A shared value counts in part.
+    /// Memory of the unfinished command and of unread answers, in bytes. A value that has other holders
+    /// counts only with this socket's share.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Here(socket) => socket.memory_bytes(),

@@ -1,4 +1,4 @@
-//! A thread of its own does the TLS handshakes, because each handshake takes as long as many commands. After
+//! A separate thread does the TLS handshakes, because each handshake takes as long as many commands. After
 //! that, [`ClientStream`] encrypts.
 
 use std::io;
@@ -57,7 +57,7 @@ impl TlsThread {
 async fn run(mut newcomers: UnboundedReceiver<Newcomer>) {
     while let Some(Newcomer { acceptor, stream, answer }) = newcomers.recv().await {
         tokio::task::spawn_local(async move {
-            // If the receiver is gone, the server ends.
+            // The receiver is gone only if the server is stopping.
             let _ = answer.send(shake_hands(&acceptor, stream).await);
         });
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_basis::address::Address;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-/// Connections that the kernel keeps until they are accepted.
+/// The most connections that the kernel keeps until they are accepted.
 pub const BACKLOG: u32 = 4_096;
 /// The pause after accepting has failed, usually because the process has no file descriptors or memory left.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -16,14 +16,14 @@ use super::sync::{Arc, Mutex};
 
 /// A batch with this many items leaves at the next opportunity, so that both threads work at the same time.
 const BATCH_ITEMS: usize = 256;
-/// A batch that was taken keeps memory for this many items.
+/// The most items for which a batch keeps memory after it was processed.
 const KEPT_ITEMS_MAX: usize = 16 * BATCH_ITEMS;
 
 /// The side of the thread that sends.
 pub(crate) struct Mailbox<T> {
     items: RefCell<Vec<T>>,
     shared: Arc<Mutex<Shared<T>>>,
-    /// The task of [`Mailbox::run`].
+    /// Wakes the task of [`Mailbox::run`].
     waker: Cell<Option<Waker>>,
 }
 
@@ -91,7 +91,7 @@ impl<T> Mailbox<T> {
             change(&mut shared);
             shared.receiver.take()
         };
-        // Without the lock, because the receiver needs it next.
+        // Wake the receiver after releasing the lock, because the receiver needs the lock next.
         receiver.into_iter().for_each(Waker::wake);
     }
 }

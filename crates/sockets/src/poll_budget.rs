@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 /// If the last loop iteration ended longer ago than this, sockets wait for the next iteration.
 const OVERDUE_AFTER: Duration = Duration::from_millis(20);
-/// Polls of sockets between two readings of the clock. Reading it at each poll would slow down small commands
-/// by some percent.
+/// The number of socket polls between two readings of the clock. Reading the clock at each poll would slow
+/// down small commands by some percent.
 const TURNS_PER_LOOK: u32 = 8;
 
 /// Decides whether sockets may be polled, or must wait for the next loop iteration.
@@ -40,7 +40,7 @@ impl PollBudget {
         self.is_overdue.get()
     }
 
-    /// Looks at the clock.
+    /// Reads the clock, and notes whether the next loop iteration is overdue.
     pub(crate) fn look(&self) {
         if !self.is_overdue.get() {
             self.is_overdue.set(self.ended.get().is_some_and(|ended| ended.elapsed() >= OVERDUE_AFTER));

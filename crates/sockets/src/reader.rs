@@ -16,11 +16,12 @@ use crate::socket::{Reading, Socket, State, Taking, Written};
 
 /// Bytes of one read, unless a large argument is expected.
 const READ_BYTES: usize = 16 << 10;
-/// Bytes of the largest read.
+/// The most bytes of one read.
 const READ_BYTES_MAX: usize = 256 << 10;
-/// Bytes read in one poll. A client that never pauses must not delay other clients or the main loop.
+/// The most bytes that are read in one poll. A client that never pauses must not delay other clients or the
+/// main loop.
 const READ_BYTES_PER_TURN: usize = 64 << 10;
-/// Bytes that are read from one client after the shutdown has begun.
+/// The most bytes that are read from one client after the shutdown has begun.
 const LAST_BYTES_MAX: usize = 1 << 20;
 /// After sockets have gained this much memory, [`Receiver::grows`] is called.
 const GROWTH_TOLD_BYTES: usize = 64 << 10;
@@ -48,7 +49,8 @@ pub(crate) struct Reader<'a, R> {
     arrived: Duration,
     /// Bytes read since the shutdown began.
     last_bytes: usize,
-    /// Ends when a client that leaves many answers unread counts as not reading.
+    /// A timer that runs while many answers are unread. If the client reads nothing until the timer fires,
+    /// the client counts as not reading.
     patience: Option<Pin<Box<Sleep>>>,
 }
 
@@ -75,7 +77,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
         }
     }
 
-    /// `Ready` if the connection has ended.
+    /// Reads commands and writes answers. Returns `Ready` if the connection has ended.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.socket.wakes_by(context.waker());
         if !matches!(self.socket.state.get(), State::Closed(_)) && self.socket.all.turns.must_wait(context) {
@@ -137,7 +139,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
                 self.arrived = Instant::now().saturating_duration_since(self.socket.all.started);
                 Step::More(bytes)
             }
-            // This has cleared the readiness, so the next call registers the task.
+            // The failed read has cleared the readiness, so the next call registers the task.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Step::More(0),
             Err(_) => self.close(Closed::Regularly),
         }
@@ -214,7 +216,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
         self.has_commands = true;
     }
 
-    /// No more commands are read.
+    /// Stops reading commands, and tells the receiver.
     fn end(&mut self) -> Step {
         self.socket.state.set(State::Ended);
         self.input = BytesMut::new();
@@ -262,7 +264,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
         }
     }
 
-    /// While too many answers are unread: finds out whether the client reads at all.
+    /// Finds out whether a client with too many unread answers reads at all.
     fn wait_for_client(&mut self, context: &mut Context<'_>) {
         let taking = &self.socket.taking;
         while self.socket.is_slow() {

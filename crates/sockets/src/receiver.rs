@@ -30,7 +30,8 @@ pub enum Closed {
     Regularly,
     /// The client has sent an HTTP request. A web page may be trying to write to this database.
     IsBrowser,
-    /// The client had this many unread bytes when another message for it came.
+    /// The client left too much output unread when another message for it came. The value is the number of
+    /// unread bytes.
     LeavesMessages(usize),
 }
 

@@ -17,7 +17,7 @@ pub(crate) enum SocketRequest {
     For(ClientNumber, ClientOrder),
     /// The answer to [`Report::Pauses`].
     GoOn,
-    /// The thread drops this sender, which shows that it has taken all earlier requests.
+    /// The thread drops this sender, which shows that the thread has taken all earlier requests.
     Confirm(oneshot::Sender<()>),
     /// The server is shutting down, see [`Sockets::leave`](crate::Sockets::leave).
     Leave,

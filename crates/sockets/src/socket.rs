@@ -67,7 +67,7 @@ pub(crate) enum State {
     Closed(Closed),
 }
 
-/// Whether the client takes its answers.
+/// Whether the client reads its answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taking {
     Lately,
@@ -111,7 +111,7 @@ impl Socket {
     pub(crate) fn give(&self, part: Part) {
         let mut page = self.page.borrow_mut();
         if matches!(part, Part::Message(_)) && page.unsent_bytes() > MESSAGES_UNREAD_BYTES_MAX {
-            // Nothing else limits messages.
+            // Close the connection, because nothing else limits the memory of unread messages.
             self.state.set(State::Closed(Closed::LeavesMessages(page.unsent_bytes())));
             return;
         }
@@ -147,7 +147,7 @@ impl Socket {
         self.wake();
     }
 
-    /// The connection ends when everything was written.
+    /// Ends the connection after all output is written.
     pub(crate) fn end(&self) {
         if matches!(self.state.get(), State::Open | State::Ended) {
             self.state.set(State::Ending);
@@ -161,7 +161,8 @@ impl Socket {
         self.wake();
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A shared value counts in part.
+    /// Memory of the unfinished command and of unread answers, in bytes. A value that has other holders
+    /// counts only with this socket's share.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.input_bytes.get() + self.page.borrow().memory_bytes()
     }
@@ -237,7 +238,7 @@ impl Socket {
         }
     }
 
-    /// Whether many answers are unread, and the client takes some.
+    /// Whether many answers are unread, and the client is reading some.
     pub(crate) fn is_slow(&self) -> bool {
         self.pace.get() == Pace::Slow
     }

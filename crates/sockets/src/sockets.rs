@@ -18,11 +18,11 @@ use crate::socket::{Reading, Socket};
 use crate::stream::ClientStream;
 use crate::thread::SocketThread;
 
-/// The next socket thread gets clients when all before it have this many. A thread with few clients sends
-/// small batches.
+/// A further socket thread gets clients only when all earlier threads have this number of clients, because a
+/// thread with few clients sends small batches.
 const THREAD_CLIENTS: usize = 64;
-/// How long one loop iteration waits for threads that are behind. The heartbeats of the main loop must leave
-/// in time.
+/// The longest time that one loop iteration waits for threads that are behind. The heartbeats of the main
+/// loop must leave in time.
 const BEHIND_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// The buffers, counters and poll budget that the sockets of one thread share.
@@ -41,7 +41,8 @@ pub struct Sockets {
     threads: OnceCell<Vec<Rc<SocketThread>>>,
 }
 
-/// Bytes from the clients of one thread, and to them. It has a cache line of its own.
+/// The bytes that one thread has received from and sent to its clients. The struct has a cache line of its
+/// own.
 #[derive(Default)]
 #[repr(align(64))]
 pub(crate) struct Counts {
@@ -49,7 +50,7 @@ pub(crate) struct Counts {
     pub(crate) sent: Count,
 }
 
-/// Only one thread adds to it, so it needs no locked instruction.
+/// A counter to which only one thread adds, so adding needs no locked instruction.
 #[derive(Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -64,7 +65,7 @@ impl Count {
 }
 
 impl Sockets {
-    /// No sockets yet, and no socket threads.
+    /// Creates the shared state, without sockets and without socket threads.
     pub fn new(started: Instant) -> Rc<Self> {
         Self::counting_in(started, Arc::default())
     }
@@ -158,7 +159,7 @@ impl Sockets {
         (received - before.0, sent - before.1)
     }
 
-    /// Counts from zero again.
+    /// Resets the counts of received and sent bytes.
     pub fn reset_counts(&self) {
         self.uncounted.set(self.sums());
     }

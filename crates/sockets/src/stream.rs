@@ -12,12 +12,12 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-/// Encrypted bytes that may wait for the socket.
+/// The most encrypted bytes that may wait for the socket.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes that a client may still send after the last answer.
+/// The most bytes that a client may still send after the last answer.
 const LINGER_BYTES_MAX: usize = 16 << 20;
-/// Bytes of one read that is discarded.
+/// The size of the buffer into which discarded input is read.
 const LINGER_READ_BYTES: usize = 16 << 10;
 
 /// The TCP stream of a client, with its TLS state if the connection is encrypted.
@@ -58,7 +58,8 @@ impl Write for Socket<'_> {
     }
 }
 
-/// Nothing is left to read. Clears the readiness, so that the next look costs no system call.
+/// Clears the readiness of a socket that has nothing left to read, so that the next poll costs no system
+/// call.
 fn is_empty(socket: &TcpStream) {
     let end = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
     let _ = socket.try_io(Interest::READABLE, end);
@@ -71,7 +72,7 @@ pub(crate) fn is_gone(socket: &TcpStream) -> bool {
 }
 
 impl ClientStream {
-    /// `tls` is the state after the handshake, or `None` without encryption.
+    /// Wraps a TCP stream. `tls` is the state after the handshake, or `None` without encryption.
     pub fn new(socket: TcpStream, tls: Option<ServerConnection>) -> Self {
         let tls = tls.map(|mut tls| {
             tls.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
@@ -163,7 +164,7 @@ impl ClientStream {
         matches!(peeked, Ok((1.., _)))
     }
 
-    /// Reads into a buffer. 0 is the end of the connection.
+    /// Reads into a buffer. Returns 0 at the end of the connection.
     pub fn try_read_buf(&self, buffer: &mut impl BufMut) -> io::Result<usize> {
         let Some(tls) = &self.tls else {
             let room_bytes = buffer.chunk_mut().len();
@@ -204,7 +205,7 @@ impl ClientStream {
     pub async fn linger(&self) -> io::Result<()> {
         let stream = self.socket();
         rustix::net::shutdown(stream, rustix::net::Shutdown::Write)?;
-        // On the heap, because a local array would enlarge the task of every connection.
+        // The buffer is on the heap, because a local array would enlarge the task of every connection.
         let mut discarded = vec![0; LINGER_READ_BYTES];
         let mut discarded_bytes = 0;
         while discarded_bytes < LINGER_BYTES_MAX {

@@ -24,8 +24,8 @@ use crate::sockets::{Counts, Sockets};
 use crate::stream::{ClientStream, is_gone};
 use crate::worker;
 
-/// The main loop waits if the thread's backlog of answers and messages exceeds one to two times this many
-/// bytes.
+/// The main loop waits if the thread's backlog of answers and messages is too large. The threshold lies
+/// between this number of bytes and twice this number.
 const UNTAKEN_BYTES: usize = 8 << 20;
 
 /// The main loop's handle of a socket thread.
@@ -45,7 +45,7 @@ pub(crate) struct SocketThread {
 pub(crate) struct FarSocket {
     thread: Rc<SocketThread>,
     number: ClientNumber,
-    /// Does not keep the socket open.
+    /// A weak reference, which does not keep the socket open.
     stream: Weak<TcpStream>,
     /// The memory of the socket, as the thread last reported it.
     pub(crate) memory_bytes: Cell<usize>,
@@ -60,7 +60,7 @@ struct Served {
 }
 
 impl SocketThread {
-    /// `sockets` are those of the main loop, on which this must run.
+    /// Starts a socket thread. Must be called on the main thread, with the `sockets` of the main loop.
     pub(crate) fn start(sockets: &Rc<Sockets>) -> io::Result<Rc<Self>> {
         let ((orders, ordered), (reports, reported)) = (Mailbox::new(), Mailbox::new());
         let (started, counts) = (sockets.started, Arc::<Counts>::default());
@@ -69,7 +69,7 @@ impl SocketThread {
             let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
             let Ok(runtime) = runtime.map_err(|error| tell.send(Err(error))) else { return };
             let _ = tell.send(Ok(runtime.handle().clone()));
-            // In a task, so that it is polled in the same queue as the sockets.
+            // The worker runs in a task, so that it is polled in the same queue as the sockets.
             let _ = runtime.block_on(runtime.spawn_local(worker::run(started, own_counts, reports, ordered)));
         })?;
         let thread = Rc::new(Self {
@@ -91,8 +91,8 @@ impl SocketThread {
         self.clients.borrow().len()
     }
 
-    /// The stream must belong to the runtime of this thread. [`FarSocket::serve`] must follow before the next
-    /// `await`.
+    /// Hands a client's stream to this thread. The stream must belong to the runtime of this thread.
+    /// [`FarSocket::serve`] must follow before the next `await`.
     pub(crate) fn open(self: &Rc<Self>, stream: ClientStream, reading: Reading) -> FarSocket {
         self.last_number.update(|last| last + 1);
         let (number, weak, (is_open, was_closed)) =
@@ -107,7 +107,7 @@ impl SocketThread {
     }
 
     /// `Pending` while the thread is far behind with its requests. The thread never waits for the main loop
-    /// before it takes them.
+    /// before it takes requests.
     pub(crate) fn poll_caught_up(&self, context: &mut Context<'_>) -> Poll<()> {
         while self.may_be_behind() {
             let unconfirmed = &mut *self.unconfirmed.borrow_mut();
@@ -126,7 +126,7 @@ impl SocketThread {
                     self.orders.push(SocketRequest::GoOn);
                     continue;
                 };
-                // Like the task of a socket on the main loop.
+                // Wait if a loop iteration is overdue, as the task of a socket on the main thread does.
                 poll_fn(
                     |context| if sockets.turns.must_wait(context) { Poll::Pending } else { Poll::Ready(()) },
                 )
@@ -160,7 +160,7 @@ impl Served {
             ClientReport::Closed(why) => {
                 socket.thread.clients.borrow_mut().remove(&socket.number);
                 socket.memory_bytes.set(0);
-                // If the receiver is gone, the server ends.
+                // The receiver of the channel is gone only if the server is stopping.
                 let _ = closed.take().map(|closed| closed.send(why));
             }
         }
@@ -189,7 +189,8 @@ impl FarSocket {
         self.thread.orders.send_if_many();
     }
 
-    /// Asks the kernel, because the report of the thread could come too late.
+    /// Whether the client has closed the connection. Asks the kernel, because the report of the thread could
+    /// come too late.
     pub(crate) fn is_gone(&self) -> bool {
         self.stream.upgrade().is_none_or(|stream| is_gone(&stream))
     }

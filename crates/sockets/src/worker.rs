@@ -20,14 +20,14 @@ use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report,
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
 
-/// After commands of this many bytes, a client waits until the main loop has seen them, so that it cannot
-/// delay the others.
+/// After commands of this many bytes, a client waits until the main loop has seen those commands, so that the
+/// client cannot delay other clients.
 const CLIENT_AHEAD_BYTES: usize = 64 << 10;
 /// After commands of this many bytes from all clients together, the thread waits for the main loop. This
 /// limits the memory of the reports.
 const THREAD_AHEAD_BYTES: usize = 4 << 20;
-/// The memory of a socket is reported at once if it has changed by this part (1/n). Measuring looks at each
-/// unread answer.
+/// The memory of a socket is reported at once if it has changed by more than `1 / CHANGED_PART`. Smaller
+/// changes wait, because measuring visits each unread answer.
 const CHANGED_PART: usize = 8;
 /// The memory of a socket is measured at least this often, because its share of a value changes when other
 /// holders drop the value.
@@ -46,7 +46,7 @@ struct Forwarder {
     worker: Rc<Worker>,
     number: ClientNumber,
     socket: Socket,
-    /// Bytes of commands since its last pause.
+    /// Bytes of commands since this client's last pause.
     ahead_bytes: Cell<usize>,
     /// [`Socket::noted_bytes`] and [`Socket::memory_bytes`] at the last measurement.
     measured: Cell<(usize, usize)>,
@@ -80,7 +80,7 @@ impl Worker {
                 SocketRequest::For(number, first) => {
                     let Some(client) = self.clients.borrow().get(&number).cloned() else { continue };
                     client.follow(first);
-                    // One write for all of its answers.
+                    // Take all consecutive requests for this client, so that its answers need only one write.
                     let is_same = |next: &SocketRequest| matches!(next, SocketRequest::For(other, _) if *other == number);
                     while let Some(SocketRequest::For(_, next)) = orders.next_if(is_same) {
                         client.follow(next);

@@ -30,8 +30,8 @@ pub trait Disk: Send + Sync {
     /// Removes a file. Durable only after [`Disk::sync_folder`].
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Renames a file and atomically replaces an existing one: after a crash, `to` is the old file or the new
-    /// one. Durable only after [`Disk::sync_folder`]. Does not sync the content.
+    /// Renames a file and atomically replaces an existing file: after a crash, `to` is the old file or the
+    /// new file. Durable only after [`Disk::sync_folder`]. Does not sync the content.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Makes all creations, removals and renames so far durable (`fsync` of the directory).
@@ -73,9 +73,9 @@ pub trait DiskFile: Send + Sync {
         Ok(())
     }
 
-    /// Makes all written data and the length durable: `fdatasync`, or a stronger call on systems where that
-    /// stops at the cache of the drive. Never call it again after an error: the operating system may have
-    /// dropped the data, and a second sync would report success.
+    /// Makes all written data and the length durable: `fdatasync`, or a stronger call on systems where
+    /// `fdatasync` stops at the cache of the drive. Never call it again after an error: the operating system
+    /// may have dropped the data, and a second sync would report success.
     fn sync_data(&mut self) -> Result<(), DiskError>;
 }
 
@@ -125,7 +125,7 @@ pub enum DiskOperation {
     Sync,
 }
 
-/// Follows "could not" in a message.
+/// Prints a verb that follows "could not" in a message.
 impl fmt::Display for DiskOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -14,7 +14,7 @@ impl Fields<'_> {
         self.bytes().map(u64::from_le_bytes)
     }
 
-    /// A list after its length, which is at most `length_max`.
+    /// Reads a length of at most `length_max`, and then a list of that length.
     pub(crate) fn list<T>(
         &mut self,
         length_max: usize,

@@ -68,7 +68,7 @@ pub enum FolderError {
     /// A small file cannot be read, see [`FileError`].
     #[error(transparent)]
     File(#[from] FileError),
-    /// Start the server with the correct `--id` or `--data`.
+    /// The directory belongs to another server. Start the server with the correct `--id` or `--data`.
     #[error(
         "this data directory belongs to server {}, but server {} was started on it: correct --id or \
          --data", .found.get(), .expected.get()
@@ -159,8 +159,8 @@ impl FolderError {
 }
 
 impl Folder {
-    /// Locks and opens the directory. An empty one gets a new identity. Verifies the newest snapshot without
-    /// keeping its state.
+    /// Locks and opens the directory. An empty directory gets a new identity. Verifies the newest snapshot
+    /// without keeping its state.
     pub fn open(disk: Arc<dyn Disk>, config: &FolderConfig) -> Result<Self, FolderError> {
         let mut verify = |reader: &mut SnapshotReader<'_>| {
             while reader.block()?.is_some() {}
@@ -169,9 +169,9 @@ impl Folder {
         Self::open_loading(disk, config, &mut verify, &mut |_, _| {})
     }
 
-    /// Like [`Self::open`], but `load` reads the state of the newest snapshot. It must read the snapshot to
-    /// its end, because this verifies it. If it fails, nothing has changed. `progress` receives the number of
-    /// bytes read so far and in total.
+    /// Like [`Self::open`], but `load` reads the state of the newest snapshot. `load` must read the snapshot
+    /// to its end, because reading verifies the snapshot. If `load` fails, nothing has changed. `progress`
+    /// receives the number of bytes read so far and in total.
     pub fn open_loading(
         disk: Arc<dyn Disk>,
         config: &FolderConfig,
@@ -206,8 +206,8 @@ impl Folder {
         let if_missing = if identity.founding.is_empty() { IfMissing::Create } else { IfMissing::Refuse };
         let total = bytes_to_read(&*disk)?;
         let mut done = 0;
-        // Before the log, because recovery of the log needs its position. It is verified completely before
-        // anything is changed.
+        // The snapshot is read before the log, because recovery of the log needs the snapshot's position. The
+        // snapshot is verified completely before anything is changed.
         let snapshot = snapshot::newest(&*disk, &identity, load, &mut |bytes| progress(bytes, total))?;
         check_origin(&identity, snapshot.is_some())?;
         done += snapshot.as_ref().map_or(0, SnapshotFile::bytes);
@@ -226,9 +226,9 @@ impl Folder {
         })?;
         snapshot::clean(&*names)?;
         force_recover::clean(&*names)?;
-        // The last step, so that a refused directory stays unchanged. It must be synced before the server
-        // sends a message: otherwise a power failure could take the boot number back, and it would be used
-        // twice.
+        // The boot is stored last, so that a refused directory stays unchanged. The boot must be synced
+        // before the server sends a message: otherwise a power failure could take the boot number back, and
+        // the number would be used twice.
         let identity = identity.booted(nonce);
         identity::store_boot(&*names, &identity)?;
         Ok(Self { identity, boots, held, wal, restored, snapshot, lock })
@@ -240,8 +240,8 @@ pub(crate) fn check_restored(disk: &dyn Disk) -> Result<(), FolderError> {
     if disk.exists(RESTORING_FILE)? { Err(FolderError::RestoreUnfinished) } else { Ok(()) }
 }
 
-/// Before the server is in a cluster, the backup must exist. Later, recovery of the log checks whether a
-/// snapshot is missing.
+/// Checks that a restored directory still has its backup, as long as the server is in no cluster. Later,
+/// recovery of the log checks whether a snapshot is missing.
 pub(crate) fn check_origin(identity: &Identity, has_snapshot: bool) -> Result<(), FolderError> {
     match identity.origin.filter(|_| !has_snapshot && identity.founding.is_empty()) {
         None => Ok(()),

@@ -2,8 +2,9 @@
 //! good.
 //!
 //! The new files are written under temporary names, synced and verified. Then the file [`RECOVERING_FILE`] is
-//! created, which lists the old files. From then on, the new files count. Finally, the old files and then the
-//! new files are renamed. If this is interrupted, the next start finishes it.
+//! created, which lists the old files. From then on, the recovery is *confirmed*, and the new files are
+//! authoritative. Finally, the old files and then the new files are renamed. If this is interrupted, the next
+//! start finishes it.
 
 mod plan;
 
@@ -214,7 +215,7 @@ impl MemberFolder {
         }
     }
 
-    /// Confirms the recovery. From now on, the new files count.
+    /// Confirms the recovery. From then on, the new files are authoritative.
     fn decide(&self) -> Result<Plan, ForceRecoverError> {
         let names = self.disk.list()?.into_iter().filter(|name| !is_kept(name)).collect();
         let plan = Plan { before: self.identity.incarnation, names };
@@ -267,7 +268,7 @@ impl Unfinished {
     }
 }
 
-/// Finishes a confirmed replacement of files, and returns the prefix of the old ones. Call this before
+/// Finishes a confirmed replacement of files, and returns the prefix of the old files. Call this before
 /// anything of the directory is read.
 pub(crate) fn finish_replacement(disk: &dyn Disk) -> Result<Option<String>, FolderError> {
     match Plan::load(disk)? {
@@ -301,13 +302,13 @@ fn is_kept(name: &str) -> bool {
 }
 
 fn execute(disk: &dyn Disk, plan: &Plan) -> Result<String, DiskError> {
-    // The name of the list may exist only in the cache. A power failure must not remove it in the middle of
-    // the replacement.
+    // The directory entry of the file `recovering` may exist only in the cache. A power failure must not
+    // remove that file in the middle of the replacement.
     disk.sync_folder()?;
     let prefix = format!("{OLD_PREFIX}{}-", plan.before);
     for name in &plan.names {
         let old = format!("{prefix}{name}");
-        // Otherwise the file was renamed before, and this name belongs to a new file.
+        // If `old` exists, the file was renamed before, and `name` belongs to a new file.
         if !disk.exists(&old)? && disk.exists(name)? {
             disk.rename(name, &old)?;
         }
@@ -321,7 +322,8 @@ fn execute(disk: &dyn Disk, plan: &Plan) -> Result<String, DiskError> {
     }
     disk.sync_folder()?;
     disk.remove(RECOVERING_FILE)?;
-    // Otherwise the list could come back later, and the new files would be taken for old ones.
+    // Without this sync, the file `recovering` could come back after a power failure, and the new files would
+    // be taken for old ones.
     disk.sync_folder()?;
     Ok(prefix)
 }

@@ -26,9 +26,9 @@ use crate::small_file::{FileError, SmallFile};
 /// The file with the identity.
 pub const IDENTITY_FILE: &str = "identity";
 pub(crate) const FILE: SmallFile = SmallFile { name: IDENTITY_FILE, kind: b"QRTIDENT" };
-/// Limit of founding members. The largest cluster has 7.
+/// The most founding members that a cluster may have. The largest cluster has 7.
 pub const MEMBERS_MAX: usize = 64;
-/// Limit of stored nonces.
+/// The most nonces that are stored. A nonce is the random number that identifies a boot.
 pub const NONCES_MAX: usize = 32;
 
 /// A random number that is drawn when a data directory is created. A server that returns with its node id and
@@ -112,10 +112,11 @@ pub struct Identity {
     pub node: NodeId,
     /// Drawn when the directory was created.
     pub incarnation: Incarnation,
-    /// The founding members of the cluster in ascending order; empty if the server is in no cluster. Then it
-    /// never votes and never becomes a candidate. A server that joined later is not in this list.
+    /// The founding members of the cluster in ascending order; empty if the server is in no cluster. A server
+    /// in no cluster never votes and never becomes a candidate. A server that joined later is not in this
+    /// list.
     pub founding: Vec<Founder>,
-    /// The backup from which the directory was restored. All founding members must have the same one.
+    /// The backup from which the directory was restored. All founding members must have the same origin.
     pub origin: Option<Origin>,
     /// How many processes were started on this directory. It is increased and synced before a process sends
     /// its first message, so that the other servers recognize an old copy of the directory.
@@ -146,8 +147,8 @@ impl Identity {
     /// The identity after joining a cluster that these members have founded.
     ///
     /// # Panics
-    /// If the directory was restored from a backup, because it then contains another state than the cluster;
-    /// or as [`Self::founded`] for an invalid list.
+    /// If the directory was restored from a backup, because its state then differs from the cluster's; or as
+    /// [`Self::founded`] for an invalid list.
     #[must_use]
     pub fn joined(&self, founders: &[Founder]) -> Self {
         assert!(self.origin.is_none(), "a restored directory cannot join a cluster");

@@ -1,9 +1,9 @@
-//! The latest known boot of each data directory of the other servers. A server with an earlier boot runs on
-//! an old copy of its directory, and has forgotten votes and acknowledgements.
+//! The latest known *boot* (process start) of each data directory of the other servers. A server with an
+//! earlier boot runs on an old copy of its directory, and has forgotten votes and acknowledgements.
 //!
-//! A new boot is stored before any message of it is used. The content of the file (`small_file.rs`), in
-//! numbers of 8 bytes: the number of directories, at most 256, and for each node id, incarnation, boot number
-//! and nonce.
+//! A new boot is stored before any message from that boot is used. The content of the file (`small_file.rs`),
+//! in numbers of 8 bytes: the number of directories, at most 256, and for each node id, incarnation, boot
+//! number and nonce.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::small_file::{FileError, SmallFile};
 /// The file with the known boots.
 pub const BOOTS_FILE: &str = "boots";
 const FILE: SmallFile = SmallFile { name: BOOTS_FILE, kind: b"QRTBOOTS" };
-/// Limit of known directories. It leaves room for many replaced servers.
+/// The most directories whose boots are stored. The limit leaves room for many replaced servers.
 pub const BOOTS_MAX: usize = 256;
 
 /// A process start on a data directory.
@@ -59,8 +59,8 @@ impl KnownBoots {
         }
     }
 
-    /// Whether a later boot continues the known one, proved by the nonces of its earlier boots, newest first.
-    /// `None` if they do not reach back far enough.
+    /// Whether a later boot continues the known boot. The proof is `earlier`: the nonces of the directory's
+    /// earlier boots, newest first. `None` if these nonces do not reach back far enough.
     pub fn continues(
         &self,
         (node, incarnation): (NodeId, Incarnation),

@@ -32,7 +32,7 @@ impl Origin {
         bytes
     }
 
-    /// `None` if no backup can have these values.
+    /// Decodes an origin. Returns `None` if no backup can have these values.
     pub fn from_bytes(bytes: &[u8; Self::BYTES]) -> Option<Self> {
         let (cluster, numbers) = bytes.split_first_chunk()?;
         let cluster = ClusterId::new(u128::from_le_bytes(*cluster))?;
@@ -46,7 +46,7 @@ impl Origin {
     }
 }
 
-/// Follows "restored from" in a message.
+/// Prints a phrase that follows "restored from" in a message.
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the backup of cluster {} at {} (digest {:016x})", self.cluster, self.position, self.digest)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskError, DiskFile, FolderLock};
 
-/// The caller must hold the lock of the real directory.
+/// The files of a directory whose names begin with `prefix`. The caller must hold the lock of the real
+/// directory.
 pub(crate) struct PrefixedDisk {
     disk: Arc<dyn Disk>,
     prefix: &'static str,

@@ -1,5 +1,5 @@
-//! Options changed by hand, such as `faults.partition=off` or `nodes=3`. They go through the JSON form of the
-//! options, so a new option works without a change here.
+//! Options changed by hand, such as `faults.partition=off` or `nodes=3`. These overrides are applied to the
+//! JSON form of the options, so a new option works without a change here.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use crate::run::options::Options;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Override {
-    /// Field names, from the outside in.
+    /// The field names, joined by dots, such as `faults.partition`.
     pub path: String,
     pub value: String,
 }

@@ -1,5 +1,5 @@
 //! Finds a smaller run that fails in the same way: fewer faults, servers, clients and operations, and less
-//! time. It handles options as paths and values, so a new option is reduced without a change here.
+//! time. The shrinker handles options as paths and values, so a new option is reduced without a change here.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,7 +22,7 @@ pub const ATTEMPTS: u64 = 300;
 const COURSES_MANY: u64 = 8;
 const COURSES: u64 = 3;
 
-/// How often the same change is tried in total.
+/// The most times that the same change is tried.
 const TRIES: u32 = 2;
 
 /// Groups of options that can be turned off at once.
@@ -108,7 +108,8 @@ struct Shrinker<P> {
     best: Shrunk,
     used: u64,
     attempts: u64,
-    /// How often a change has failed. It is tried once more after the rest has become smaller.
+    /// How often each change was tried in vain. Such a change is tried once more, after other options have
+    /// become smaller.
     failed: BTreeMap<String, u32>,
     progress: P,
 }
@@ -177,7 +178,7 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
         Ok(any)
     }
 
-    /// Tries one change in a few variations. Keeps it if the same invariant still fails.
+    /// Tries one change in a few variations. Keeps the change if the same invariant still fails.
     fn step(&mut self, path: &str, value: &Value, courses: u64) -> Result<bool, Refused> {
         let change = Override::new(path, value);
         let mut options = self.best.options.clone();
@@ -225,7 +226,8 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
     }
 }
 
-/// Panics must have the same message, apart from numbers.
+/// Whether both violations concern the same invariant. Panics must also have the same message, apart from
+/// numbers.
 fn is_alike(one: &Violation, other: &Violation) -> bool {
     let words = |details: &str| -> String { details.chars().filter(|c| !c.is_ascii_digit()).collect() };
     one.invariant == other.invariant

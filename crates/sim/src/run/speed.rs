@@ -1,5 +1,5 @@
-//! Measures the speed of the simulator in one fixed setting: average values of the options that seeds draw,
-//! with all faults and checks. The caller measures the real time.
+//! Measures the speed of the simulator with one fixed set of options: average values of the options that
+//! seeds draw, with all faults and checks. The caller measures the real time.
 
 use std::cell::Cell;
 
@@ -23,7 +23,7 @@ const FAULTS_LAST: Micros = 60 * SECOND;
 /// Otherwise an idle simulation would count as a fast one.
 pub const CALM_OPERATIONS_A_SECOND_MIN: f64 = 50.0;
 
-/// Five servers and five Clerks.
+/// The fixed options of the measurement, with five servers and five Clerks.
 pub fn setting() -> Options {
     Options {
         variation: 0,
@@ -148,7 +148,8 @@ pub fn run(seed: u64) -> (Report, Calm) {
     (report, meter.calm.get())
 }
 
-/// Looks at the world after each event, and adds up the time between two looks without a fault.
+/// Looks at the world after each event, and adds up the time between consecutive events at which no fault was
+/// active.
 #[derive(Default)]
 struct Meter {
     calm: Cell<Calm>,

@@ -50,7 +50,8 @@ pub(super) fn elections(options: &mut Options, prng: &mut Prng) {
 }
 
 /// Figure 8 of the Raft paper: leaders die before their entry is on all servers, and lead again later.
-/// Entries are sent one per message and are slow, so an old one can arrive without the new one.
+/// Entries are sent one per message and are slow, so an entry of an old term can arrive without the entry of
+/// the new term.
 pub(super) fn figure_eight(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     quiet(options);
@@ -70,8 +71,8 @@ pub(super) fn figure_eight(options: &mut Options, prng: &mut Prng) {
     options.network.delay_min = prng.between(20, 50) * MS;
     options.network.delay_max = options.network.delay_min + prng.between(5, 40) * MS;
     options.network.tail = 0.05;
-    // Each state check and each keepalive of a server is an entry. With these delays one would always be in
-    // flight, and no two servers would have the same log.
+    // Each state check and each keepalive of a server is an entry. With these delays, such an entry would
+    // always be in flight, and no two servers would have the same log.
     options.host.check_interval_ms = 10_000;
     options.host.gateway_ttl_ms = 60_000;
 }
@@ -293,7 +294,7 @@ pub(super) fn resends(options: &mut Options, prng: &mut Prng) {
     options.workload.connection_cut = Some(prng.between(200, 800) * MS);
 }
 
-/// Servers wait a long time for a leader, with commands that they sent to the last one.
+/// Servers wait a long time for a leader, with commands that they sent to the previous leader.
 pub(super) fn long_partitions(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.workload.pipelined_clients = 3;
@@ -323,7 +324,7 @@ pub(super) fn full_disk_and_cut_link(options: &mut Options, _: &mut Prng) {
     ailing(options, Degradation::FullDiskAndCutLink);
 }
 
-/// One server has a smaller memory limit than the others, and another one restarts.
+/// One server has a smaller memory limit than the others, and another server restarts.
 pub(super) fn little_memory(options: &mut Options, _: &mut Prng) {
     ailing(options, Degradation::LittleMemory);
 }
@@ -367,7 +368,7 @@ pub(super) fn idle_clients(options: &mut Options, prng: &mut Prng) {
     options.workload.think_max = 3 * SECOND;
 }
 
-/// Each boot has other settings.
+/// Each boot of a server configures different limits for the state.
 pub(super) fn different_flags(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.faults.flags.limits_differ = true;
@@ -429,8 +430,8 @@ pub(super) fn archives(options: &mut Options, prng: &mut Prng) {
     options.workload.archives = true;
 }
 
-/// There is not enough memory for all writes. Clients send them again through other servers, because the
-/// first one is cut off.
+/// There is not enough memory for all writes. Clients retry their writes through other servers, because the
+/// first server is cut off.
 pub(super) fn refusals(options: &mut Options, prng: &mut Prng) {
     short_memory(options, prng);
     options.workload.relayed = 6;
@@ -440,8 +441,8 @@ pub(super) fn refusals(options: &mut Options, prng: &mut Prng) {
     options.faults.ailment = None;
 }
 
-/// Snapshots all the time and no entries behind them, so a server that was away briefly needs one, in many
-/// pieces. Power losses during any disk operation.
+/// Servers take snapshots often and keep no entries behind them. So a server that was away briefly needs a
+/// snapshot, which arrives in many pieces. Power can fail during any disk operation.
 pub(super) fn snapshots(options: &mut Options, prng: &mut Prng) {
     power_cuts(options, prng);
     if options.nodes == 1 {
@@ -466,7 +467,7 @@ pub(super) fn subscribers(options: &mut Options, prng: &mut Prng) {
 }
 
 /// Servers are cut off and keep almost nothing of their logs in memory. So a server that was away needs a
-/// snapshot, and none exists until one is taken for it.
+/// snapshot, which must first be taken for that server.
 pub(super) fn short_logs(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.host.log_bytes_max = NO_SNAPSHOTS;

@@ -6,7 +6,7 @@ use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
 
-/// Some writes crash the servers with little memory. One server has enough.
+/// Some writes crash the servers with little memory. One server has enough memory.
 pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.nodes = 3;
@@ -58,7 +58,7 @@ pub(super) fn very_long_scripts(options: &mut Options, prng: &mut Prng) {
     options.workload.transactions = 2;
 }
 
-/// Many clients run scripts that take as long as is allowed. That is no reason for another leader.
+/// Many clients run scripts that take as long as is allowed. These scripts must not cause a failover.
 pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     *options = options.without_faults();
     options.nodes = 3;

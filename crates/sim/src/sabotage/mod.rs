@@ -47,12 +47,12 @@ pub struct Found {
     /// The seed that fails with the bug and passes without it.
     pub seed: u64,
     pub tried: u64,
-    /// Seeds that also failed without the bug, and so prove nothing, and why they did.
+    /// Seeds that also failed without the bug, and so prove nothing, each with its violation.
     pub void: Vec<(u64, Violation)>,
     pub report: Report,
 }
 
-/// Switches a bug on in this thread until it is dropped.
+/// Keeps a bug switched on in this thread until this value is dropped.
 struct SwitchedOn;
 
 impl SwitchedOn {

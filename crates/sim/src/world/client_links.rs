@@ -20,7 +20,7 @@ use crate::world::{ClientIndex, SimEvent, World};
 /// What a client sends.
 #[derive(Debug)]
 pub enum Sent {
-    /// For the replica.
+    /// A request that goes directly to the replica.
     Request(Request),
     /// A command as a Redis client sends it, for the frontend of the server.
     Words(ConnectionId, Vec<Bytes>),
@@ -29,9 +29,9 @@ pub enum Sent {
 /// What a client receives.
 #[derive(Debug)]
 pub enum Received {
-    /// The answer to the request with this tag.
+    /// The answer to the request with this tag. A tag is the number of a request on its connection.
     Reply(u64, Reply),
-    /// A part of the replies to such commands.
+    /// A part of the replies to Redis commands (`Sent::Words`).
     Bytes(Vec<u8>),
 }
 
@@ -282,7 +282,7 @@ impl World {
         self.schedule.after(server, SimEvent::ServerSeesEnd { connection: number });
     }
 
-    /// The process that served these connections has died.
+    /// Breaks all client connections of a server whose process has died.
     pub(crate) fn break_connections_of(&mut self, host: HostIndex, power: bool) {
         let open = self
             .client_links
@@ -333,8 +333,8 @@ fn is_short_of_memory(reply: &Reply) -> bool {
     matches!(reply, Reply::Data(Data::Error(CommandError::OutOfMemory { .. })))
 }
 
-/// Checks the permissions as a server does. If they are missing, the replica is left to refuse the request,
-/// so that the answers keep their order.
+/// Checks the permissions as a server does. If a permission is missing, the replica refuses the request
+/// later, so that the answers keep their order.
 fn checked(users: &Users, request: &Request) -> Caller {
     let (Operation::Read(command) | Operation::Write(LoggedWrite::Plain(command))) = &request.operation
     else {

@@ -132,7 +132,7 @@ fn command_of(words: &[Bytes]) -> (ClientRequest, Option<&'static Spec>) {
 }
 
 impl World {
-    /// A client has sent a command.
+    /// Handles a Redis command that has arrived from a client.
     pub(super) fn words_arrive(
         &mut self,
         host: HostIndex,
@@ -194,7 +194,7 @@ impl World {
         {
             client.protocol = Protocol::Resp3;
         }
-        // Consumers of a stream ask at once.
+        // Consumers of a stream do not queue: their commands go to the replica at once.
         if spec.is_some_and(|spec| spec.is_blocking() && spec.group != "stream") {
             side.arrivals += 1;
             // A retry does not queue behind other waiting clients, because it may have a stored reply.
@@ -277,8 +277,8 @@ impl World {
         }
         let gone = side.mailbox.gone();
         let is_connected = &|it: ConnectionId| self.client_links.is_open(it.0) && !gone.contains(&it);
-        // A retry asks at once, because it may have a stored reply. Without data, the replica refuses all
-        // requests.
+        // A retry goes to the replica at once, because it may have a stored reply. A replica without a state
+        // refuses all requests.
         let waits = |it: &ConnectionId| {
             side.clients.is_waiting(*it) && side.turns.get(it).is_some_and(|turn| !turn.is_over)
         };

@@ -2,8 +2,8 @@
 //! replicas must find this out by comparing their states.
 //!
 //! No seed draws this fault: a corrupted server may return wrong values until it is found, and no checker
-//! could accept them. So the corrupted key is one that no client uses, and the rest of the run is checked as
-//! usual.
+//! could accept those values. So the corruption affects a key that no client uses, and the rest of the run is
+//! checked as usual.
 
 use quorate_raft::Role;
 use quorate_replica::Agreement;

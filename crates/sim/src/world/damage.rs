@@ -1,6 +1,6 @@
 //! Faults that a cluster survives if they hit fewer than half of the servers: lost data directories, bit rot,
-//! servers that never return. Also failing syncs, after which a process must stop, and full disks, on which
-//! it must continue.
+//! servers that never return. Also failing syncs, after which a process must stop, and full disks, on which a
+//! process must continue.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,8 @@ impl World {
         }
     }
 
-    /// The content of the disk is unknown after a failed sync, so the process has stopped.
+    /// Stops a process and schedules its restart, because the content of the disk is unknown after a failed
+    /// sync.
     pub(crate) fn stop_after_failed_sync(&mut self, host: HostIndex) -> Result<(), Violation> {
         self.crash(host, false);
         let down = if self.phase == Phase::Faulty { self.down_for() } else { 10 * MS };
@@ -104,7 +105,7 @@ impl World {
         self.schedule.after(down, SimEvent::Start { host });
     }
 
-    /// The faults end, but some servers never return.
+    /// At the end of the fault phase, crashes the servers that never return.
     pub(crate) fn lose_for_good(&mut self) {
         for _ in 0..self.options.faults.lost {
             let host = self.random.faults.below(self.hosts.len() as u64) as HostIndex;

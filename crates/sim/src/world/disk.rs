@@ -64,7 +64,7 @@ impl World {
         Ok(())
     }
 
-    /// Writes that find no disk space are tried again later.
+    /// Schedules another attempt for the writes that found no disk space.
     fn retry_writes_later(&mut self, host: HostIndex) {
         let Some(process) = self.hosts[host].process.as_mut() else { return };
         if !std::mem::replace(&mut process.is_retrying, true) {
@@ -188,7 +188,7 @@ impl World {
         Ok(())
     }
 
-    /// The directory starts over as a new member, with a new process.
+    /// Reinitializes the data directory, and restarts the process. The server returns as a new member.
     pub(crate) fn reinit_due(&mut self, host: HostIndex) -> Result<(), Violation> {
         self.draw_crash_at_an_operation(host);
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
@@ -217,14 +217,14 @@ impl World {
         if self.hosts[host].sync_fails {
             return self.stop_after_failed_sync(host);
         }
-        // A running process continues on a full disk; a starting one may need space.
+        // A running process continues on a full disk; a starting process may need space.
         if self.hosts[host].is_full && self.hosts[host].process.is_none() {
             return self.stop_without_room(host);
         }
         Err(Violation { invariant: "disk", details: format!("n{}: {error}", host + 1) })
     }
 
-    /// Sometimes a crash interrupts one of the next disk operations.
+    /// Decides at random whether a crash interrupts one of the next six disk operations.
     pub(crate) fn draw_crash_at_an_operation(&mut self, host: HostIndex) {
         if self.crash_here() {
             let disk = &self.hosts[host].disk;

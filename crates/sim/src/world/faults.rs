@@ -44,7 +44,8 @@ pub enum Fault {
     /// A full disk has space again.
     FreeDisk {
         host: HostIndex,
-        /// Ignored if the disk is full again by then.
+        /// The value of `Host::full_times` when the disk became full. The event is ignored if the disk has
+        /// been filled again since.
         time: u64,
     },
     /// A bit flips on a disk.
@@ -87,7 +88,7 @@ impl World {
             Fault::PutBack => faults.put_back,
             Fault::Change => faults.change,
             Fault::Transfer => faults.transfer,
-            // These follow from other faults.
+            // These faults have no rate, because other faults schedule them.
             Fault::CrashAgain { .. } | Fault::Flap { .. } | Fault::FreeDisk { .. } => None,
         }
     }
@@ -180,7 +181,7 @@ impl World {
         Ok(())
     }
 
-    /// How long something stays broken.
+    /// Draws how long a fault lasts.
     pub(crate) fn down_for(&mut self) -> Micros {
         self.random.faults.between(self.options.faults.lasts_min, self.options.faults.lasts_max)
     }
@@ -221,7 +222,8 @@ impl World {
         self.band(Kind::Down, Some(host), format!("n{} loses {what}", host + 1), None);
     }
 
-    /// Nothing has closed the connections of this server. The other servers close them if it stays silent.
+    /// Schedules the timeouts after which the other servers close their connections to a silent server.
+    /// Nothing else closes these connections.
     fn end_silent_links(&mut self, host: HostIndex) {
         let life = self.hosts[host].life;
         for other in (0..self.hosts.len()).filter(|other| *other != host) {

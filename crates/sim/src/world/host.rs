@@ -1,5 +1,5 @@
-//! One simulated server: its disk, its clock and, while it runs, its process. Only state; the behaviour is in
-//! `shell`, `disk` and `faults`.
+//! One simulated server: its disk, its clock and, while it runs, its process. This file has only the state;
+//! the behaviour is in `shell`, `disk` and `faults`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ use crate::world::network::HostIndex;
 use crate::world::poison::Life;
 use crate::world::schedule::{MS, Micros};
 
-/// Servers count from 0, node ids from 1.
+/// The node id of a server. Host indexes count from 0, node ids from 1.
 pub fn node_id(host: HostIndex) -> NodeId {
     NodeId::new(host as u64 + 1).expect("one or more")
 }
@@ -29,7 +29,7 @@ pub fn host_of(id: NodeId) -> HostIndex {
 
 /// The real time at the start of a run, on a correct clock.
 const EPOCH_MS: i64 = 1_700_000_000_000;
-/// A clock that jumps does so after this time.
+/// The time between two jumps of a clock that jumps repeatedly.
 const JUMP_EVERY: i64 = 200 * MS as i64;
 const JUMP_MS: i64 = 30_000;
 
@@ -65,7 +65,7 @@ pub struct Accepted {
     pub answered: u64,
     /// The tick in which each unanswered request arrived.
     pub asked_ticks: VecDeque<u64>,
-    /// Replies that wait for earlier ones, by tag.
+    /// Replies that wait for earlier replies, by the number of their request on this connection.
     pub ready: BTreeMap<u64, Reply>,
 }
 
@@ -105,7 +105,7 @@ pub struct Process {
     pub storing_boots: Option<KnownBoots>,
     /// The identity with which the directory is about to start over.
     pub beginning: Option<Identity>,
-    /// The directories that the latest membership named after the last step.
+    /// The incarnations that the latest membership named after the last step.
     pub named: BTreeMap<NodeId, Incarnation>,
     pub accepted: BTreeMap<u64, Accepted>,
     /// The frontend, with the connections that send Redis commands.
@@ -127,7 +127,7 @@ pub struct FolderCopy {
 pub struct Amnesia {
     /// The nonces of all processes that run on the remaining data.
     pub nonces: BTreeSet<u64>,
-    /// The directory that made the forgotten promises.
+    /// The incarnation of the data directory that made the forgotten promises (votes and acknowledgements).
     pub incarnation: Incarnation,
 }
 
@@ -136,7 +136,8 @@ pub struct Host {
     /// Keeps synced data through all crashes.
     pub disk: SimDisk,
     pub clock: WallClock,
-    /// Counts processes. Events of an earlier process are ignored.
+    /// The number of the current process, which grows at each start and crash. Events of an earlier process
+    /// are ignored.
     pub life: u64,
     pub process: Option<Process>,
     /// The process is paused until this time.
@@ -153,7 +154,7 @@ pub struct Host {
     pub full_times: u64,
     /// `--memory-max` of the current process.
     pub memory_bytes_max: u64,
-    /// By how much the process can grow, if the server knows that.
+    /// By how many bytes the memory of the process can still grow, if the server knows that.
     pub memory_left_bytes: Option<u64>,
     /// The server starts with the lowest memory limit.
     pub has_little_memory: bool,
@@ -171,9 +172,9 @@ pub struct Host {
     pub copy: Option<FolderCopy>,
     /// Set if the server has lost data.
     pub amnesia: Option<Amnesia>,
-    /// The current directory.
+    /// The incarnation of the current data directory.
     pub incarnation: Incarnation,
-    /// The new directory with which the server has asked to join.
+    /// The incarnation of the new data directory with which the server has asked to join.
     pub announced: Option<Incarnation>,
     /// The process and the membership entry that were checked last.
     pub acted_by: Option<(u64, Index)>,
@@ -212,8 +213,8 @@ impl Host {
         }
     }
 
-    /// A process opens this directory. Returns true if the directory has started over; the previous process
-    /// may have died in the middle of that.
+    /// Records the incarnation that a starting process has found. Returns true if the data directory was
+    /// reinitialized; the previous process may have died during the reinitialization.
     pub fn opened(&mut self, incarnation: Incarnation) -> bool {
         let begins_anew = ![Incarnation::default(), incarnation].contains(&self.incarnation);
         (self.incarnation, self.announced) = (incarnation, None);

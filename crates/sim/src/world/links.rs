@@ -8,7 +8,7 @@ use crate::world::schedule::MS;
 use crate::world::{SimEvent, World};
 
 impl World {
-    /// Both ends of a working link learn that it works.
+    /// Schedules the events that tell both ends of a link that the link works.
     pub(crate) fn announce_link(&mut self, a: HostIndex, b: HostIndex) {
         for (host, peer) in [(a, b), (b, a)] {
             if self.network.is_open(host, peer) {

@@ -10,7 +10,8 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ProcessEvent, SimEvent, World};
 
-/// The time between two keepalives during a long write, and how long the server keeps sending them.
+/// The time between two keepalives during a long write. `KEEPALIVES_LAST` is the longest time for which the
+/// server sends keepalives.
 const KEEPALIVES_EVERY: Micros = 20 * MS;
 const KEEPALIVES_LAST: Micros = 2 * SECOND;
 

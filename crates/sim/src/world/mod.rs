@@ -1,5 +1,6 @@
 //! The simulated world: one virtual clock, one event queue, and all servers, disks, links and clients. This
-//! file dispatches events; the other files handle them.
+//! file dispatches events; the other files handle them. A *host* is a simulated server, a *link* is a
+//! connection between two servers, and a *step* is one loop iteration of a server.
 //!
 //! | files | content |
 //! |---|---|
@@ -75,11 +76,11 @@ pub enum SimEvent {
     /// An event inside a process.
     Process {
         host: HostIndex,
-        /// The process; later ones ignore the event.
+        /// The number of the process (`Host::life`). Later processes ignore the event.
         life: u64,
         what: ProcessEvent,
     },
-    /// While this process works on a long write, another thread of it sends these messages.
+    /// While this process works on a long write, a second thread of the process sends these messages.
     Keepalive {
         host: HostIndex,
         life: u64,
@@ -96,7 +97,8 @@ pub enum SimEvent {
     LinkDown {
         host: HostIndex,
         peer: HostIndex,
-        /// The next process of the peer. A later one may have restored the link.
+        /// The peer's `Host::life` right after its crash. The event is ignored if that number has changed,
+        /// because a later process may have restored the link.
         life: u64,
     },
     Fault(Fault),
@@ -153,7 +155,7 @@ pub enum ProcessEvent {
     IdentityDue,
     /// The known boots of other servers are written.
     BootsDue,
-    /// The directory starts over.
+    /// The data directory is reinitialized.
     ReinitDue,
     /// The next piece of snapshot work is done.
     SnapshotWork,
@@ -255,7 +257,7 @@ pub(crate) struct RandomStreams {
 
 impl RandomStreams {
     fn new(prng: &mut Prng) -> Self {
-        // Derived from a copy, so that the other streams stay as they were.
+        // These two streams are derived from a copy of `prng`, so that they do not change the other streams.
         let operator = Prng::new(prng.clone().draw() ^ OPERATOR);
         let links = Prng::new(prng.clone().draw() ^ LINKS);
         Self {
@@ -340,7 +342,7 @@ impl World {
         self.counts
     }
 
-    /// Runs until this time, or until `done` holds after an event. Returns whether it did.
+    /// Runs until this time, or until `done` holds after an event. Returns whether `done` held.
     pub fn run_until(&mut self, until: Micros, done: impl Fn(&Self) -> bool) -> Result<bool, Violation> {
         while let Some(event) = self.schedule.next() {
             self.counts.events += 1;
@@ -383,7 +385,7 @@ impl World {
         Ok(())
     }
 
-    /// A paused process handles the event later; a dead one ignores it.
+    /// A paused process handles the event later; a dead process ignores the event.
     fn dispatch_in_process(
         &mut self,
         host: HostIndex,

@@ -1,5 +1,5 @@
 //! The network between servers. Each direction of a link can lose, delay, duplicate, reorder, corrupt or
-//! block messages. It carries bytes and never looks into them.
+//! block messages. The network carries bytes and never looks into them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -133,7 +133,7 @@ impl Network {
         }
     }
 
-    /// Moves a server far away from all others, or moves them together again.
+    /// Moves a server far away from all other servers. `None` removes the additional delay.
     pub fn move_away(&mut self, host: Option<HostIndex>) {
         self.far = host;
     }
@@ -147,7 +147,7 @@ impl Network {
         self.links.iter().all(|link| !link.cut)
     }
 
-    /// No faults from now on.
+    /// Ends all network faults. Returns the links that were opened.
     pub fn heal(&mut self) -> Vec<(HostIndex, HostIndex)> {
         self.options = self.options.without_faults();
         for link in &mut self.links {

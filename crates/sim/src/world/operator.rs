@@ -1,5 +1,5 @@
-//! The operator changes the members and transfers leadership at random. It asks only for memberships in which
-//! the servers that work keep a majority; everything else is up to the cluster.
+//! The operator changes the members and transfers leadership at random. The operator asks only for
+//! memberships in which the servers that work keep a majority; everything else is up to the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ const TRIES: usize = 8;
 pub(crate) struct Operator {
     /// Counts the addresses that the operator has assigned.
     addresses: u64,
-    /// For each write: the server that the operator has told to skip it.
+    /// For each write: the server that the operator has told to skip the write.
     pub(super) skipped_on: BTreeMap<WritePlace, HostIndex>,
 }
 
@@ -44,8 +44,8 @@ enum Change {
 }
 
 impl World {
-    /// Whether the servers that work, without this one, keep a majority in each membership that can take
-    /// effect.
+    /// Whether the servers that work, without the server `lost`, keep a majority in each membership that can
+    /// take effect.
     pub(crate) fn members_tolerate(&self, lost: Option<HostIndex>) -> bool {
         let memberships = self.invariants.members.to_count(&self.invariants.ledger);
         memberships.into_iter().all(|membership| self.tolerates(membership, lost))
@@ -75,8 +75,8 @@ impl World {
             })
     }
 
-    /// Whether the directory that a membership names for a server is its current directory, or the one with
-    /// which it asks to join.
+    /// Whether the incarnation that a membership names for a server is the server's current incarnation, or
+    /// the incarnation with which the server asks to join.
     pub(crate) fn has_seat_in(&self, membership: &Membership, id: NodeId) -> bool {
         let host = &self.hosts[host_of(id)];
         MemberInfo::of(membership, id).is_none_or(|info| {

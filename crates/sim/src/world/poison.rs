@@ -20,21 +20,21 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::MS;
 use crate::world::{Phase, ProcessEvent, SimEvent, World};
 
-/// Which writes crash servers: the first or second write of some log entries.
+/// Which writes crash servers (*poison writes*): the first or second write of some log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Poison {
-    /// The first and the last entry that may have such a write.
+    /// The index of the first entry that may have a poison write. `to` is the index of the last such entry.
     pub from: u64,
     pub to: u64,
-    /// The distance between two entries with such a write.
+    /// The distance between two entries with a poison write.
     pub every: u64,
     /// The write never ends, so the watchdog ends the process. Otherwise, it panics or runs out of memory.
     pub blocks: bool,
     /// Servers with this number or a higher one have enough memory for the write.
     pub spares_from: u64,
     /// Until the faults end, the server with this number runs an older version, which can neither stop before
-    /// a write nor promise it.
+    /// a write nor promise not to run the write.
     #[serde(default)]
     pub old_program_on: Option<u64>,
 }
@@ -56,12 +56,12 @@ impl Poison {
     }
 }
 
-/// The place of the dangerous write in an entry, if it can have one.
+/// The place of the poison write in the entry at `index`, if that entry can have a poison write.
 pub(crate) fn place_in(index: Index) -> Option<WritePlace> {
     POISON.get()?.place_in(index)
 }
 
-/// The payload of an entry as it is after its dangerous write was skipped. Logs may contain either.
+/// The entry as it is after its poison write was skipped. A log may contain the entry in either form.
 pub(crate) fn without_poison(entry: &Entry) -> Option<Entry> {
     let (place, Payload::Data(payload)) = (place_in(entry.position.index)?, &entry.payload) else {
         return None;
@@ -100,7 +100,7 @@ impl Marks {
     }
 }
 
-/// What a process knows for its record.
+/// The state from which a process writes its `ProcessRecord`.
 #[derive(Debug)]
 pub(crate) struct Life {
     marks: Arc<Marks>,
@@ -174,7 +174,7 @@ impl World {
         false
     }
 
-    /// The process has crashed in a write.
+    /// Handles a crash in a write: updates the process record, and schedules a restart.
     pub(crate) fn ended_in_write(&mut self, host: HostIndex) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         let place = process.lives.marks.ended().expect("a write has crashed it");
@@ -195,9 +195,9 @@ impl World {
     }
 
     /// The operator upgrades a server of an older version, and decides to skip a write if the servers cannot
-    /// decide that. They cannot if a server does not return, or does not know what an earlier process has
-    /// shown. Skipping is safe here if the write crashes every server. The operator tells one server, which
-    /// tells the others.
+    /// decide that. The servers cannot decide if one of them does not return, or does not know which writes
+    /// its earlier process has made visible. Skipping is safe here if the write crashes every server. The
+    /// operator tells one server, which tells the others.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
             self.mark(Some(host), format!("n{} is upgraded", host + 1));

@@ -7,7 +7,7 @@ pub struct Prng {
 }
 
 impl Prng {
-    /// Neighbouring seeds give unrelated streams, because `SplitMix64` fills the state.
+    /// Creates a stream. Neighbouring seeds give unrelated streams, because `SplitMix64` fills the state.
     pub fn new(seed: u64) -> Self {
         let mut x = seed;
         let mut fill = || {
@@ -20,7 +20,7 @@ impl Prng {
         Self { state: [fill(), fill(), fill(), fill()] }
     }
 
-    /// A separate stream, so that the draws of one user do not change those of another.
+    /// A separate stream, so that the draws of one component do not change the draws of another.
     pub fn fork(&mut self) -> Self {
         Self::new(self.draw())
     }
@@ -46,7 +46,7 @@ impl Prng {
     }
 
     pub fn chance(&mut self, probability: f64) -> bool {
-        // Certain outcomes need no draw, so a fault that is off changes nothing.
+        // A probability of 0 needs no draw, so a fault that is off changes nothing.
         probability > 0.0 && ((self.draw() >> 11) as f64) < probability * (1_u64 << 53) as f64
     }
 

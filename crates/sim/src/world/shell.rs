@@ -32,8 +32,8 @@ use crate::world::host::{FolderCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
 use crate::world::{ProcessEvent, SimEvent, World};
 
-/// The most requests in one step. The others wait for the next step, in which the replica may have no room
-/// for them.
+/// The most requests in one step. Further requests wait for the next step, in which the replica may have no
+/// room for them.
 const REQUESTS_A_STEP: usize = 256;
 
 /// Ticks between two checks of the free disk space.
@@ -45,7 +45,7 @@ const REPORT_TICKS: u64 = 100;
 /// What clients are told after a step: messages and answers, and the keys that have changed.
 type Told = (Vec<Heard>, Published, Vec<Answer>, Option<Vec<ChangedKey>>);
 
-/// Groups of actions of one step that may happen in any order.
+/// The number of groups of actions in one step (sends, writes and replies). The groups may run in any order.
 const PARTS: usize = 3;
 
 /// These policies evict only keys with a TTL. The clients that check counters and values use no such keys.
@@ -153,7 +153,7 @@ impl World {
         let seed = self.random.hosts.draw();
         let mut config = Config::new(node_id(host), members, self.starts, seed);
         // If the cluster may have moved to other members, founders that lost their data directories must not
-        // found a second one.
+        // found a second cluster.
         let has_changed = self.invariants.members.committed().0 > Index::ZERO;
         config.joins =
             host >= founders || self.hosts[host].amnesia.is_some() && (has_changed || founders == 1);
@@ -163,7 +163,7 @@ impl World {
         config.history_bytes_max = self.options.host.history_bytes_max;
         config.log_tail_bytes = self.options.host.log_tail_bytes;
         config.log_memory_bytes = self.options.host.log_memory_bytes;
-        // Regardless of the size of the state.
+        // The log in memory does not grow with the size of the state.
         config.log_memory_part = u64::MAX;
         config.check_interval_ms = self.options.host.check_interval_ms;
         let HostOptions { snapshot_chunk_bytes, snapshot_chunks_per_second, .. } = self.options.host;
@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// One step with everything that waits.
+    /// Runs one step of the replica with the waiting events and requests.
     pub(crate) fn wake(&mut self, host: HostIndex) -> Result<(), Violation> {
         let now = self.hosts[host].clock.read(self.schedule.now());
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
@@ -358,7 +358,8 @@ impl World {
             }
         }
         let more = !process.backlog.is_empty() && process.replica.has_room();
-        // Others may have applied entries since, such as the simulator's own state machine.
+        // Resets the count of scripts. Other state machines, such as the simulator's own, may have run
+        // scripts since the last step.
         take_scripts();
         let signs = (self.options.host.script_lasts > 0).then(|| process.replica.signs());
         let actions = process.replica.step(now, &mut events);
@@ -507,7 +508,7 @@ impl World {
             self.spoil(host, &mut envelope);
             let to = host_of(envelope.to);
             if to >= self.hosts.len() {
-                // The id belongs to no server. It occurs if the voters are not known yet.
+                // The id belongs to no server. This happens if the voters are not known yet.
                 continue;
             }
             let mut bytes = BytesMut::new();

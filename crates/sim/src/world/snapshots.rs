@@ -21,7 +21,7 @@ impl World {
         SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone())).with_room(move |_| has_room)
     }
 
-    /// The replica asks for snapshot work.
+    /// Queues the snapshot work that the replica asks for.
     pub(crate) fn take_jobs(&mut self, host: HostIndex, jobs: Vec<SnapshotJob>) {
         let Some(process) = self.hosts[host].process.as_mut().filter(|_| !jobs.is_empty()) else { return };
         for job in jobs {
@@ -71,7 +71,7 @@ impl World {
         Ok(())
     }
 
-    /// The log is compacted once all earlier writes are synced.
+    /// Queues a compaction of the log, which runs once all earlier writes are synced.
     pub(crate) fn compact_later(
         &mut self,
         host: HostIndex,

@@ -27,8 +27,8 @@ pub(super) enum Report {
 pub(super) struct Mailbox(VecDeque<Report>);
 
 impl Mailbox {
-    /// The clients whose disconnect is still in the mailbox. The main loop can learn of it only by asking the
-    /// kernel.
+    /// The clients whose disconnect is still in the mailbox. The main loop can learn of such a disconnect
+    /// only by asking the kernel.
     pub(super) fn gone(&self) -> Vec<ConnectionId> {
         let closed = |report: &Report| match report {
             Report::Closed(number) => Some(ConnectionId(*number)),

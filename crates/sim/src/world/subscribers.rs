@@ -13,7 +13,7 @@ use crate::invariants::{Violation, violation};
 pub(crate) const NEWS: &str = "news";
 
 impl World {
-    /// A server passes messages on.
+    /// Checks that the messages that a server passes on are the next messages in the log.
     pub(super) fn hear(&mut self, host: HostIndex, published: &Published) -> Result<(), Violation> {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         if published.has_gap {

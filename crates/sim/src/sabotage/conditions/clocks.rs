@@ -38,8 +38,8 @@ pub(in crate::sabotage) fn leaving_leaders(options: &mut Options, prng: &mut Prn
     options.faults.process_crash = Some(400 * MS);
 }
 
-/// Operators correct the wall clocks of healthy servers. Their monotonic clocks are exact, so that a
-/// millisecond shows.
+/// Operators correct the wall clocks of healthy servers. Their monotonic clocks are exact, so that an error
+/// of one millisecond is detected.
 pub(in crate::sabotage) fn corrected_clocks(options: &mut Options, _: &mut Prng) {
     *options = options.without_faults();
     options.nodes = 3;
@@ -49,8 +49,8 @@ pub(in crate::sabotage) fn corrected_clocks(options: &mut Options, _: &mut Prng)
     options.faults.transfer = Some(3 * SECOND);
 }
 
-/// One of two servers restarts while the other one is frozen. Then only the frozen one knows how much time
-/// has passed.
+/// One of two servers restarts while the other is frozen. Then only the frozen server knows how much time has
+/// passed.
 pub(in crate::sabotage) fn frozen_servers(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.nodes = 2;
