@@ -7,7 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::value::mix;
 
-/// How many random keys are examined to find a key with a TTL.
+/// The most random keys that are examined to find a key with a TTL.
 const TRIES: u64 = 16;
 
 impl Keyspace {

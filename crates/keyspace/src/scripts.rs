@@ -34,7 +34,7 @@ use libraries::Library;
 pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 /// The most accounted memory of all scripts and libraries.
 pub const SCRIPTS_BYTES_MAX: u64 = 16 << 20;
-/// How many scripts of `EVAL` stay known. The least recently used script is forgotten first.
+/// The most scripts of `EVAL` that stay known. The least recently used script is forgotten first.
 pub const REMEMBERED_MAX: usize = 500;
 /// The answer to `SCRIPT DEBUG YES`, from a server or a proxy.
 pub const DEBUGGER_REFUSED: &str =
@@ -45,14 +45,14 @@ pub const SCRIPT_FOR_DEBUGGER: &str = "ERR the script was not executed: this con
 /// The fixed part of a script's accounted memory. The text counts twice in addition, because the compiled
 /// form is about as long as the text.
 const OVERHEAD_BYTES: u64 = 500;
-/// A use of a script is noted at most once in this many writes. Noting each use would cost as much as a short
-/// script.
+/// A use of a script is noted at most once per `USE_WRITES` writes. Noting each use would cost as much as a
+/// short script.
 const USE_WRITES: u64 = 1_000;
 /// In a snapshot, marks a library of which only the text is stored.
 const TEXT_MARK: u64 = u64::MAX;
 /// In a snapshot, marks a library that is stored with its functions, from [`LEVEL_OF_DATA_BUDGETS`] on.
 const LIBRARY_MARK: u64 = u64::MAX - 1;
-/// Bytes before a text in a snapshot.
+/// The number of bytes that precede each text in a snapshot.
 const HEAD_BYTES: u64 = 12;
 /// Nanoseconds for copying one script or library when all are copied, and for looking up a function in one
 /// library.
@@ -92,7 +92,8 @@ pub struct Scripts {
     by_name: BTreeMap<Name, Known>,
     /// The libraries, by name.
     libraries: BTreeMap<Arc<str>, Arc<Library>>,
-    /// The library of each function, whose name is in lower case. A copy of the tree costs nothing.
+    /// Maps the name of each function, in lower case, to the name of its library. Cloning a `Tree` copies no
+    /// data.
     functions: Tree,
     /// The number of functions, including those whose names differ only in case.
     function_count: usize,
@@ -132,7 +133,7 @@ pub(crate) fn name_of(text: &[u8]) -> Name {
     Sha1::digest(text).into()
 }
 
-/// The edition of Lua for the format level of this command.
+/// The edition of Lua (the version of the interpreter's behaviour) for the format level of this command.
 pub(crate) fn edition_of(context: &Context) -> Edition {
     match context.level() {
         LEVEL_OF_REAL_WORK.. => Edition::Exact,
@@ -187,7 +188,7 @@ pub(crate) fn split_head(text: &[u8], edition: Edition) -> Result<(Option<Flags>
     Ok((Some(flags), &text[end..]))
 }
 
-/// The script that a client names with 40 hexadecimal digits.
+/// Parses the name of a script, which clients write as 40 hexadecimal digits.
 pub(crate) fn parse_name(text: &[u8]) -> Option<Name> {
     let mut name = [0; 20];
     if text.len() != 2 * name.len() {
@@ -274,7 +275,7 @@ impl Scripts {
         [self.libraries.len(), self.function_count]
     }
 
-    /// Adds a library, or replaces the one with the same name.
+    /// Adds a library, or replaces the library with the same name.
     pub(crate) fn add_library(
         &mut self,
         library: Library,
@@ -400,10 +401,11 @@ impl Scripts {
 
     /// Encodes all scripts and libraries for a snapshot.
     ///
-    /// A script consists of the number of the write command that last used it plus 1, or 0 (8 bytes,
-    /// little-endian), the length of its text (4) and the text. A library has one of the two highest possible
-    /// numbers instead. From format level 10 on, its functions follow the text, so that loading the snapshot
-    /// does not run the library.
+    /// Each script is stored as a mark (8 bytes, little-endian), the length of its text (4 bytes) and the
+    /// text. The mark is 1 plus the number of the write command that last used the script, or 0 if the script
+    /// stays until `SCRIPT FLUSH`. The mark of a library is one of the two highest possible numbers. From
+    /// format level 10 on, the functions of a library follow its text, so that loading the snapshot does not
+    /// run the library.
     pub fn to_bytes(&self, level: u16) -> Bytes {
         let mut out = BytesMut::new();
         for Known { script, used } in self.by_name.values() {

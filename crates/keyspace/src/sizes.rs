@@ -16,13 +16,14 @@ use crate::view::LEVEL_OF_DATA_BUDGETS;
 /// `scripts/memory` compares the two.
 pub const LEVEL_OF_REAL_MEMORY: u16 = 11;
 
-/// The accounted size of a key and of a deadline below that level, besides the bytes of key and value.
+/// The accounted size of a key and of a deadline below [`LEVEL_OF_REAL_MEMORY`], besides the bytes of key and
+/// value.
 const OLD_KEY_BYTES: u64 = 72;
 const OLD_DEADLINE_BYTES: u64 = 24;
 
-/// A key in its page: index, lengths, version, and its part of the page's head.
+/// The overhead of a key in its page: index, lengths, version, and its share of the page's head.
 const KEY_BYTES: usize = 14;
-/// A deadline in its page, and in the order of all deadlines.
+/// The size of a deadline in its page, and in the order of all deadlines.
 const DEADLINE_BYTES: u64 = 26;
 /// A key or value up to this length counts as part of a page.
 const INSIDE_BYTES_MAX: usize = 200;
@@ -34,7 +35,8 @@ const SMALL_BYTES_MAX: usize = 4 << 10;
 const CHUNK_BYTES: usize = 32 << 10;
 /// The overhead of a chunk besides its bytes.
 const CHUNK_HEAD_BYTES: usize = 64;
-/// The head of a string in chunks or of a collection that is not packed, and that of each tree.
+/// `MORE_BYTES` is the fixed overhead of a string in chunks, or of a collection that is not packed.
+/// `TREE_BYTES` is the fixed overhead of each tree.
 const MORE_BYTES: usize = 96;
 const TREE_BYTES: usize = 64;
 
@@ -45,7 +47,8 @@ pub(crate) struct Sizes {
     pub(crate) data: u64,
     /// The overhead of a collection besides `data`, below [`LEVEL_OF_DATA_BUDGETS`].
     overhead: u64,
-    /// The data and the overhead from that level on, at which small collections count as packed.
+    /// The data and the overhead from [`LEVEL_OF_DATA_BUDGETS`] on. From that format level on, small
+    /// collections count as packed.
     packed_data: u64,
     packed_overhead: u64,
     /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on.
@@ -116,7 +119,7 @@ impl Sizes {
         }
     }
 
-    /// The accounted memory at this format level: that of keys and values, and the overhead.
+    /// The accounted memory at this format level, in two parts: the keys and values, and the overhead.
     #[inline]
     pub(crate) fn used_bytes(self, level: u16, keys: u64, deadlines: u64) -> [u64; 2] {
         let old = keys * OLD_KEY_BYTES + deadlines * OLD_DEADLINE_BYTES;

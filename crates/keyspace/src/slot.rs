@@ -44,7 +44,7 @@ impl<'a> Slot<'a> {
         Some(self.page.records().get(self.place?))
     }
 
-    /// The key counts as missing until it is set.
+    /// Hides the key, so that it counts as missing until it is set.
     pub(crate) fn hide(&mut self) {
         self.is_hidden = true;
     }
@@ -84,7 +84,7 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// Does nothing if the key is missing.
+    /// Sets the version and the deadline of the key. Does nothing if the key is missing or hidden.
     pub(crate) fn set_meta(&mut self, meta: Meta) {
         if let (Some(place), false) = (self.place, self.is_hidden) {
             self.page.set_meta(place, meta);

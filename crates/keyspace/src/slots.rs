@@ -20,7 +20,7 @@ use crate::spec::{Args, Spec};
 pub const SLOTS: u16 = 16_384;
 /// The most groups of one cluster.
 pub const GROUPS_MAX: u8 = 16;
-/// The key with the position of an import. Each group has its own.
+/// The key with the position of an import. Each group has its own key of this name.
 pub const IMPORT_RECORD: &str = "quorate:import";
 /// An import builds a large value under a temporary key: this name, or this name followed by the final key.
 /// In the second case, both keys have the same slot.
@@ -80,8 +80,8 @@ impl Home {
         }
     }
 
-    /// The home of a key in the arguments of this command. `None` for a feed of database 0, because each
-    /// group has its own.
+    /// The home of a key in the arguments of this command. `None` for a change feed of database 0, because
+    /// each group has its own feed.
     pub fn of_argument(spec: &Spec, database: u8, key: &[u8]) -> Option<Self> {
         match Feed::of(key).filter(|_| spec.has(Flags::READS_FEEDS)).map(Feed::parts) {
             Some((0, ..)) => None,
@@ -112,7 +112,7 @@ impl Placement {
     /// The only group, which has all keys.
     pub const ALONE: Self = Self { group: 1, groups: 1 };
 
-    /// `None` if there is no such group.
+    /// The placement of group number `group` among `groups` groups. `None` if there is no such group.
     pub fn new(group: u8, groups: u8) -> Option<Self> {
         ((1..=groups).contains(&group) && groups <= GROUPS_MAX).then_some(Self { group, groups })
     }
@@ -181,8 +181,8 @@ impl Touched {
         if is_in_each_group(key) { Ok(()) } else { self.add(placement, Home::of(database, key)) }
     }
 
-    /// Fails if the keys of this database must not be read or changed. In database 0, a command sees the part
-    /// of this group.
+    /// Fails if the keys of this database must not be read or changed. In database 0, a command sees only the
+    /// keys of this group.
     pub(crate) fn database(&self, placement: Placement, database: u8) -> Result<(), CommandError> {
         if placement.is_alone() || database == 0 || self.is_import {
             Ok(())

@@ -55,7 +55,8 @@ impl Keys {
         Self { first, last, step, counted_by: 0, after_streams: 0 }
     }
 
-    /// The number of keys is this argument, and they follow it.
+    /// Adds counted keys: the argument at index `argument` gives their number, and the keys follow that
+    /// argument.
     pub(crate) const fn counted_by(self, argument: usize) -> Self {
         Self { counted_by: argument, ..self }
     }
@@ -147,7 +148,7 @@ pub struct Spec {
     pub other_keys: OtherKeys,
     /// The read-only form of the command, see [`Keyspace::as_read`].
     pub(crate) read_form: Option<ReadForm>,
-    /// With more arguments than this, the command needs [`LEVEL_OF_RELEASE`].
+    /// With more arguments than this, the command needs the format level [`LEVEL_OF_RELEASE`].
     first_arguments_max: usize,
     /// The categories besides those that follow from the other fields.
     also: Categories,
@@ -274,7 +275,7 @@ impl Spec {
         Self { read_form: Some((number, changes_nothing)), ..self }
     }
 
-    /// Sets how many arguments the command can have below [`LEVEL_OF_RELEASE`].
+    /// Sets the most arguments that the command can have below the format level [`LEVEL_OF_RELEASE`].
     pub(crate) const fn first_arguments(self, first_arguments_max: usize) -> Self {
         Self { first_arguments_max, ..self }
     }
@@ -307,7 +308,7 @@ impl Spec {
             "sorted set" => Categories::SORTED_SET.and(kind),
             "list" => Categories::LIST.and(kind),
             "stream" => Categories::STREAM.and(kind),
-            // Sorting changes elements, not keys.
+            // `SORT` works on elements, not on keys, so it is not in the keyspace category.
             "generic" if !self.also.overlaps(Categories::LIST) => Categories::KEYSPACE.and(kind),
             "transactions" => Categories::TRANSACTION,
             "pubsub" => Categories::PUBSUB,
@@ -405,7 +406,8 @@ impl Spec {
 
     /// Whether the command can fail after it has changed something, and so always needs undo records.
     pub(crate) fn is_undone(&self) -> bool {
-        // `XREADGROUP` reads one stream after the other.
+        // `XREADGROUP` reads one stream after the other, so it can fail after it has changed an earlier
+        // stream.
         self.runs_script() || self.keys.after_streams > 0
     }
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// The reference counts of an [`Arc`].
 const ARC_BYTES: usize = 2 * size_of::<usize>();
-/// A larger leaf is split, unless it has only one pair. With the reference counts added, this size and the
-/// next are sizes that jemalloc packs well.
+/// A larger leaf is split, unless it has only one pair. With the reference counts added, this size and
+/// `APPENDED_BYTES_MAX` are sizes that jemalloc packs well.
 const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 /// The last leaf can grow to this size if pairs are appended, which saves memory.
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
@@ -31,9 +31,9 @@ pub(crate) struct Tree(Node);
 
 #[derive(Clone)]
 struct Node {
-    /// The number of pairs below it.
+    /// The number of pairs below this node.
     pairs: usize,
-    /// Bytes of all leaves below it.
+    /// The number of bytes in all leaves below this node.
     bytes: usize,
     /// The first bytes of the first key. They usually decide a search without looking at the leaf.
     head: u64,
@@ -53,11 +53,11 @@ enum Below<'a> {
     Branch(&'a [Node]),
 }
 
-/// The pairs of some encoded bytes.
+/// An iterator over the pairs in some encoded bytes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Pairs<'a>(pub(crate) &'a [u8]);
 
-/// Pairs in their order.
+/// An iterator over the pairs in a range of places.
 pub(crate) struct Between<'a> {
     tree: &'a Tree,
     places: Range<usize>,
@@ -72,7 +72,7 @@ struct Change<'a> {
     put: Option<Pair<'a>>,
 }
 
-/// Whether a node is the first or last of its level. Sorted input fills such nodes completely.
+/// Whether a node is the first or last at its depth. Sorted input fills such nodes completely.
 #[derive(Clone, Copy)]
 struct Edges {
     is_first: bool,
@@ -136,7 +136,7 @@ fn take_long_length(bytes: &mut &[u8]) -> Option<usize> {
     None
 }
 
-/// Ends early if the bytes are malformed; then the rest is not empty.
+/// The iteration ends early at malformed bytes, which then remain in the iterator.
 impl<'a> Iterator for Pairs<'a> {
     type Item = Pair<'a>;
 
@@ -257,7 +257,7 @@ impl Node {
         true
     }
 
-    /// The new leaves that replace a changed one.
+    /// The new leaves that replace this leaf after a change.
     fn changed_leaf(&self, change: &Change<'_>, old: Range<usize>, edges: Edges) -> Vec<Self> {
         let Below::Leaf(leaf) = self.below() else { return Vec::new() };
         let Change { at, removes, put: new } = change;
@@ -287,7 +287,7 @@ impl Node {
         leaves
     }
 
-    /// Changes one pair. Returns new nodes that follow this one.
+    /// Changes one pair. If this node is split, returns the new nodes that follow it.
     fn change(&mut self, change: &Change<'_>, edges: Edges) -> Vec<Self> {
         let children = match &mut self.content {
             Content::Leaf(leaf) => {
@@ -442,7 +442,7 @@ impl Tree {
         self.0.bytes
     }
 
-    /// The encoded pairs from this byte on that are in one piece.
+    /// The encoded pairs from the byte `offset` to the end of the leaf that contains that byte.
     pub(crate) fn piece_at(&self, mut offset: usize) -> &[u8] {
         let mut node = &self.0;
         loop {

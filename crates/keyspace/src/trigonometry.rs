@@ -1,6 +1,6 @@
 //! Sine, cosine and arcsine that agree in the last digit with the C library, which Redis uses. All servers
-//! must compute equal results on any system, so these functions use only additions and multiplications, which
-//! every processor rounds alike.
+//! must compute equal results on any system, so these functions use only basic arithmetic, which every
+//! processor rounds alike. The arcsine refines a first value from the `libm` crate.
 //!
 //! With few exceptions, the C library returns the number that is closest to the true value. To match that, a
 //! `Pair` of numbers carries about 100 bits.
@@ -13,7 +13,7 @@ struct Pair(f64, f64);
 
 /// The difference between π/2 and [`FRAC_PI_2`].
 const FRAC_PI_2_REST: f64 = 6.123_233_995_736_766e-17;
-/// The coefficients of the series: the first ones as pairs, because their last digits matter.
+/// The coefficients of the series. The first three are each a `Pair`, because their last digits matter.
 const SINE: [Pair; 3] = [
     Pair(1.0, 0.0),
     Pair(-1.0 / 6.0, -9.251_858_538_542_97e-18),
@@ -47,7 +47,7 @@ fn sum(large: f64, small: f64) -> Pair {
 
 /// The exact product.
 fn product(one: f64, other: f64) -> Pair {
-    // Each half has so few bits that their products are exact.
+    // Split each number into two halves. The halves have so few bits that their products are exact.
     let halves = |number: f64| {
         let scaled = number * 134_217_729.0;
         let high = scaled - (scaled - number);

@@ -1,4 +1,4 @@
-//! A value that does not lie in a page of the keyspace: because it is long, or because a reply or a
+//! A value that is stored outside the pages of the keyspace, because it is long, or because a reply or a
 //! transaction keeps it. Cloning shares the bytes.
 
 pub(crate) mod large;
@@ -25,7 +25,8 @@ pub struct Value {
     pub(crate) is_of_key: bool,
 }
 
-/// The content of a value. It has the size of two pointers, because a page has one for each long value.
+/// The content of a value. It has the size of two pointers, because a page holds a `Body` for each long
+/// value.
 #[derive(Clone)]
 pub(crate) enum Body {
     /// A string, or a packed collection.
@@ -50,8 +51,8 @@ pub struct Meta {
     pub deadline_ms: u64,
 }
 
-/// Spreads every bit of its input over all bits of its output (the last steps of `splitmix64`). It is a
-/// bijection, so sums of it are digests that do not depend on an order.
+/// Spreads every bit of its input over all bits of its output (the last steps of `splitmix64`). The function
+/// is a bijection, so a sum of its results is a digest that does not depend on the order of the inputs.
 pub fn mix(input: u64) -> u64 {
     let mut bits = input.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -66,7 +67,7 @@ impl Body {
 }
 
 impl Value {
-    /// A string.
+    /// A string with a copy of these bytes.
     pub fn copy_from(bytes: &[u8]) -> Self {
         let body = match bytes.len() {
             ..=SMALL_BYTES_MAX => Body::Block(bytes.into()),
@@ -107,7 +108,7 @@ impl Value {
         }
     }
 
-    /// The bytes of the value. For a collection, these are its bytes in a snapshot.
+    /// The length of the value in bytes. For a collection, this is its length in a snapshot.
     #[inline]
     pub fn len(&self) -> usize {
         self.record().len()
@@ -128,7 +129,7 @@ impl Value {
         self.record().to_bytes()
     }
 
-    /// The bytes of a string from `offset` on that are in one piece; empty at the end.
+    /// The next contiguous bytes of a string, from `offset` on. Empty at the end of the string.
     #[inline]
     pub fn piece_at(&self, offset: usize) -> &[u8] {
         self.record().piece_at(offset)

@@ -3,7 +3,7 @@
 //!
 //! Work is measured in two ways. A command *estimates* its own work (`Context::charge`), and the data
 //! structures *charge* the data budget for what the command really does (`data_budget.rs`). The format level
-//! decides which of the two can end a write:
+//! decides which of the two can make a write fail:
 //!
 //! | format level | a write fails when |
 //! |---|---|
@@ -57,11 +57,11 @@ pub const FULL_DISK: u64 = u64::MAX;
 pub const WORK_MAX: u64 = 2_000_000;
 /// Nanoseconds of one unit of work.
 pub const WORK_NS: u64 = 100;
-/// More than any command can estimate.
+/// A limit for work that no estimate of a command can reach.
 const ANY_WORK: u64 = u64::MAX / 2;
-/// Bytes for one unit of work.
+/// The number of bytes that count as one unit of work.
 const BYTES_PER_WORK: usize = 100;
-/// Bytes that one command or transaction may read or copy by its own estimate.
+/// The most bytes that one command or transaction may read or copy by its own estimate.
 const ESTIMATED_BYTES_MAX: usize = WORK_MAX as usize * BYTES_PER_WORK;
 /// The estimated work of removing one expired field, if many are removed together.
 pub(crate) const EXPIRED_WORK: u64 = 2;
@@ -99,17 +99,17 @@ pub struct Context {
     permissions: Option<Arc<dyn Permissions>>,
 }
 
-/// The format level of version 0.1.0. Before it, only level 1 was in use.
+/// The format level of version 0.1.0. Before it, only format level 1 was in use.
 ///
-/// From this level on, the log can contain scripts, streams, geospatial commands, `HyperLogLog`s, `SORT` and
-/// `RESTORE`. Snapshots contain the history of changes, and sorted sets have the results of Redis.
+/// From this format level on, the log can contain scripts, streams, geospatial commands, `HyperLogLog`s,
+/// `SORT` and `RESTORE`. Snapshots contain the history of changes, and sorted sets have the results of Redis.
 pub const LEVEL_OF_RELEASE: u16 = 9;
 
-/// From this format level on, the data budget (`data_budget.rs`) ends commands that use too much work or
+/// From this format level on, the data budget (`data_budget.rs`) stops commands that use too much work or
 /// memory.
 ///
-/// This level also corrects results: a key exists until the end of its last millisecond, scripts have the
-/// results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
+/// This format level also corrects results: a key exists until the end of its last millisecond, scripts have
+/// the results of Redis in more cases, and other commands have the results of Redis 7.4.2 in more cases.
 pub const LEVEL_OF_DATA_BUDGETS: u16 = 10;
 
 /// From this format level on, the work that a command really does decides whether it exceeds its budget. Its
@@ -171,7 +171,8 @@ impl Context {
         self.level != u16::MAX
     }
 
-    /// Whether the rules of this format level apply. Outside of the log, those of every level apply.
+    /// Whether the rules of this format level apply. Outside of the log, the rules of every format level
+    /// apply.
     pub(crate) fn has_level(&self, level: u16) -> bool {
         self.level >= level
     }
@@ -304,8 +305,8 @@ impl Context {
 
     /// Adds to the estimate of work, before the work is done.
     ///
-    /// A command with a high estimate gets undo records. The estimate itself ends only commands at lower
-    /// format levels, and reads that another thread then repeats.
+    /// A command with a high estimate gets undo records. The estimate itself stops only two kinds of
+    /// commands: commands at lower format levels, and reads that another thread then repeats.
     pub(crate) fn charge(&self, work: u64) -> Result<(), CommandError> {
         let sum = self.work.get().saturating_add(work);
         self.work.set(sum);
@@ -322,8 +323,8 @@ impl Context {
         self.work.get() > WORK_MAX / 2
     }
 
-    /// Estimates the work for this many bytes. Many commands go on to copy the bytes, so their sum is limited
-    /// at every format level.
+    /// Adds the work for `bytes` bytes to the estimate. Many commands go on to copy the bytes, so their sum
+    /// is limited at every format level.
     pub(crate) fn charge_bytes(&self, bytes: usize) -> Result<(), CommandError> {
         let sum = self.estimated_bytes.get().saturating_add(bytes);
         self.estimated_bytes.set(sum);
@@ -338,7 +339,7 @@ fn charge_for_copies(items: &[Reply]) -> bool {
     charge_bytes(items.iter().map(Reply::shared_bytes).sum())
 }
 
-/// Reads one database. Expired keys do not exist.
+/// A command's read access to one database. Expired keys count as missing.
 pub struct View<'a> {
     state: Option<&'a Keyspace>,
     /// The limits, the time and the budget of the command.

@@ -1,4 +1,5 @@
-//! The entries for which clients wait with `XREAD BLOCK` and `XREADGROUP BLOCK`.
+//! The stream entries for which clients wait with `XREAD BLOCK` and `XREADGROUP BLOCK`. A *feed* is a change
+//! feed: a history of the changes to keys, which clients read like a stream.
 
 use crate::collection::{Collection, Id, Kind};
 use crate::command::Call;
@@ -48,7 +49,7 @@ impl WantedEntries {
         })
     }
 
-    /// The group whose consumers share the entries.
+    /// The consumer group whose consumers share the entries.
     pub fn group(&self) -> Option<&[u8]> {
         self.group.as_deref()
     }

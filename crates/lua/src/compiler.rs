@@ -1,7 +1,8 @@
 //! Compiles source text to instructions, in one pass without a syntax tree.
 //!
-//! A variable that an inner function captures must live in a cell. The compiler learns this only after it has
-//! emitted the declaration, so a script with captured variables is compiled twice.
+//! A variable that an inner function captures must live in a *cell*: a value outside the stack, which the
+//! functions share. The compiler learns this only after it has emitted the declaration, so a script with
+//! captured variables is compiled twice.
 //!
 //! **The emitted code is part of the log format.** Each instruction costs a step, so even an optimisation
 //! changes which scripts exceed their budget.
@@ -63,7 +64,8 @@ struct Local<'a> {
     variable: usize,
 }
 
-/// The length and the beginning of a name: comparing them is much faster than comparing names.
+/// Packs the length and the beginning of a name into a number. Comparing these numbers is much faster than
+/// comparing names.
 fn key_of(name: &[u8]) -> u64 {
     name.iter().take(7).fold(name.len() as u64, |key, byte| key << 8 | u64::from(*byte))
 }
@@ -219,7 +221,7 @@ impl<'a> Compiler<'a> {
         self.fail(&format!("'{word}' expected"))
     }
 
-    /// An error at the current token.
+    /// Fails with a syntax error at the current token.
     fn fail<T>(&self, text: &str) -> Compiled<T> {
         let near = match &self.token {
             Token::End => "<eof>".to_owned(),

@@ -31,7 +31,7 @@ impl Default for DataBudget {
 }
 
 impl DataBudget {
-    /// Charges this many cost units, before the work is done.
+    /// Charges `data_budget` cost units, before the work is done.
     #[inline(always)]
     pub(crate) fn burn(&self, data_budget: u64) -> Charged<()> {
         if data_budget == 0 {

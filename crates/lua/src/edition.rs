@@ -17,7 +17,7 @@ pub enum Edition {
     Exact,
 }
 
-/// Values that a library function of Redis can have on its stack.
+/// The most values that a library function of Redis can have on its stack.
 const STACK_MAX: usize = 8_000;
 
 impl Edition {
@@ -26,7 +26,7 @@ impl Edition {
         self >= Self::Second
     }
 
-    /// How many values a library function with this many arguments can return.
+    /// The most values that a library function can return if it has `arguments` arguments.
     pub(crate) fn results_max(self, arguments: usize) -> usize {
         if self == Self::Exact { STACK_MAX - arguments.min(STACK_MAX) } else { 7_989 }
     }

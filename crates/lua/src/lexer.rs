@@ -55,7 +55,7 @@ impl<'a> Lexer<'a> {
         String::from_utf8_lossy(&self.source[self.begin..self.at]).into_owned()
     }
 
-    /// The next token, or what is wrong.
+    /// Scans the next token. The error is the text of a syntax error.
     pub(crate) fn token(&mut self) -> Result<Token<'a>, String> {
         self.skip_space()?;
         self.begin = self.at;
@@ -155,7 +155,7 @@ impl<'a> Lexer<'a> {
         (self.peek() == b'[' && self.peek_at(level + 1) == b'[').then_some(level)
     }
 
-    /// A long string or comment.
+    /// Reads a long string or comment. `level` is the number of `=` signs in its brackets.
     fn long(&mut self, level: usize) -> Result<Option<Vec<u8>>, String> {
         let mut end = vec![b'='; level + 2];
         (end[0], end[level + 1]) = (b']', b']');

@@ -25,8 +25,8 @@ pub(crate) use math::{FIRST_RANDOM, random_from};
 /// A library function. It leaves its results on the stack, from the place of the function on, and returns
 /// their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
-/// A call is charged one cost unit per this number of arguments, because many functions look at all their
-/// arguments.
+/// The number of arguments of a call that cost one cost unit. Arguments are charged because many functions
+/// look at all of them.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
 /// The message of `expect` during setup, when no script runs and so no budget applies.
 const FREE: &str = "no script runs";
@@ -99,7 +99,7 @@ pub(crate) struct Libraries {
 }
 
 impl Default for Libraries {
-    /// Filled by [`Machine::load_libraries`].
+    /// Placeholder values, which [`Machine::load_libraries`] replaces.
     fn default() -> Self {
         let text = Text(0);
         let events = Events {
@@ -340,7 +340,7 @@ impl Machine {
         self.number_argument(arguments, number).map(to_integer)
     }
 
-    /// An argument that may be missing.
+    /// An integer argument, or `default` if the argument is missing or `nil`.
     pub(crate) fn integer_or(&mut self, arguments: Arguments, number: usize, default: i64) -> Result<i64> {
         if self.argument(arguments, number).is_nil() {
             return Ok(default);

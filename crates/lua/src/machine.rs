@@ -99,7 +99,7 @@ pub(crate) enum Fail {
 pub(crate) type Result<T> = std::result::Result<T, Fail>;
 
 impl Fail {
-    /// Why the script was ended, if this cannot be caught.
+    /// Why the script was stopped. Must be called only for a failure that the script cannot catch.
     fn reason(self) -> Stopped {
         match self {
             Self::Stopped(why) => why,
@@ -111,7 +111,7 @@ impl Fail {
 const BYTES_MAX: u64 = 1 << 30;
 /// Cost units for allocating a string, besides the steps.
 const TEXT_COST: u64 = 3;
-/// Values of the stack that are copied for one cost unit.
+/// The number of stack values that are copied for one cost unit.
 const VALUES_PER_COST_UNIT: usize = 16;
 
 /// A loaded program: the script itself, or a text that the script has loaded.
@@ -128,7 +128,7 @@ pub(crate) enum ChunkName {
     Known(&'static str),
     /// A name that the script has chosen.
     Given(Text),
-    /// The beginning of this source.
+    /// The chunk is named after the beginning of this source text.
     Source(Text),
 }
 
@@ -194,7 +194,7 @@ pub struct Machine {
     stack: Vec<Value>,
     /// The stack from this index on is unchanged since the last script ended.
     used: usize,
-    /// The end of the last open list of values.
+    /// The end of the last list of values whose length is only known at run time, such as `...`.
     top: usize,
     frames: Vec<Frame>,
     /// How many library functions are in the middle of calling another function.
@@ -364,7 +364,7 @@ impl Machine {
         self.registered_names.clear();
     }
 
-    /// Makes a function of a program.
+    /// Loads a program, and returns its main function.
     pub(crate) fn load(&mut self, program: Arc<Program>, name: ChunkName) -> Result<Value> {
         let constants = self.constants.len();
         for constant in &program.constants {

@@ -40,7 +40,7 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     Some(if number.is_nan() { f64::NAN.copysign(sign) } else { sign * number })
 }
 
-/// `1f`, also `1.8p3`.
+/// Parses a hexadecimal number without its `0x`, such as `1f` or `1.8p3`.
 fn parse_hex(text: &str) -> Option<f64> {
     let (digits, exponent) = match text.split_once(['p', 'P']) {
         Some((digits, exponent)) => (digits, exponent.parse::<i32>().ok()?),
@@ -84,7 +84,7 @@ fn write_integer(number: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// `%.{digits}g`, for at most 17 digits.
+/// Writes a number like `%.{digits}g`, for at most 17 digits.
 pub(crate) fn write_general(number: f64, digits: usize, out: &mut Vec<u8>) {
     if let Some(text) = special(number) {
         return out.extend_from_slice(text.as_bytes());
@@ -159,7 +159,7 @@ pub(crate) fn special(number: f64) -> Option<&'static str> {
     }
 }
 
-/// `%g`. `keeps_zeros` is the flag `#`.
+/// Formats a number like `%g`. `keeps_zeros` is the flag `#`.
 pub(crate) fn general(number: f64, digits: usize, keeps_zeros: bool) -> String {
     let digits = digits.max(1);
     let text = format!("{number:.*e}", digits - 1);
@@ -182,7 +182,7 @@ pub(crate) fn general(number: f64, digits: usize, keeps_zeros: bool) -> String {
     })
 }
 
-/// `%e`.
+/// Formats a number like `%e`.
 pub(crate) fn exponential(number: f64, digits: usize) -> String {
     let text = format!("{number:.digits$e}");
     let (mantissa, exponent) = text.split_once('e').expect("Rust writes an exponent");

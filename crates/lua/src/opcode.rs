@@ -2,10 +2,10 @@
 
 use crate::edition::Edition;
 
-/// A register, or from [`CONSTANT`] on a constant.
+/// The number of a register, or [`CONSTANT`] plus the number of a constant.
 pub(crate) type Operand = u16;
 pub(crate) const CONSTANT: Operand = 256;
-/// As a number of arguments or results: all that there are.
+/// A number of arguments or results that means "all values", however many there are at run time.
 pub(crate) const ALL: u16 = u16::MAX;
 
 /// An instruction. The first field is the register of the result, if there is one.
@@ -22,20 +22,23 @@ pub(crate) enum Op {
     /// Reads a captured variable of an enclosing function.
     Captured(u8, u8),
     SetCaptured(u8, Operand),
-    /// Puts the value of a register into a new cell, which then is in the register.
+    /// Puts the value of a register into a new cell, and the cell into the register. A cell holds a variable
+    /// that an inner function captures.
     Cell(u8),
     GetCell(u8, u8),
     SetCell(u8, Operand),
-    /// Result, table, key.
+    /// Reads an element of a table. The fields are the result, the table and the key.
     Index(u8, u8, Operand),
-    /// Table, key, value.
+    /// Writes an element of a table. The fields are the table, the key and the value.
     SetIndex(u8, Operand, Operand),
     /// `object:name`: loads the function, and the object into the register after it.
     Method(u8, u8, Operand),
-    /// A new table with room for this many elements of a list, and for this many others.
+    /// Creates a table. The fields are the result, the room for list elements, and the room for other
+    /// elements.
     Table(u8, u16, u16),
-    /// Puts this many registers after the table into the table. The index of the first element is in
-    /// [`Op::Place`], which follows.
+    /// Stores list elements in a table. The fields are the register of the table, and the number of elements,
+    /// which are in the registers after it. The index of the first element is in [`Op::Place`], which
+    /// follows.
     List(u8, u16),
     Place(u32),
     Add(u8, Operand, Operand),
@@ -61,7 +64,7 @@ pub(crate) enum Op {
     Jump(i32),
     JumpIf(u8, i32),
     JumpUnless(u8, i32),
-    /// Function, number of arguments, number of results.
+    /// Calls a function. The fields are its register, the number of arguments and the number of results.
     Call(u8, u16, u16),
     TailCall(u8, u16),
     Return(u8, u16),
@@ -70,14 +73,14 @@ pub(crate) enum Op {
     Function(u8, u32),
     ForStart(u8, i32),
     For(u8, i32),
-    /// Calls the iterator for this many variables.
+    /// Calls the iterator of a `for … in` loop. The second field is the number of loop variables.
     ForEach(u8, u8),
     /// Skips the next instruction, a jump back, if the iterator has returned `nil`.
     More(u8),
 }
 
 impl Op {
-    /// Whether this changes a register.
+    /// Whether this instruction changes `register`.
     pub(crate) fn writes(&self, register: u8) -> bool {
         match *self {
             Self::Move(to, _)

@@ -8,9 +8,9 @@ use std::ops::Range;
 use crate::data_budget::{Charged, DataBudget};
 use crate::value::Text;
 
-/// Bytes that are copied or compared for one cost unit.
+/// The number of bytes that are copied or compared for one cost unit.
 const COPIED_BYTES: usize = 64;
-/// Bytes that are examined one by one for one cost unit.
+/// The number of bytes that are examined one by one for one cost unit.
 const READ_BYTES: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -183,9 +183,9 @@ pub(crate) fn grow<T>(vector: &mut Vec<T>, count: usize) {
     }
 }
 
-/// Grows a vector. A large vector gets room for all bytes that a script may allocate. The system provides
-/// memory only for the part that is used, whereas a copy for each step of growth would need twice the memory,
-/// and most of the time.
+/// Grows a vector. A large vector gets room for all bytes that a script may allocate. The operating system
+/// provides memory only for the part that is used. Copying the vector at each step of growth would need twice
+/// the memory, and would take most of the script's time.
 #[cold]
 fn grow_slowly<T>(vector: &mut Vec<T>, count: usize) {
     const SMALL_BYTES: usize = 4 << 20;
@@ -196,7 +196,7 @@ fn grow_slowly<T>(vector: &mut Vec<T>, count: usize) {
     vector.reserve_exact(count.max(room).max(length / 4));
 }
 
-/// The order of tables depends on this hash, so it is that of Lua in Redis.
+/// The hash function of Lua in Redis. The iteration order of tables depends on it.
 fn hash_of(text: &[u8]) -> u32 {
     let mix =
         |hash: u32, byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte));

@@ -9,14 +9,14 @@ use crate::edition::Edition;
 use crate::strings::Strings;
 use crate::value::Value;
 
-/// Larger whole numbers are never in the array.
+/// Whole numbers from this limit on are never in the array.
 const ARRAY_MAX: u32 = 1 << 26;
 const NONE: u32 = u32::MAX;
-/// Nodes of a collision chain that a search examines without a charge.
+/// The most nodes of a collision chain that a search passes without a charge.
 const FREE_NODES: u32 = 4;
 /// Cost units for each further node, which often is not in the processor's cache.
 const NODE_COST: u64 = 3;
-/// Empty places that are skipped for one cost unit.
+/// The number of empty places that are skipped for one cost unit.
 const SKIPPED: usize = 2;
 /// A table with more elements than this may not be in the processor's cache, so reaching an element costs
 /// `FAR_COST`.
@@ -55,7 +55,7 @@ pub(crate) struct Cost {
     pub(crate) bytes: u64,
 }
 
-/// The place of a key in the array, from 1; 0 if it never is there.
+/// The index of a key in the array, from 1. 0 for a key that can never be in the array.
 fn array_index(key: Value) -> u32 {
     match key {
         Value::Number(number)
@@ -90,7 +90,7 @@ pub(crate) fn are_equal(left: Value, right: Value, strings: &Strings) -> Charged
 }
 
 impl Table {
-    /// A table with room for this many elements of each kind.
+    /// A table with room for `array` list elements and `others` other elements.
     pub(crate) fn with_room(array: usize, others: usize) -> Self {
         let mut table = Self { array: vec![Value::Nil; array], ..Self::default() };
         table.set_nodes(others);

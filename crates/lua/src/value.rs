@@ -1,5 +1,5 @@
-//! The values of a script. They are small and are copied; what they refer to is in the vectors of the
-//! machine.
+//! The values of a script. A value is small, and is copied freely. The data to which it refers is in the
+//! vectors of the machine.
 
 /// A value. Strings, tables, functions and coroutines are indexes into the machine's vectors.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) enum Value {
     Table(u32),
     /// A function of the script.
     Function(u32),
-    /// A function of a library.
+    /// A built-in library function, such as `string.format`.
     Native(u16),
     /// A library function with bound values, for example the iterator of `gmatch`.
     Bound(u32),

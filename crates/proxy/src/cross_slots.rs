@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// The log output has at most one line for each command in this time.
+/// The proxy's log output has at most one line for each command name within this time.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// The most command names that are counted. Fewer commands than this take keys.
 const NAMES_MAX: usize = 500;

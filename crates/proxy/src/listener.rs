@@ -24,7 +24,7 @@ use crate::nodes::NodePort;
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How many clients may wait to be accepted. Further clients would try again only after a second.
+/// The most clients that may wait to be accepted. Further clients would try again only after a second.
 const BACKLOG: u32 = 4_096;
 /// How long a client may take to begin the TLS handshake, and again to finish it.
 const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
@@ -117,7 +117,7 @@ impl Arrival {
 /// Like a server, a proxy with a certificate accepts plain connections only from its own machine.
 async fn secure(mut stream: TcpStream, tls: Arc<ServerConfig>) -> io::Result<Box<dyn Socket>> {
     let (mut first, is_local) = ([0], stream.peer_addr()?.ip().to_canonical().is_loopback());
-    // Libraries open connections long before they use them.
+    // A local client gets no time limit, because Redis libraries open connections long before they use them.
     timeout(if is_local { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
     if first == [HANDSHAKE] {
         return Ok(Box::new(timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls).accept(stream)).await??));

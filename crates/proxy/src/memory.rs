@@ -1,4 +1,5 @@
-//! The memory that the proxy needs for its clients, and the limit for all of them together.
+//! The memory that the proxy needs for its clients, and the limit for all clients together. Above the limit,
+//! the clients that use the most memory are *evicted*: the proxy disconnects them.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -8,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// The least time between two log lines about evictions.
+/// The least time between two lines about evictions in the proxy's log output.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// The memory of one client.
@@ -117,7 +118,8 @@ impl Memory {
         must_leave
     }
 
-    /// Limits the rate of log lines, because many clients may be evicted at once.
+    /// Whether an eviction may be reported in the log output now. The rate is limited, because many clients
+    /// may be evicted at once.
     fn must_log(&self) -> bool {
         let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = logged_at.is_none_or(|at| at.elapsed() > LOG_EVERY);

@@ -1,5 +1,5 @@
-//! The nodes that clients of Redis Cluster are told about: a port for each group on each machine whose proxy
-//! answers.
+//! The nodes that clients of Redis Cluster are told about. A *node* is the port of one proxy for one group.
+//! Each machine whose proxy answers has a node for each group.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -130,8 +130,8 @@ fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> Cl
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };
     let id = |proxy: &Proxy, group: u8| format!("{}{group:08x}", proxy.id);
     let shard = |group: u8| {
-        // Each group's list begins with a different machine, its master. A failed machine thus changes only
-        // the masters that were on that machine.
+        // Each group's list begins with a different machine, whose node is the master of that group. A failed
+        // machine thus changes only the masters that were on that machine.
         let in_turn = machines.iter().cycle().skip(usize::from(group - 1)).take(machines.len()).flatten();
         let node = |proxy: &Proxy| {
             let Address { host, port } = proxy.address.of_group(group).ok()?;

@@ -74,7 +74,7 @@ fn take_text(rest: &mut &[u8]) -> Option<Vec<u8>> {
     (text.len() == length).then_some(text)
 }
 
-/// Expands LZF: runs of bytes, and references to earlier ones.
+/// Decompresses LZF data, which consists of literal bytes and references to earlier output.
 fn expand(mut packed: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Some(control) = take(&mut packed, 1) {

@@ -26,7 +26,8 @@ const COPIES: usize = 3;
 const WRITE_WORK: u64 = 30;
 const READ_WORK: u64 = 6;
 
-/// One unit of work is charged per this number of bytes of arguments, even if the command is refused.
+/// The number of bytes of arguments that cost one unit of work. They are charged even if the command is
+/// refused.
 const BYTES_PER_WORK: usize = 100;
 /// From [`LEVEL_OF_REAL_WORK`] on: the costs of finding a command, of each of its words, and of the text of
 /// an error.
@@ -101,7 +102,7 @@ const ALSO_NOT_FOR_SCRIPTS: &[&str] = &["import", "latency", "lolwut", "module",
 const NEWEST_NOT_FOR_SCRIPTS: &[&str] = &["group"];
 /// Blocking commands that scripts may not run below format level 10.
 const NOT_FOR_OLD_SCRIPTS: &[&str] = &["blpop", "brpop", "blmove", "brpoplpush", "bzpopmin", "bzpopmax"];
-/// Chooses the database for the rest of the script.
+/// `SELECT`, which chooses the database for the rest of the script.
 const SELECT: Spec = Spec::read(0, "select", 2, Keys::NONE, |_, args| match database(args[0]) {
     Some(_) => Ok(Reply::Ok),
     None if parse_integer(args[0]).is_none() => Err(ErrorText::NotAnInteger.into()),
@@ -157,7 +158,8 @@ impl Inside<'_, '_> {
         })
     }
 
-    /// An error that the script can catch.
+    /// Converts an error into a reply that the script can catch. Fails instead if the error undoes the
+    /// script.
     fn error(&self, error: CommandError) -> Result<quorate_lua::Reply, CommandError> {
         if error.undoes() {
             return Err(error);

@@ -15,10 +15,10 @@ use crate::value::mix;
 pub(crate) struct Library {
     pub(crate) name: String,
     pub(crate) text: Bytes,
-    /// The edition at the time when the log accepted the library. Its functions keep the results of that
-    /// edition.
+    /// The edition of Lua (the version of the interpreter's behaviour) at the time when the log accepted the
+    /// library. The functions of the library keep the results of that edition.
     edition: Edition,
-    /// Compiled when it is first used.
+    /// The program, which is compiled on first use.
     program: OnceLock<Result<Arc<Program>, String>>,
     pub(crate) functions: Vec<Function>,
     /// The index in `functions` of each function, by its name in lower case.
@@ -27,7 +27,7 @@ pub(crate) struct Library {
 
 /// Memory of a function besides its texts.
 const FUNCTION_BYTES: u64 = 200;
-/// As the length of a description in a snapshot: the function has no description.
+/// In a snapshot, this length of a description means that the function has no description.
 const NO_TEXT: u32 = u32::MAX;
 
 impl Library {
@@ -157,7 +157,7 @@ fn compile(body: &[u8], edition: Edition) -> Result<Arc<Program>, String> {
     program.map(Arc::new).map_err(|error| format!("Error compiling function: {error}"))
 }
 
-/// The flags of a function as those of a script.
+/// Converts the flags of a function into the flags of a script.
 pub(crate) fn flags_of(function: &Function) -> Flags {
     let has = |flag: &str| function.flags.contains(&flag);
     Flags { no_writes: has("no-writes"), allow_oom: has("allow-oom") }

@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
 use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, WORK_MAX};
 
-/// Steps of a script that count as one unit of work.
+/// The number of steps of a script that count as one unit of work.
 pub(crate) const STEPS_PER_WORK: u64 = 8;
 
 /// The most steps of one script.
@@ -24,7 +24,8 @@ pub(super) const STEPS_MAX: u64 = WORK_MAX * STEPS_PER_WORK;
 const BYTES_MAX: u64 = 64 << 20;
 
 thread_local! {
-    /// The interpreter of this thread. It keeps nothing from one script to the next, so it is not state.
+    /// The interpreter of this thread. It keeps nothing from one script to the next, so it is not part of the
+    /// replicated state.
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new());
 }
 

@@ -13,7 +13,8 @@ use crate::spec::{Args, Spec};
 pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 
 /// In place of the number of keys, this word says that a script has no keys, and is meant for all keys of the
-/// group that runs it. A proxy sends it for clients of Redis Cluster, which run such a script on each master.
+/// group that runs it. A proxy sends this word for clients of Redis Cluster, which run such a script on each
+/// master.
 pub const WHOLE_GROUP: &str = "group";
 
 /// Whether these arguments (without names) run a script with [`WHOLE_GROUP`].

@@ -8,7 +8,7 @@ use crate::spec::{Args, Spec};
 
 /// The most commands that are recorded for one script.
 const CALLS_MAX: usize = 10_000;
-/// The most bytes of their arguments.
+/// The most bytes of arguments that are recorded for one script.
 const BYTES_MAX: usize = 16 << 20;
 
 thread_local! {

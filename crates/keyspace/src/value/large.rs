@@ -5,8 +5,8 @@ use std::sync::{Arc, LazyLock};
 use super::mix;
 use crate::sizes::allocated;
 
-/// Bytes of a chunk. All chunks of a value are full except the last. **The digest of the state depends on
-/// this size**, so it is not free to change.
+/// The size of a chunk in bytes. All chunks of a value are full except the last. **The digest of the state
+/// depends on this size**, so it is not free to change.
 pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 
 /// A chunk of zeros, shared by all values that `SETRANGE` or `SETBIT` has extended.
@@ -103,7 +103,7 @@ impl Chunk {
 
     fn write(&mut self, place: usize, new: &[u8]) {
         let bytes = Arc::make_mut(&mut self.bytes);
-        // Doubling would waste a third of the memory of strings that grow.
+        // Doubling the capacity would waste a third of the memory of strings that grow.
         bytes.reserve_exact(allocated(place + new.len()).saturating_sub(bytes.len()));
         if place == bytes.len() {
             bytes.extend_from_slice(new);

@@ -4,7 +4,7 @@ use super::{Compiled, Compiler, Scope};
 use crate::lexer::Token;
 use crate::opcode::{ALL, CONSTANT, Op, Operand};
 
-/// How many list elements are collected in registers before they are put into the table.
+/// The most list elements that are collected in registers before they are put into the table.
 const LIST_PART: usize = 50;
 const UNARY: u8 = 8;
 
@@ -17,11 +17,11 @@ pub(super) enum Expression {
     /// The number of a constant.
     Text(u32),
     Register(u8),
-    /// In the cell in this register.
+    /// The value is in the cell that this register holds.
     Cell(u8),
     Captured(u8),
     Global(u32),
-    /// In this table, under this key.
+    /// The value is an element of a table: the table, and the key.
     Index(Part, Part),
     /// The results of the call at this instruction.
     Call(usize),
@@ -34,7 +34,7 @@ pub(super) enum Expression {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     At(Operand),
-    /// In the cell in this register.
+    /// The table or key is in the cell that this register holds.
     Cell(u8),
 }
 
@@ -194,8 +194,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// If this expression can have several values, puts all of them into the registers from the next free one
-    /// on.
+    /// If this expression can have several values, puts all values into the registers from the next free
+    /// register on, and returns true.
     pub(super) fn open(&mut self, expression: Expression) -> bool {
         match expression {
             Expression::Call(at) => {
@@ -343,7 +343,7 @@ impl<'a> Compiler<'a> {
         Ok(value)
     }
 
-    /// A variable or an expression in parentheses, followed by fields and calls.
+    /// Compiles a variable or an expression in parentheses, followed by fields and calls.
     pub(super) fn suffixed(&mut self) -> Compiled<Expression> {
         let mut value = self.primary()?;
         loop {
@@ -395,7 +395,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    /// `.name`
+    /// Compiles the access to a field, `.name`.
     pub(super) fn field(&mut self, value: Expression) -> Compiled<Expression> {
         let table = self.table_part(value)?;
         let name = self.name()?;
@@ -514,7 +514,7 @@ impl<'a> Compiler<'a> {
         self.scope().free = usize::from(table) + 1;
     }
 
-    /// `name = value` or `[key] = value`.
+    /// Compiles `name = value` or `[key] = value` in a table constructor.
     fn pair(&mut self, table: u8) -> Compiled<()> {
         let mark = self.scope().free;
         let key = if self.accept("[")? {
@@ -536,7 +536,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// The parameters and the body of a function.
+    /// Compiles the parameters and the body of a function.
     pub(super) fn function(&mut self, is_method: bool, line: u32) -> Compiled<Expression> {
         self.enter()?;
         self.scopes.push(Scope::new());

@@ -1,4 +1,4 @@
-//! Statements and blocks.
+//! Compiles statements and blocks.
 
 use super::expressions::{Expression, Part};
 use super::{Compiled, Compiler, Problem};
@@ -6,7 +6,7 @@ use crate::lexer::Token;
 use crate::opcode::{ALL, CONSTANT, Op};
 
 impl<'a> Compiler<'a> {
-    /// Statements up to the end of the block, which is not read.
+    /// Compiles the statements of a block. The word that ends the block is not consumed.
     pub(super) fn block(&mut self) -> Compiled<()> {
         self.enter()?;
         loop {
@@ -28,7 +28,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// A block whose variables end with it.
+    /// Compiles a block whose variables go out of scope at its end.
     fn inner_block(&mut self) -> Compiled<()> {
         let (count, mark) = (self.scope().locals.len(), self.scope().free);
         self.block()?;
@@ -75,7 +75,7 @@ impl<'a> Compiler<'a> {
         Ok(false)
     }
 
-    /// Returns the jump that is taken if the condition is false.
+    /// Compiles a condition. Returns the jump that is taken if the condition is false.
     fn condition(&mut self) -> Compiled<usize> {
         let mark = self.scope().free;
         let value = self.expression()?;
@@ -260,7 +260,7 @@ impl<'a> Compiler<'a> {
     fn local_function(&mut self, line: u32) -> Compiled<()> {
         let name = self.name()?;
         let register = self.take_registers(1)?;
-        // Declared before its body, so that the function can call itself.
+        // The variable is declared before the body is compiled, so that the function can call itself.
         self.declare(name, register)?;
         let variable = self.variable(name)?;
         let function = self.function(false, line)?;
@@ -379,8 +379,8 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// The variable in this register is assigned before the targets are used, so targets that use it as table
-    /// or key get a copy.
+    /// Protects earlier targets of a multiple assignment. The variable in `register` is assigned before those
+    /// targets are used, so each target that uses the variable as table or key gets a copy of it.
     fn protect(&mut self, register: u8, read: fn(u8, u8) -> Op, targets: &mut [Expression]) -> Compiled<()> {
         let mut copy = None;
         for target in targets {

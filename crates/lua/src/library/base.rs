@@ -108,7 +108,7 @@ fn assert(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
 }
 
 impl Machine {
-    /// Returns the arguments from this one on.
+    /// Moves the arguments from number `from` on to the place of the results.
     pub(super) fn shift(&mut self, arguments: Arguments, from: usize) -> Result<()> {
         self.move_values(arguments.at + from, arguments.at, (arguments.count + 1).saturating_sub(from))
     }
@@ -217,7 +217,7 @@ fn pairs(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resul
     machine.give(arguments, &[next, Value::Table(table), Value::Nil])
 }
 
-/// The result of `pcall` for an error. For the error of a command, that is only its text.
+/// The result of `pcall` for an error. For the error of a command, the result is only the text of the error.
 fn caught(machine: &mut Machine, error: Value) -> Result<Value> {
     machine.clear_error();
     if let Value::Table(table) = error
@@ -318,7 +318,7 @@ fn to_number(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> R
     machine.give(arguments, &[digits(text, base as u32).map_or(Value::Nil, Value::Number)])
 }
 
-/// A whole number in another base, as `strtoul` reads it.
+/// Parses a whole number in another base, as `strtoul` does.
 fn digits(text: &[u8], base: u32) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?.trim_matches([' ', '\t', '\n', '\r', '\x0B', '\x0C']);
     let (is_negative, digits) = match text.strip_prefix('-') {
@@ -376,7 +376,7 @@ fn unpack(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
 }
 
 fn load_text(machine: &mut Machine, arguments: Arguments, source: Text, name: ChunkName) -> Result<usize> {
-    // Compiling costs about as much as running this many instructions.
+    // Compiling is charged as the number of instructions that would take about as long.
     let bytes = machine.strings.length(source) as u64;
     machine.charge(400 + bytes * 8, 1_000 + bytes * 16)?;
     machine.burn(bytes * COMPILE_COST)?;

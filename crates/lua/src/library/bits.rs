@@ -32,7 +32,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
 
 /// The lower 32 bits of an argument. A fraction is rounded first.
 fn argument(machine: &mut Machine, arguments: Arguments, number: usize) -> Result<u32> {
-    /// After adding this, the bits of the mantissa are those of the number.
+    /// After this constant is added to a number, the low bits of the mantissa hold that number as an integer.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     Ok((machine.number_argument(arguments, number)? + SHIFT).to_bits() as u32)
 }

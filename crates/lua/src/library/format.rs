@@ -85,7 +85,7 @@ fn parse(template: &[u8], at: &mut usize) -> std::result::Result<Directive, &'st
     }
 }
 
-/// A number of at most two digits; 0 if there is none.
+/// Reads a number of at most two digits. Returns 0 if there is no digit.
 fn two_digits(template: &[u8], at: &mut usize) -> usize {
     let mut number = 0;
     for _ in 0..2 {
@@ -201,7 +201,7 @@ impl Directive {
         self.number(self.sign(is_negative), &format!("{zeros}{digits}"), has_zeros, result);
     }
 
-    /// Zeros for the width come between the sign and the digits.
+    /// Writes a number, padded to the width. Zeros for padding come between the sign and the digits.
     fn number(&self, sign: &str, digits: &str, has_zeros: bool, result: &mut Vec<u8>) {
         let missing = self.width.saturating_sub(sign.len() + digits.len());
         let zeros = if has_zeros && !self.is_left { "0".repeat(missing) } else { String::new() };

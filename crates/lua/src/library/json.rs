@@ -9,8 +9,8 @@ pub(super) const FUNCTIONS: &[Row] = &[("cjson", "decode", decode), ("cjson", "e
 
 /// The deepest nesting of tables.
 const DEPTH_MAX: usize = 1_000;
-/// The highest index of a list may be this many times the number of its elements, if that index is above
-/// [`SPARSE_MIN`].
+/// The highest index of a list may be at most `SPARSE_RATIO` times the number of its elements, if that index
+/// is above [`SPARSE_MIN`].
 const SPARSE_RATIO: u64 = 2;
 const SPARSE_MIN: u64 = 10;
 
@@ -73,7 +73,7 @@ fn append(machine: &mut Machine, value: Value, depth: usize, out: &mut Vec<u8>) 
     Ok(())
 }
 
-/// The length of a table that is a list and not empty.
+/// The length of a table that is encoded as a list. `None` if the table is empty, or is not a list.
 fn list_length(machine: &mut Machine, table: u32) -> Result<Option<u64>> {
     let (mut length, mut elements, mut position) = (0, 0, 0);
     while let Some((key, _, after)) = machine.tables[table as usize].entry(position, &machine.strings)? {
@@ -317,7 +317,7 @@ impl Reader {
         }
     }
 
-    /// Reads as much as `strtod` does.
+    /// Reads a number. It consumes the same bytes as `strtod`.
     fn number(&mut self) -> Token {
         let rest = &self.text[self.at..];
         let sign = usize::from(rest[0] == b'-');

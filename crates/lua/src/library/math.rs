@@ -60,7 +60,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
 
 /// The generator has 48 bits, as `drand48`.
 const RANDOM_MASK: u64 = (1 << 48) - 1;
-/// With this state, the numbers are those of a Redis server after its start.
+/// The initial state of the generator. It gives the random numbers of a Redis server that has just started.
 pub(crate) const FIRST_RANDOM: u64 = 0x1234_ABCD_330E;
 
 pub(crate) fn random_from(seed: u64) -> u64 {
@@ -73,7 +73,7 @@ fn of_one(machine: &mut Machine, arguments: Arguments, function: fn(f64) -> f64)
     machine.give(arguments, &[Value::Number(function(number))])
 }
 
-/// A trigonometric function. Large angles cost more, because they need many digits of pi.
+/// Runs a trigonometric function. Large angles cost more, because they need many digits of pi.
 fn of_angle(machine: &mut Machine, arguments: Arguments, function: fn(f64) -> f64) -> Result<usize> {
     let angle = machine.number_argument(arguments, 1)?;
     machine.burn(if angle.abs() < 1e5 { 0 } else { 15 })?;

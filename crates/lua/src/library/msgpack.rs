@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("cmsgpack", "unpack_one", |machine, _, arguments| unpack(machine, arguments, Some((1, 2)))),
 ];
 
-/// Deeper tables are packed as `nil`.
+/// The deepest nesting of tables that is packed. Deeper tables are packed as `nil`.
 const PACKED_DEPTH_MAX: usize = 16;
 const DEPTH_MAX: usize = 1_000;
 
@@ -187,7 +187,7 @@ impl Reader {
         Ok(&self.bytes[self.at - count..self.at])
     }
 
-    /// Reads a big-endian number of this many bytes.
+    /// Reads a big-endian number whose length in bytes is `bytes`.
     fn number(&mut self, machine: &mut Machine, bytes: usize) -> Result<u64> {
         let bytes = self.take(machine, bytes)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))

@@ -20,8 +20,8 @@ enum Field {
     Double,
     /// A byte without meaning.
     Padding,
-    /// This many characters. 0 means all characters when packing, and as many as the previous number says
-    /// when unpacking.
+    /// A fixed number of characters. 0 means all characters when packing, and as many as the previous number
+    /// says when unpacking.
     Characters(usize),
     /// A string that ends with a zero byte.
     Text,
@@ -231,7 +231,7 @@ fn unpack(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
     machine.give(arguments, &values)
 }
 
-/// The distance to the next zero.
+/// The distance from `from` to the next zero byte.
 fn end_of_text(machine: &Machine, data: Text, from: usize) -> Result<Option<usize>> {
     const PART: usize = 1 << 10;
     let length = machine.strings.length(data);

@@ -7,9 +7,9 @@ use crate::value::Value;
 const CAPTURES_MAX: usize = 32;
 /// The deepest recursion of the matcher.
 const DEPTH_MAX: usize = 200;
-/// Bytes of a set such as `[a-z]` that are examined for one cost unit.
+/// The number of bytes of a set such as `[a-z]` that are examined for one cost unit.
 const SET_BYTES: usize = 4;
-/// Trying one part of a pattern takes as long as this many instructions.
+/// The steps that are charged for trying one part of a pattern.
 const STEPS_PER_TRY: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +163,8 @@ impl<'a> Matcher<'a> {
         })
     }
 
-    /// `set` is the place of `[`, and `end` that of `]`.
+    /// Whether `byte` is in a set such as `[a-z]`. `set` is the index of `[` in the pattern, and `end` is the
+    /// index of `]`.
     fn is_in_set(&self, byte: u8, set: usize, end: usize) -> Matched<bool> {
         self.data_budget.burn(((end - set) / SET_BYTES) as u64)?;
         let is_inverse = self.pattern[set + 1] == b'^';
@@ -243,7 +244,7 @@ impl<'a> Matcher<'a> {
         Ok(found)
     }
 
-    /// `%b()`
+    /// Matches balanced brackets, such as `%b()`.
     fn balanced(&mut self, at: usize, item: usize) -> Matched<Option<usize>> {
         let (Some(open), Some(close)) = (self.pattern.get(item), self.pattern.get(item + 1)) else {
             return Err(Wrong::Pattern("unbalanced pattern"));
@@ -304,7 +305,8 @@ pub(super) struct Match {
 }
 
 impl Machine {
-    /// Searches from this place on. For `gmatch`, `^` is an ordinary character.
+    /// Searches for the pattern from the index `from` on. `has_anchor` is false for `gmatch`, for which `^`
+    /// is an ordinary character.
     pub(super) fn search(
         &mut self,
         (text, pattern): (crate::value::Text, crate::value::Text),
@@ -337,7 +339,8 @@ impl Machine {
         }
     }
 
-    /// The number of values of a match: its captures, or the whole if it has none.
+    /// The number of values that a match yields: one for each capture, or 1 (the whole match) without
+    /// captures.
     pub(super) fn capture_count(found: &Match) -> usize {
         found.captures.len().max(1)
     }

@@ -122,7 +122,7 @@ fn error_text(text: &[u8]) -> Vec<u8> {
     [class, b" ", &text[from..to]].concat()
 }
 
-/// `error_reply` and `status_reply`.
+/// Implements `redis.error_reply` and `redis.status_reply`.
 fn named(machine: &mut Machine, arguments: Arguments, name: &[u8]) -> Result<usize> {
     let (1, Value::Text(text)) = (arguments.count, machine.argument(arguments, 1)) else {
         let error = machine.named(b"err", b"ERR wrong number or type of arguments")?;

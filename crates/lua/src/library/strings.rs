@@ -297,7 +297,7 @@ fn replace(
     Ok(())
 }
 
-/// A replacement with `%1` in it.
+/// Appends a replacement string to `result`, with references such as `%1` replaced by their captures.
 fn expand(
     machine: &mut Machine,
     (text, template): (Text, Text),

@@ -146,8 +146,8 @@ fn for_each_index(machine: &mut Machine, host: &mut dyn Host, arguments: Argumen
 
 // --- sorting ---
 
-/// A sort in progress. The order of equal elements depends on the algorithm, so it is that of Lua 5.1: a
-/// quicksort with the median of three.
+/// A sort in progress. The order of equal elements depends on the algorithm, so the algorithm is that of Lua
+/// 5.1: a quicksort with the median of three.
 struct Sorting<'a> {
     machine: &'a mut Machine,
     host: &'a mut dyn Host,
@@ -220,7 +220,7 @@ impl Sorting<'_> {
         Ok(())
     }
 
-    /// Moves smaller values before the pivot. Returns its place.
+    /// Moves smaller values before the pivot. Returns the new index of the pivot.
     fn divide(&mut self, low: usize, high: usize, pivot: Value) -> Result<usize> {
         let (mut left, mut right) = (low, high - 1);
         loop {

@@ -8,9 +8,9 @@ use crate::value::Value;
 const CALLS_MAX: usize = 19_998;
 /// The deepest nesting of library functions that call other functions.
 const DEPTH_MAX: u32 = 180;
-/// A call takes as long as this many other instructions.
+/// The steps that are charged for a call.
 const CALL_STEPS: u64 = 10;
-/// Registers that a library function may use without asking.
+/// The number of spare stack places that a library function may use without calling `reserve`.
 const MARGIN: usize = 16;
 
 /// The stack index of a called function, and the number of arguments that follow it. The results begin at
@@ -22,7 +22,7 @@ pub(crate) struct Arguments {
 }
 
 impl Machine {
-    /// Makes the stack this long.
+    /// Grows the stack to at least `length` values.
     pub(crate) fn reserve(&mut self, length: usize) -> Result<()> {
         self.used = self.used.max(length);
         if length > self.stack.len() {
@@ -49,7 +49,7 @@ impl Machine {
         Ok(values.len())
     }
 
-    /// Begins a function of the script.
+    /// Pushes the call frame for a Lua function.
     pub(super) fn enter(
         &mut self,
         function: u32,
@@ -203,7 +203,7 @@ impl Machine {
         self.running
     }
 
-    /// Exchanges the running stack with that of a coroutine.
+    /// Exchanges the running stack with the stack of a coroutine.
     fn switch(&mut self, thread: u32) {
         let thread = &mut self.threads[thread as usize];
         std::mem::swap(&mut self.stack, &mut thread.stack);
@@ -274,7 +274,7 @@ impl Machine {
         Ok(())
     }
 
-    /// `coroutine.yield`.
+    /// Implements `coroutine.yield`.
     pub(crate) fn yield_values(&mut self, arguments: Arguments) -> Result<usize> {
         if self.running.is_none() || self.depth != self.thread_depth || !self.is_direct {
             return self.raise("attempt to yield across metamethod/C-call boundary");

@@ -12,9 +12,9 @@ const POWER_COST: u64 = 4;
 /// How execution continues after an instruction.
 enum Then {
     Next,
-    /// Another function runs, or this one has ended.
+    /// Another function has been entered, or the current function has returned.
     Frame,
-    /// The function with which `execute` was entered has returned this many results.
+    /// The function with which `execute` was entered has returned. The field is the number of its results.
     Done(usize),
 }
 
@@ -359,7 +359,8 @@ impl Machine {
         Ok(Then::Next)
     }
 
-    /// Replaces the running function by another one. Returns false if a library function was called instead.
+    /// Replaces the running function by another function. Returns false if a library function was called
+    /// instead.
     fn tail_call(&mut self, host: &mut dyn Host, frame: &Frame, at: usize, count: u16) -> Result<bool> {
         let given = if count == ALL { self.top - at - 1 } else { usize::from(count) };
         let mut arguments = Arguments { at, count: given };

@@ -4,7 +4,7 @@ use super::{ChunkName, Fail, Frame, Machine, Result};
 use crate::opcode::{CONSTANT, Op, Operand, Prototype};
 use crate::value::Value;
 
-/// Instructions that the search for a name examines for one cost unit.
+/// The number of instructions that the search for a name examines for one cost unit.
 const OPS_PER_COST_UNIT: u64 = 8;
 
 /// The name of a chunk as Lua shortens it for errors.
@@ -61,7 +61,7 @@ impl Machine {
     /// The location, such as `user_script:3: `, of the Lua function `level` calls up the stack.
     pub(crate) fn place(&self, level: usize) -> Result<String> {
         let inner = self.frames.iter().rev().take(level + 1);
-        // A library function is in between.
+        // There is no location if the stack is not that deep, or if a library function is in between.
         if inner.clone().count() <= level || inner.take(level).any(|frame| frame.is_entry) {
             return Ok(String::new());
         }

@@ -114,7 +114,7 @@ impl Machine {
 
     // --- fields ---
 
-    /// `object[key]`, also by a metatable.
+    /// Evaluates `object[key]`, including the metamethod `__index`.
     pub(crate) fn index(
         &mut self,
         host: &mut dyn Host,
@@ -146,7 +146,7 @@ impl Machine {
         self.raise("loop in gettable")
     }
 
-    /// `object[key] = value`, also by a metatable.
+    /// Performs `object[key] = value`, including the metamethod `__newindex`.
     pub(super) fn set_index(
         &mut self,
         host: &mut dyn Host,
@@ -316,7 +316,7 @@ impl Machine {
             if let Some(function) = self.common_metamethod(left, right, event)? {
                 return Ok(self.call_with(host, function, &[left, right])?.is_true());
             }
-            // `a <= b` is then `not (b < a)`.
+            // Without `__le`, `a <= b` is evaluated as `not (b < a)`.
             if or_equal && let Some(function) = self.common_metamethod(right, left, less)? {
                 return Ok(!self.call_with(host, function, &[right, left])?.is_true());
             }
