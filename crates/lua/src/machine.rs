@@ -29,7 +29,7 @@ pub trait Host {
     /// replies the script wants.
     ///
     /// # Errors
-    /// If the script must end. It cannot catch this.
+    /// If the script must end. The script cannot catch this error.
     fn call(&mut self, words: &[&[u8]], protocol: u8, left: &mut Left)
     -> std::result::Result<Reply, Stopped>;
 
