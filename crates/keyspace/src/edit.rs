@@ -40,8 +40,8 @@ pub enum Deadline {
     At(u64),
 }
 
-/// The changes of one command or one transaction. Every change goes through its methods, so that each changed
-/// key gets a new version, and a transaction that does too much can be undone.
+/// The changes of one command or one transaction. Every change goes through the methods of this type, so that
+/// each changed key gets a new version, and a transaction that exceeds its budget can be undone.
 pub struct Edit<'a> {
     /// `None` while only the arguments are checked.
     state: Option<&'a mut Keyspace>,
@@ -74,10 +74,10 @@ const UNDO_BYTES: usize = 64;
 const CHUNK_LIST_PART: usize = 1_024;
 /// Memory of a message besides its texts.
 const MESSAGE_BYTES: usize = 96;
-/// A write at an offset up to this value is not charged for the zeros that fill a gap before it.
+/// The largest offset at which a write is not charged for the zeros that fill a gap before the offset.
 const SMALL_GAP: usize = 256;
-/// A command gets undo records if, before its first change, it was charged more nanoseconds or has estimated
-/// more work than this. Any other command runs to its end without a limit.
+/// The most nanoseconds charged, and the most work estimated, before the first change of a *sealed* command.
+/// A sealed command runs to its end without a limit. A command above either value gets undo records instead.
 const SEALED_NS_MAX: u64 = 200_000;
 const SEALED_WORK_MAX: u64 = 5_000;
 
@@ -91,7 +91,8 @@ fn is_changed(value: Record<'_>, state: &Keyspace) -> bool {
     value.meta().version == state.version()
 }
 
-/// Tells subscribers if the key that changes next is new.
+/// Publishes the key events that precede a change: `expired` if the key has expired, and `new` if the change
+/// creates the key.
 fn note_arrival(state: &mut Keyspace, database: u8, key: &[u8]) {
     let has_expired = state.find(database, key).map(|old| is_expired(old.meta, state.now_ms()));
     if has_expired == Some(true) {
@@ -184,7 +185,7 @@ impl<'a> Edit<'a> {
         self.context.clock_ms
     }
 
-    /// A key that must be a string.
+    /// Finds a key, which must be a string if it exists.
     pub fn string(&self, key: &[u8]) -> Result<Option<Record<'_>>, CommandError> {
         self.view().string(key)
     }
@@ -233,7 +234,7 @@ impl<'a> Edit<'a> {
         self.change(key, |slot, version| slot.write(offset, bytes, version))
     }
 
-    /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if it never expires.
+    /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if the key never expires.
     pub fn put(
         &mut self,
         key: &[u8],
@@ -241,10 +242,10 @@ impl<'a> Edit<'a> {
         deadline_ms: u64,
     ) -> Result<(), CommandError> {
         if self.view().get(key)?.is_some() {
-            // Redis deletes it first.
+            // Redis deletes the existing key first, so the key counts as new.
             self.happens(key, Events::NEW, "new")?;
         }
-        // A long string has a list of its chunks.
+        // Charges for copying the list of chunks, which a long string has.
         let length = if value.kind.is_none() { value.len() } else { 0 };
         let bytes = length / CHUNK_LIST_PART;
         paid(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;

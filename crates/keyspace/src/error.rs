@@ -107,7 +107,7 @@ pub enum CommandError {
 
 macro_rules! error_texts {
     ($($code:literal $name:ident $text:literal)*) => {
-        /// The errors that always have the same text, which is that of Redis if it has the same error.
+        /// The errors that always have the same text. If Redis has the same error, the text is that of Redis.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         #[allow(missing_docs, reason = "each text explains its error")]
@@ -126,7 +126,7 @@ macro_rules! error_texts {
     };
 }
 
-// The codes are part of the format. Never change a code, and never reuse one.
+// The codes are part of the snapshot format. Never change a code, and never reuse a code.
 error_texts! {
     20 Syntax "ERR syntax error"
     21 NotAnInteger "ERR value is not an integer or out of range"
@@ -423,7 +423,7 @@ impl fmt::Display for CommandError {
     }
 }
 
-/// Bytes of an argument that an error text repeats.
+/// The most bytes of an argument that an error text quotes.
 const SHOWN_BYTES_MAX: usize = 128;
 
 /// The part of an argument that an error text quotes. It is limited, because a script can cause the same

@@ -19,13 +19,13 @@ use crate::reply::Reply;
 use crate::spec::Access;
 use crate::view::View;
 
-/// A larger value is not included in its change. The reader has to read the key itself.
+/// The largest value that is included in its change. For a larger value, the reader has to read the key.
 pub const CHANGE_VALUE_BYTES_MAX: usize = 1 << 20;
 /// The most changes that a reader gets at once.
 const CHANGES_AT_ONCE: usize = 50_000;
-/// About the most bytes that a reader gets at once. Its next command gets the rest.
+/// The approximate limit for the bytes that a reader gets at once. The reader's next command gets the rest.
 const REPLY_BYTES_MAX: usize = 8 << 20;
-/// Changes that are examined with one unit of work.
+/// Examining this number of changes counts as one unit of work.
 const CHANGES_PER_WORK: usize = 8;
 /// The cost of examining `CHANGES_PER_WORK` changes.
 const CHANGES_NS: u64 = 100;
@@ -76,7 +76,8 @@ struct Reading<'a> {
     entries: Vec<Reply>,
 }
 
-/// Finds the feeds that a change concerns. Not used for a few feeds, because asking each feed is faster.
+/// Finds the feeds that a change concerns. With only a few feeds, no index is built, because asking each feed
+/// is faster.
 struct Index<'a> {
     keys: BTreeMap<(u8, &'a [u8]), Vec<usize>>,
     prefixes: Prefixes<Vec<usize>>,
@@ -189,7 +190,7 @@ fn fields(state: &Keyspace, change: &Change<'_>) -> Vec<Vec<u8>> {
             }
             match value.kind() {
                 _ if value.len() > CHANGE_VALUE_BYTES_MAX => {}
-                // In base64, because many clients expect only text.
+                // The payload is encoded in base64, because many clients expect only text.
                 Some(_) => add("dump", BASE64.encode(dump(value, state.seed())).into_bytes()),
                 None => add("value", value.to_bytes().into_owned()),
             }

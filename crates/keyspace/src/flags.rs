@@ -1,4 +1,4 @@
-//! The flags in a command's row of the command table. They say how the servers treat the command.
+//! The flags in a command's definition (`Spec`). They say how the servers treat the command.
 
 /// A set of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,8 +19,8 @@ impl Flags {
     pub const READS_FEEDS: Self = Self(1 << 4);
     /// The timeout of this blocking command is its first argument instead of the last.
     pub const TIMEOUT_FIRST: Self = Self(1 << 5);
-    /// The command may run twice, so it needs no sequence number in a session. A proxy sends it between the
-    /// commands of its client, which own all sequence numbers.
+    /// The command may run twice, so it needs no sequence number in a session. A proxy sends such a command
+    /// between the commands of its client, and the client's commands use up all sequence numbers.
     pub const UNNUMBERED: Self = Self(1 << 31);
     /// The command runs a script or a function.
     pub const RUNS_SCRIPT: Self = Self(1 << 6);
@@ -28,7 +28,7 @@ impl Flags {
     pub const HAS_SCRIPT: Self = Self(1 << 7);
     /// Scripts cannot run the command.
     pub const NOT_IN_SCRIPTS: Self = Self(1 << 8);
-    /// The server's log file records who has sent the command.
+    /// The server's log output records who has sent the command.
     pub const AUDITED: Self = Self(1 << 9);
     /// Only administrators need the command.
     pub const ADMIN: Self = Self(1 << 10);
@@ -53,7 +53,7 @@ impl Flags {
     pub const TAKES_COMMAND: Self = Self(1 << 19);
     /// The leader answers the command.
     pub const BY_LEADER: Self = Self(1 << 20);
-    /// The row is not a command, but the first word of several subcommands.
+    /// The definition is not that of a command, but of the first word of several subcommands.
     pub const CONTAINER: Self = Self(1 << 21);
     /// The command needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
     pub const NOT_PAUSED: Self = Self(1 << 22);

@@ -102,8 +102,8 @@ impl Followers {
         }
     }
 
-    /// The commands that have something to read since the last call, each with the id up to which nothing
-    /// concerned it.
+    /// Returns the commands that have got something to read since the last call. Each command comes with the
+    /// id up to which no change concerned it.
     ///
     /// A command is also returned, with the lowest possible id, if the history will soon forget the id that
     /// its client knows. The client then needs a newer id.

@@ -8,7 +8,7 @@ use crate::costs::{DISTANCE_NS, EXACT_DISTANCE_NS};
 use crate::data_budget::charge_ns;
 use crate::trigonometry::{arcsine, cosine, sine};
 
-/// Latitudes that a map in Mercator's projection can show.
+/// The highest latitude that a map in Mercator's projection can show.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const LONGITUDE_MAX: f64 = 180.0;
 /// Bits of each coordinate.
@@ -39,7 +39,7 @@ fn spread(number: u32) -> u64 {
     bits
 }
 
-/// Every other bit.
+/// Extracts every other bit: the inverse of `spread`.
 fn gather(bits: u64) -> u32 {
     (0..32).fold(0, |number, bit| number | ((bits >> (2 * bit)) as u32 & 1) << bit)
 }
@@ -66,7 +66,7 @@ impl Cell {
         spread(self.latitude) | spread(self.longitude) << 1
     }
 
-    /// The cell that lies this many steps away. The grid wraps around after its last cell. As in Redis, the
+    /// The cell at this offset, counted in cells. The grid wraps around after its last cell. As in Redis, the
     /// highest latitude and longitude lie beyond the last cell.
     fn moved(self, [latitude, longitude]: [i32; 2], is_corrected: bool) -> Self {
         let mask = (1u32 << self.steps) - 1;
@@ -86,7 +86,7 @@ impl Cell {
 }
 
 impl Place {
-    /// `None` if the coordinates are outside of the map.
+    /// The location with these coordinates. `None` if the coordinates are outside of the map.
     pub(crate) fn new(longitude: f64, latitude: f64) -> Option<Self> {
         let exists = longitude.abs() <= LONGITUDE_MAX && latitude.abs() <= LATITUDE_MAX;
         exists.then_some(Self { longitude, latitude })
@@ -173,14 +173,14 @@ impl Shape {
         is_inside.then(|| center.distance(place))
     }
 
-    /// The farthest latitudes and longitudes.
+    /// The lowest and the highest latitude of the area, then its lowest and highest longitude.
     fn edges(self, center: Place) -> [[f64; 2]; 2] {
         let (width, height) = match self {
             Self::Circle(radius) => (radius, radius),
             Self::Box(width, height) => (width / 2.0, height / 2.0),
         };
         let up = (height / EARTH_RADIUS).to_degrees();
-        // Toward the pole, a degree is shorter.
+        // A degree of longitude is shorter toward the pole.
         let widest = if center.latitude < 0.0 { center.latitude - up } else { center.latitude + up };
         let along = (width / EARTH_RADIUS / libm::cos(widest.to_radians())).to_degrees();
         let Place { longitude, latitude } = center;

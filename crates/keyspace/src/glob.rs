@@ -2,8 +2,8 @@
 
 use memchr::memmem;
 
-/// If the possible places times the length of a piece are at most this, the piece is simply tried at each
-/// place of the text.
+/// A *piece* is the part of a pattern between two stars. If the length of a piece times the number of offsets
+/// at which it could match is at most this value, the piece is simply tried at each offset.
 const TRIED_MAX: usize = 1_024;
 /// The characters that do not stand for themselves.
 const SPECIAL: &[u8] = b"*?[\\";
@@ -53,8 +53,8 @@ pub fn beginning(pattern: &[u8]) -> &[u8] {
     &pattern[..special.unwrap_or(pattern.len())]
 }
 
-/// About how many steps [`matches()`] needs for each byte of a text. 0 if it looks only at the beginning and
-/// the end.
+/// About how many steps [`matches()`] needs for each byte of a text. 0 if matching looks only at the
+/// beginning and the end of the text.
 pub fn steps_per_byte(pattern: &[u8]) -> usize {
     let mut rest = pattern.iter().position(|byte| *byte == b'*').map_or(&[][..], |star| &pattern[star + 1..]);
     let mut steps = 0;
@@ -128,7 +128,7 @@ impl<'a> Piece<'a> {
 /// Up to 64 characters of a piece, for a search that takes one step for each byte of a text.
 struct Characters {
     count: usize,
-    /// For each byte, a bit for each of the characters that it matches.
+    /// For each byte value, one bit for each of the characters that match the byte.
     allowed: [u64; 256],
 }
 
@@ -192,7 +192,7 @@ impl One {
         }
     }
 
-    /// The pattern after `[`. A class without `]` ends with the pattern.
+    /// Parses a character class from the pattern after `[`. A class without `]` ends with the pattern.
     fn class(pattern: &[u8]) -> (Self, &[u8]) {
         let (is_negated, mut rest) = match pattern {
             [b'^', rest @ ..] => (true, rest),

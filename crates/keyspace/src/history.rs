@@ -14,8 +14,8 @@ use crate::tree::{put_length, take_length};
 /// The default size of the history in bytes, see [`History::limit`]. Most changes need 15 bytes plus the
 /// length of the key.
 pub const HISTORY_BYTES_MAX: usize = 16 << 20;
-/// Bytes of a chunk. The history forgets a whole chunk at once, and a reader scans one chunk to find its
-/// place.
+/// The size of a chunk in bytes. The history forgets a whole chunk at once, and a reader scans one chunk to
+/// find the change at which it starts.
 const CHUNK_BYTES: usize = 4 << 10;
 /// A chunk with less room than this gets no further change. Most changes are smaller.
 const CHANGE_BYTES: usize = 128;
@@ -69,7 +69,7 @@ pub struct History {
     bytes: usize,
     /// How many chunks were forgotten.
     forgotten: u64,
-    /// Changes up to here are not known.
+    /// The changes up to this place are not known.
     start: Place,
     /// The last change.
     last: Place,
@@ -97,7 +97,8 @@ impl Chunk {
         })
     }
 
-    /// The form in a snapshot: cluster, index, number and version before the first change, then the changes.
+    /// Appends the chunk as a snapshot stores it: the cluster, then the index, number and version of the
+    /// change before the chunk, then the changes.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for number in [self.cluster.into(), self.before.ms, self.before.seq, self.version] {
             put_length(out, number as usize);
@@ -200,7 +201,7 @@ impl History {
         self.chunks.iter().cloned().collect()
     }
 
-    /// The next changes come from this log entry.
+    /// Notes that the next changes come from this log entry.
     pub fn begin(&mut self, entry: u64) {
         self.entry = entry;
     }
@@ -274,7 +275,7 @@ impl History {
         self.start = self.last;
     }
 
-    /// The current place.
+    /// Marks the current end of the history, for `reverse_to`.
     pub(crate) fn mark(&self) -> Mark {
         let (bytes, last, version) =
             (self.chunks.back().map_or(0, |chunk| chunk.bytes.len()), self.last, self.version);
@@ -327,8 +328,8 @@ impl History {
         Some(changes.skip_while(move |change| change.place <= after))
     }
 
-    /// Whether half of the history is newer than this change. Its reader should get a newer id before the
-    /// history forgets the change.
+    /// Whether more than half of the history is newer than the change with this id. A reader that is still at
+    /// this id should get a newer id before the history forgets the change.
     pub(crate) fn is_old(&self, id: Id) -> bool {
         self.place(id).is_none_or(|place| {
             let later = self.chunks.len() - self.chunks.partition_point(|chunk| chunk.before < place);
@@ -369,7 +370,7 @@ mod tests {
         }
         let change = history.after(ids[1]).unwrap().next().unwrap();
         assert_eq!((history.id(change.place), change.version, change.database), (ids[2], 2, 2));
-        // From another cluster, and from the future.
+        // Ids from another cluster and ids from the future are unknown.
         assert!(history.after(Id { seq: 0, ..ids[9] }).is_none());
         assert!(history.after(Id { ms: 99_999, ..ids[9] }).is_none());
     }

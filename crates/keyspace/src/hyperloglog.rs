@@ -1,9 +1,9 @@
 //! Estimates the number of distinct elements (`HyperLogLog`), in the format of Redis: a string with a head
 //! and 16,384 registers.
 //!
-//! The head has `HYLL`, the encoding, and 11 more bytes for an estimate that is not stored here: a read may
-//! change nothing. The dense encoding has 6 bits for each register. The sparse one has runs of equal
-//! registers, which begin with
+//! The head has `HYLL`, the encoding, and 11 more bytes, in which Redis caches the estimate. Quorate caches
+//! no estimate, because a read may change nothing. The dense encoding has 6 bits for each register. The
+//! sparse encoding has runs of equal registers. The first bits of a run give its form:
 //!
 //! | bits | run |
 //! |---|---|
@@ -22,7 +22,8 @@ const REGISTERS: usize = 1 << REGISTER_BITS;
 /// The remaining bits of a hash, whose trailing zeros are counted.
 const COUNTED_BITS: u32 = 64 - REGISTER_BITS;
 pub(crate) const DENSE_BYTES: usize = HEAD_BYTES + REGISTERS * 6 / 8;
-/// A larger sparse form becomes dense. **Part of the log format:** the encoding is the value of the key.
+/// The most bytes of the sparse form. A larger value becomes dense. **Part of the log format:** the encoding
+/// is the value of the key.
 const SPARSE_BYTES_MAX: usize = 3_000;
 /// The highest value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
@@ -79,7 +80,7 @@ impl Registers {
         Self(Box::new([0; REGISTERS]))
     }
 
-    /// `None` if the string is damaged.
+    /// Decodes the registers from a string. `None` if the string is damaged.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         charge_ns(REGISTERS_NS).then_some(())?;
         let mut registers = Self::new();
@@ -164,7 +165,8 @@ impl Registers {
         // Charged even for a missing key, which has no registers to read.
         charge_ns(3 * REGISTERS_NS / 4);
         const ALPHA: f64 = 0.721_347_520_444_481_7;
-        // Four tables, because the processor would stall on repeated increments of one counter.
+        // The counts are spread over four tables, because the processor would stall on repeated increments of
+        // one counter.
         let mut counts = [[0u32; 1 << 6]; 4];
         for four in self.0.as_chunks::<4>().0 {
             four.iter().zip(&mut counts).for_each(|(value, count)| count[usize::from(value & 0x3f)] += 1);

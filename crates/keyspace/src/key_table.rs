@@ -10,8 +10,8 @@ use crate::page::{Page, PageBuilder, Place, Records, tag_of};
 use crate::record::Record;
 use crate::slot::Slot;
 
-/// The average [`Page::weight`] is at most this: a dozen counters, or four values of 200 bytes. Heavier pages
-/// would save little memory.
+/// The highest average [`Page::weight`]: a dozen counters, or four values of 200 bytes. Heavier pages would
+/// save little memory.
 const PAGE_WEIGHT: usize = 1_024;
 /// If the average weight falls below this, two pages are joined.
 const JOINED_WEIGHT: usize = PAGE_WEIGHT * 7 / 8;
@@ -24,7 +24,8 @@ pub(crate) struct KeyTable {
     /// The sum of the weights of all pages.
     weight: usize,
     /// The highest version of a key that was removed from this key table. A transaction that watches a
-    /// missing key fails if this is newer, because the key may have existed in between.
+    /// missing key fails if this version is newer than its `WATCH`, because the key may have existed in
+    /// between.
     pub(crate) removed: u64,
 }
 
@@ -148,7 +149,7 @@ impl KeyTable {
         result
     }
 
-    /// Adds a page, which takes about half of the keys of another one.
+    /// Adds a page, which takes about half of the keys of an existing page.
     fn split(&mut self, hasher: Hasher) {
         let new = self.pages.len();
         let old = page_of(new as u64, new);

@@ -31,7 +31,7 @@ use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
 pub use prefetch::PREFETCHED_MAX;
 
-/// A transaction with at most this many writes is not checked against the budget in advance. Part of the log
+/// The most writes of a transaction that is not checked against the budget in advance. Part of the log
 /// format.
 const FEW_CHANGES: u64 = 1_000;
 
@@ -41,7 +41,7 @@ pub struct Keyspace {
     databases: Vec<Database>,
     hasher: Hasher,
     seed: u64,
-    /// The number of write commands so far. Each changed key gets it as its version.
+    /// The number of write commands that have run. Each changed key gets this number as its version.
     version: u64,
     /// The replicated time. Only the timestamps of log entries change it.
     now_ms: u64,
@@ -303,7 +303,8 @@ impl Keyspace {
         Some(read)
     }
 
-    /// Whether this runs a script that changes no key. The script may be unknown.
+    /// Whether this command is known to change no key: it has a read-only form, or its script declares
+    /// `no-writes`. The script need not be stored yet.
     pub fn changes_no_key(&self, call: &Call) -> bool {
         let is_plain = |text| {
             split_head(text, Edition::Exact).is_ok_and(|(flags, _)| flags.is_some_and(|it| it.no_writes))
@@ -450,7 +451,7 @@ impl Keyspace {
         self.used_bytes(context.level()).into_iter().sum()
     }
 
-    /// Whether a command that makes the data larger may run.
+    /// Fails if a command that makes the data larger may not run, because memory or a disk is full.
     pub(crate) fn check_memory(&self, context: &Context) -> Result<(), CommandError> {
         let limit = context.limits.memory_bytes_max;
         if limit == FULL_DISK {

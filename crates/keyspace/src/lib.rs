@@ -4,8 +4,8 @@
 //! randomness. Equal commands with equal times, limits and seeds produce equal states and replies.** That is
 //! why all servers that apply the same log have the same data.
 //!
-//! To add a command, write its function and its row of the command table in one of the files in `commands/`,
-//! add its number to `tests/command_numbers.txt`, and run
+//! To add a command, write its function and its row of the command table (a `Spec`) in one of the files in
+//! `commands/`, add its number to `tests/command_numbers.txt`, and run
 //! `UPDATE_README=1 cargo test -p quorate-server commands`.
 //! Dispatch, `COMMAND`, the documentation, key lookup and memory limits follow from the row.
 //!
@@ -112,9 +112,9 @@ pub use wanted_entries::WantedEntries;
 
 /// The number of databases that `SELECT` can choose.
 pub const DATABASES: usize = 16;
-/// Each database is split into this many key tables (hash tables). A power of two. A snapshot copies one
-/// pointer for each key table, and the next write to a key table copies that table. So more key tables make
-/// snapshots slower, and the writes after them faster.
+/// The number of key tables (hash tables) into which each database is split. It must be a power of two. A
+/// snapshot copies one pointer for each key table, and the next write to a key table copies that table. So
+/// more key tables make snapshots slower, and the writes after a snapshot faster.
 ///
 /// **Part of the format of the log and of snapshots:** the digest, the cursor of `SCAN` and the result of
 /// `WATCH` depend on the key table of a key.

@@ -130,8 +130,8 @@ impl KeyLoader {
         Self { keeps_nothing: true, ..Self::default() }
     }
 
-    /// Adds a key. `seed` is that of the keyspace, and `kind` is `None` for a string. Returns `false` if the
-    /// value is malformed.
+    /// Adds a key. `seed` is the hash seed of the keyspace, and `kind` is `None` for a string. Returns
+    /// `false` if the value is malformed.
     #[must_use]
     pub fn add(
         &mut self,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 /// The most changed keys that are reported by name. Beyond that, the report says that any key may have
 /// changed.
 const CHANGED_MAX: usize = 10_000;
-/// The most bytes of those names.
+/// The most bytes of the names of changed keys in one report.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of key events that are reported together. A subscriber can leave half as many unread.
 const EVENTS_BYTES_MAX: usize = 64 << 20;
@@ -135,7 +135,8 @@ pub struct Changed {
     /// The number of its database, and its name.
     pub key: (u8, Bytes),
     /// The number of the write command that has changed the key, see
-    /// [`Keyspace::version`](crate::Keyspace::version). 0 if the key has expired or was evicted.
+    /// [`Keyspace::version`](crate::Keyspace::version). 0 if the key or one of its fields was removed because
+    /// its TTL ended. An evicted key gets the number of the last write command.
     pub version: u64,
 }
 
@@ -167,7 +168,7 @@ impl News {
         }
     }
 
-    /// Any key may have changed.
+    /// Notes that any key may have changed.
     pub(crate) fn changes_all(&mut self) {
         self.changed = None;
     }

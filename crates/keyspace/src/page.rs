@@ -2,7 +2,7 @@
 //! each key would need more memory for its reference count, its pointer and its rounding than a short key and
 //! its value need themselves. Clones share the memory.
 //!
-//! A page begins with an index, so that a search reads no other key than the right one. For each key:
+//! A page begins with an index, so that a search rarely reads a wrong key. The index has for each key:
 //!
 //! | bits | index |
 //! |---|---|
@@ -31,8 +31,8 @@ use crate::collection::Kind;
 use crate::record::{Held, Record};
 use crate::value::{Body, Meta, More};
 
-/// A longer key or value lies outside of the page. The limit is low because each change of a length copies
-/// the page, and so does the first change during a snapshot.
+/// The most bytes of a key or value inside the page. A longer key or value lies outside. The limit is low
+/// because each change of a length copies the page, and so does the first change during a snapshot.
 const INSIDE_BYTES_MAX: usize = 200;
 const OUTSIDE: u8 = u8::MAX;
 const INDEX_BYTES: usize = 3;
@@ -45,7 +45,7 @@ const KEY_WEIGHT: usize = 64;
 
 const _: () = assert!(INSIDE_BYTES_MAX < OUTSIDE as usize && 18 + 2 * INSIDE_BYTES_MAX < 1 << LENGTH_BITS);
 
-/// Room for nearly every page.
+/// A buffer that is large enough for nearly every page.
 type PageBytes = SmallVec<[u8; 2_048]>;
 
 /// A few keys with their values in one allocation. Clones share the memory.
@@ -63,7 +63,7 @@ struct Head {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Place {
     number: usize,
-    /// Counted from the end of the index.
+    /// The offset of the record in bytes, counted from the end of the index.
     at: usize,
     outside: usize,
 }
@@ -110,7 +110,7 @@ fn number(bytes: &[u8], count: usize) -> u64 {
     }
 }
 
-/// The bytes of a record before its key, and how many of them count.
+/// The bytes of a record before its key, and how many of these 18 bytes are used.
 #[inline]
 fn head_of(kind: u8, key_bytes: u8, Meta { version, deadline_ms }: Meta) -> ([u8; 18], usize) {
     let version_bytes = (version | 1).ilog2() as usize / 8 + 1;
@@ -321,7 +321,7 @@ impl Page {
         self.0.with_arc_mut(|page| change(Arc::get_mut(page).expect("nothing shares it")))
     }
 
-    /// Replaces the record at this place, or adds one.
+    /// Replaces the record at the place `old`, or adds a record if `old` is `None`.
     #[inline]
     pub(crate) fn put(&mut self, old: Option<Place>, tag: u8, record: Record<'_>) -> Place {
         let new = Encoded::of(record);
@@ -377,7 +377,7 @@ impl Page {
         self.0 = ThinArc::from_header_and_slice(Head { keys, outside }, &bytes);
     }
 
-    /// Takes the long keys and values for a page that replaces this one. Cloning them would wait for the
+    /// Takes the long keys and values for a page that replaces this page. Cloning them would wait for the
     /// memory of each value.
     fn take_outside(&mut self) -> Box<[Body]> {
         if self.0.header.header.outside.is_empty() || ThinArc::strong_count(&self.0) > 1 {

@@ -15,7 +15,8 @@ pub struct Patterns {
     stars: Vec<u64>,
     /// The row of `allowed` for each byte.
     rows: [u8; 256],
-    /// The characters that a byte matches. Bytes that no pattern distinguishes share a row.
+    /// A table with one row for each byte value: the pattern characters that match the byte. Bytes that no
+    /// pattern distinguishes share a row.
     allowed: Vec<u64>,
     /// For each question, the bits at which its patterns end.
     ends: [Vec<u64>; Self::QUESTIONS],
@@ -66,7 +67,7 @@ impl Patterns {
         Self { words, characters, beginnings, stars, rows, allowed: different.concat(), ends }
     }
 
-    /// The characters of all patterns, with one more for each.
+    /// The total length of all patterns, plus 1 for each pattern.
     pub fn characters(&self) -> usize {
         self.characters
     }
@@ -104,7 +105,8 @@ impl Patterns {
         let (stars, ends) = (self.stars[0], self.ends[question][0]);
         let mut state = self.beginnings[0];
         for byte in text {
-            // Nothing matches any more, or whatever follows does.
+            // The result is decided: no pattern can match any more, or a pattern that ends in a star has
+            // matched.
             if state == 0 || state & stars & ends != 0 {
                 break;
             }

@@ -1,4 +1,5 @@
-//! Finds those of many stored prefixes with which a text begins, in about as many steps as there are matches.
+//! Finds, among many stored prefixes, the prefixes with which a text begins. The search takes about as many
+//! steps as there are matches.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};

@@ -101,7 +101,7 @@ impl<'a> Record<'a> {
         self.packed().map_or(0, Packed::opening_ns)
     }
 
-    /// The collection, for a command that reads it; `None` for a string. `seed` is that of the keyspace.
+    /// The collection, for a command that reads it; `None` for a string. `seed` is the keyspace's hash seed.
     pub(crate) fn found(self, seed: u64) -> Option<Found<'a>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -110,7 +110,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The collection; `None` for a string. `seed` is that of the keyspace.
+    /// The collection; `None` for a string. `seed` is the keyspace's hash seed.
     pub fn collection(self, seed: u64) -> Option<Cow<'a, Collection>> {
         match self.content() {
             Content::Small(_) | Content::Large(_) => None,
@@ -159,7 +159,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Hands out the bytes that a snapshot contains, piece by piece. `seed` is that of the keyspace.
+    /// Passes the value's bytes in a snapshot to `out`, piece by piece. `seed` is the keyspace's hash seed.
     pub fn write_to(self, seed: u64, mut out: impl FnMut(&[u8])) {
         match self.content() {
             Content::Small(bytes) => out(bytes),

@@ -20,7 +20,7 @@ pub enum Reply {
     Integer(i64),
     /// A status such as the type of a key.
     Status(&'static str),
-    /// Bytes. Many are shared with their key, not copied.
+    /// A string of bytes. Often the bytes are shared with their key, not copied.
     Value(Value),
     /// Several replies.
     Array(Vec<Reply>),
@@ -50,7 +50,8 @@ pub enum Reply {
 /// The accounted size of an item of an array besides its bytes. Part of the replicated state, so it must
 /// never change.
 const ITEM_BYTES: usize = 32;
-/// The accounted size of a pair of a map besides its bytes. It must never change either.
+/// The accounted size of a pair of a map besides its bytes. Part of the replicated state, so it must never
+/// change.
 const PAIR_BYTES: usize = 48;
 /// The memory charged for a value in a reply besides its bytes. Part of the log format.
 const VALUE_BYTES: usize = 64;
@@ -63,7 +64,7 @@ const _: () = assert!(size_of::<Reply>() <= 32);
 const DEPTH_MAX: usize = 102;
 
 /// The texts of [`Reply::Status`] and the names in [`Reply::Map`]. Their indexes in this list are part of the
-/// format.
+/// snapshot format.
 const WORDS: &[&str] =
     &["string", "none", "QUEUED", "matches", "len", "PONG", "hash", "set", "zset", "list", "stream"];
 

@@ -13,7 +13,7 @@ use crate::view::EXPIRED_WORK;
 
 /// The estimated work of changing one item of a collection.
 pub(crate) const ITEM_WORK: u64 = 10;
-/// Bytes that an item of a collection needs besides its own, at most: a hash or a score, and lengths.
+/// The most bytes that an item of a collection needs besides its content: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;
 
 /// A key that is missing or has this type. The command was already charged for opening its collection.
@@ -29,7 +29,7 @@ impl Edit<'_> {
         self.admitted(key, kind, added).map(drop)
     }
 
-    /// [`Edit::admit`] and [`Edit::open`] with one search for the key.
+    /// Does the work of [`Edit::admit`] and [`Edit::open`] with one search for the key.
     pub(crate) fn open_for<'k>(
         &self,
         key: &'k [u8],

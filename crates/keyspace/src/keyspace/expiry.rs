@@ -6,8 +6,8 @@ use crate::deadlines::Deadlines;
 use crate::news::Events;
 
 impl Keyspace {
-    /// Advances the replicated time, and removes up to `count_max` expired keys. Those that remain count as
-    /// missing.
+    /// Advances the replicated time, and removes up to `count_max` expired keys. Expired keys that are not
+    /// removed yet count as missing.
     pub fn advance(&mut self, now_ms: u64, count_max: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         let (mut left, hasher, imported) = (count_max, self.hasher, self.imported);
@@ -58,7 +58,7 @@ impl Keyspace {
         (0..).zip(&self.databases).filter(|(number, _)| !self.imported.contains(*number))
     }
 
-    /// The replicated time is unknown until the next call of [`Keyspace::advance`].
+    /// Makes the replicated time unknown until the next call of [`Keyspace::advance`].
     pub fn forget_time(&mut self) {
         self.now_ms = 0;
     }

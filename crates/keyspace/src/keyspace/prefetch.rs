@@ -9,7 +9,8 @@ use crate::page::{Page, tag_of};
 use crate::spec::Keys;
 use crate::value::{Body, More};
 
-/// Keys that are fetched into the processor's cache together: about as many as it can wait for at once.
+/// The most keys that are fetched into the processor's cache together. The processor can wait for about this
+/// number of memory accesses at once.
 pub const PREFETCHED_MAX: usize = 32;
 /// The offsets that are read in a long value: one in each of the first cache lines. The processor prefetches
 /// the following lines by itself.
@@ -28,8 +29,8 @@ impl Keyspace {
     /// Fetches the keys of the next commands into the processor's cache, at most [`PREFETCHED_MAX`] keys.
     ///
     /// To find a key, the processor waits for memory four to six times in a row, which takes longer than
-    /// everything else. Each loop below goes one step further for all keys, so that it waits for all of them
-    /// at once.
+    /// everything else. Each loop below goes one step further for all keys, so that the processor waits for
+    /// the memory of all keys at once.
     pub fn prefetch<'a>(&self, calls: impl Iterator<Item = &'a Call>) {
         let mut places = [(0u8, 0u64); PREFETCHED_MAX];
         let mut pages = [None; PREFETCHED_MAX];
@@ -62,21 +63,22 @@ impl Keyspace {
         let mut inside: [&[u8]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
         let mut outside: [&[Body]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
         for (at, (page, (_, hash))) in pages.iter().zip(&places).enumerate() {
-            // Comparing the keys would wait for each of them. The first candidate is nearly always right.
+            // Comparing the keys would wait for the memory of each key, so only their partial hashes are
+            // compared. The first candidate is nearly always right.
             let Some(records) = page.map(Page::records) else { continue };
             if let Some((_, place)) = records.places().find(|(tag, _)| *tag == tag_of(*hash)) {
                 (inside[at], outside[at]) = (records.bytes_of(place), records.outside_of(place));
             }
         }
-        // Not in the loop above: its branches cannot be predicted, so the processor would wait for one record
-        // at a time.
+        // The records are read in a loop of their own. The branches of the loop above cannot be predicted, so
+        // the processor would wait there for one record at a time.
         for record in inside[..count].iter().filter(|record| !record.is_empty()) {
             touched += usize::from(record[0] ^ record[record.len() / 2] ^ record[record.len() - 1]);
         }
         let bodies = || outside[..count].iter().copied().flatten();
         touched += bodies().filter(|body| matches!(body, Body::Block(_))).count();
         touched += bodies().map(touch).sum::<usize>();
-        // Otherwise the compiler would remove all of this.
+        // Without `black_box`, the compiler would remove all these reads.
         black_box(touched);
     }
 }
