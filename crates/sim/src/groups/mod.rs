@@ -1,4 +1,5 @@
-//! Simulates a sharded cluster, with its proxies, routers and client libraries. Each seed runs five scenes:
+//! Simulates a sharded cluster, with its proxies, routers and client libraries. Each seed runs five *scenes*,
+//! which are separate simulations:
 //!
 //! | module | what happens | real code | modelled |
 //! |---|---|---|---|
@@ -107,7 +108,7 @@ fn text(word: &[u8]) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-/// The words of these commands, with their names in lower case.
+/// Decodes the commands in `bytes` into words, with the command names in lower case.
 fn commands_in(bytes: &mut BytesMut) -> Vec<Vec<String>> {
     let (mut decoder, mut commands) = (CommandDecoder::new(CommandLimits::default()), Vec::new());
     while let Some(Incoming::Command(command)) =

@@ -44,7 +44,7 @@ const PROXIES: usize = 2;
 /// The applications continue for this time after the last repair.
 const LAST_COMMANDS: Micros = 7 * SECOND;
 
-/// The settings that the operator has chosen.
+/// The configuration that the operator has chosen for this run.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     groups: u8,
@@ -118,7 +118,7 @@ impl Scene {
     fn run(&mut self) -> Result<u64, String> {
         self.processes().try_for_each(|process| self.repair(process))?;
         self.network.schedule.at(0, Happening::Tick);
-        // The time limit of the commands ends this loop.
+        // This loop ends, because every command has a time limit.
         while self.network.now() < self.end || !self.applications.iter().all(Application::is_idle) {
             match self.network.schedule.next().expect("each tick schedules the next one") {
                 Happening::Tick => self.tick()?,
@@ -180,7 +180,7 @@ impl Scene {
                 self.applications.iter_mut().for_each(|application| application.hurry(now));
                 (0..APPLICATIONS).try_for_each(|place| self.wake(Process::Application(place)))?;
             }
-            // Outages can overlap.
+            // The process is already in such a state, because outages can overlap.
             Fault::Kill(_) | Fault::Freeze(_) | Fault::Repair(_) => {}
         }
         Ok(())

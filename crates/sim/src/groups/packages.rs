@@ -1,5 +1,5 @@
-//! An application that numbers its commands, as the client libraries do. The application has a relay, which
-//! continues through another proxy when its proxy crashes.
+//! Simulates an application that gives its commands sequence numbers, as the client libraries do. The
+//! application has a relay, which continues through another proxy when its proxy crashes.
 //!
 //! Checks that each write runs once, in order and after the login, and that the application gets an error
 //! only if a group was down or has lost the session. A write that was reported as not sent never runs.
@@ -25,7 +25,7 @@ const EVENT_MS_MAX: u64 = 800;
 const LAST_EVENTS_MAX: u64 = 50_000;
 /// One key in each group.
 const KEYS: [&str; 2] = ["b", "a"];
-/// The limit for commands without an answer.
+/// The most commands that may wait for an answer.
 const AHEAD_MAX: usize = 6;
 /// Each connection begins with this command.
 const LOGIN: Bytes = Bytes::from_static(b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
@@ -148,7 +148,8 @@ impl Scene {
                 self.groups[group].refuses_logins = is_faulty && self.prng.chance(0.4);
             }
             320..325 if self.changes_passwords && is_faulty => {
-                // The next session has no part in this group.
+                // Take this group down and end the sessions of the other group, so that the next session is
+                // opened without this group.
                 self.groups[group].is_up = false;
                 self.end_line(group);
                 self.serving.set(group as u8 + 1, false);
@@ -156,7 +157,7 @@ impl Scene {
             }
             325..330 if self.changes_passwords && is_faulty => self.disconnect(),
             330..360 if self.changes_passwords => self.groups[group].is_up = true,
-            // With this many faults, one step for each event would get nothing done.
+            // Faults are so frequent in these runs that one step per event would make no progress.
             _ if self.changes_passwords => (0..16).try_for_each(|step| self.pass_on(step % 2))?,
             _ => self.pass_on(group)?,
         }

@@ -23,7 +23,7 @@ struct Proxy {
     claim: Claim,
     /// The cluster that has received this proxy's writes.
     used: Option<Bytes>,
-    /// Two clusters have answered each time that this proxy has asked.
+    /// The last time that this proxy asked, servers of two different clusters answered.
     is_undecided: bool,
 }
 

@@ -89,7 +89,8 @@ impl Scene {
     }
 
     fn kill(&mut self, group: usize) -> Result<(), String> {
-        // A group that has returned serves for longer than proxies need to notice it.
+        // First let all proxies see the current state. A real group that has returned serves for longer than
+        // the proxies need to notice its return.
         (0..PROXIES).try_for_each(|proxy| self.look(proxy))?;
         self.groups[group].is_up = false;
         for line in self.applications.iter_mut().map(|it| &mut it.lines[group]).filter(|line| line.listens) {
@@ -99,7 +100,7 @@ impl Scene {
         Ok(())
     }
 
-    /// A proxy finds out which groups serve.
+    /// Lets a proxy find out which groups serve.
     fn look(&mut self, proxy: usize) -> Result<(), String> {
         self.serving[proxy] =
             (1..).zip(&self.groups).filter(|(_, group)| group.is_up).map(|(number, _)| number).collect();

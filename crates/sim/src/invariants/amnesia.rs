@@ -20,7 +20,7 @@ pub struct Counted {
     from: HostIndex,
     incarnation: Incarnation,
     start: Boot,
-    /// Whether a membership of this step names this directory.
+    /// Whether a membership that applied during this step names the sender's data directory.
     is_named: bool,
 }
 
@@ -29,7 +29,8 @@ fn infos(membership: &Membership) -> BTreeMap<NodeId, Incarnation> {
     membership.members().into_iter().filter_map(info).collect()
 }
 
-/// The replies that a server has counted in its last step. `has_reason` says whether it may wait to join.
+/// Returns the replies that a server has counted in its last step. Fails if a server that has lost no data is
+/// refused or waits to join, unless `has_reason` is set.
 pub fn look(
     hosts: &mut [Host],
     host: HostIndex,
@@ -44,8 +45,8 @@ pub fn look(
     {
         violation("refusal", format!("n{} has forgotten nothing, but does not serve: {why}", host + 1))?;
     }
-    // One step processes many messages, possibly with a new membership among them. Replies from before it
-    // count under the previous membership.
+    // One step processes many messages, possibly with a new membership among them. Replies that came before
+    // that membership count under the previous membership.
     let now = replica.raft().map(|node| infos(node.membership())).unwrap_or_default();
     let before = std::mem::replace(named, now);
     let between = written.iter().flat_map(|write| &write.entries).filter_map(|entry| match &entry.payload {
@@ -65,7 +66,7 @@ pub fn look(
 /// No server counts replies from a server that has forgotten its promises, and such a server counts no
 /// replies from a server that remembers.
 pub fn check(hosts: &[Host], host: HostIndex, counted: &[Counted]) -> Result<(), Violation> {
-    // Followers ignore replies. Late ones belong to the previous process, which remembered its promises.
+    // Followers ignore replies. Late replies belong to the previous process, which remembered its promises.
     let raft =
         hosts.get(host).and_then(|host| host.process.as_ref()).and_then(|process| process.replica.raft());
     let asks = raft.is_none_or(|node| node.role() != Role::Follower);

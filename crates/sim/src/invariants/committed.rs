@@ -71,8 +71,8 @@ impl Committed {
         self.check_decided(view, view.commit, &may_decide, ledger, members)
     }
 
-    /// At least one of these memberships must have a majority whose disks hold the log up to here. Disks that
-    /// were lost since then count, too: they are few, and may have acknowledged it.
+    /// Checks that at least one of these memberships has a majority whose disks hold the log up to `index`.
+    /// Lost disks count, too: they are few, and their servers may have acknowledged the entry.
     fn check_decided(
         &self,
         view: View,

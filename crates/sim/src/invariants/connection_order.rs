@@ -44,7 +44,8 @@ pub fn check(operations: &[Operation], effects: &Effects) -> Result<(), Violatio
     Ok(())
 }
 
-/// How far a connection has come, and by which operation.
+/// How far a connection has come in the order of effects. Each field also has the index of the operation that
+/// reached that effect.
 #[derive(Clone, Copy, Default)]
 struct Reached {
     /// The last effect of any write: later writes must take effect after it.
@@ -85,7 +86,7 @@ fn read_place(operation: &Operation, effects: &Effects, floor: EffectNumber) -> 
     if versions.is_empty() {
         return if shows(operation, None) { Place::Free } else { Place::Nowhere };
     }
-    // The first value at or after the floor, and all later ones.
+    // Search the value that the key had at the floor, and all later values.
     let first = versions.partition_point(|(from, _)| *from <= floor).saturating_sub(1);
     let fitting = versions[first..].iter().find(|(_, print)| shows(operation, *print));
     fitting.map_or(Place::Nowhere, |(from, _)| Place::At((*from).max(floor)))

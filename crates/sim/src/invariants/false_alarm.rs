@@ -7,8 +7,8 @@ use quorate_replica::Agreement;
 use super::{Violation, violation};
 use crate::world::network::HostIndex;
 
-/// `is_corrupted` means that the run has corrupted this server's state, and `any_corrupted` that it has
-/// corrupted the state of any server.
+/// Checks that a server reports a difference only with a reason. `is_corrupted` means that the run has
+/// corrupted this server's state, and `any_corrupted` that it has corrupted the state of any server.
 pub fn check(
     host: HostIndex,
     agreement: Option<&Agreement>,

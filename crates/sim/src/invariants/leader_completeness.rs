@@ -11,7 +11,7 @@ use crate::world::network::HostIndex;
 #[derive(Debug)]
 pub struct LeaderCompleteness {
     leading: Vec<Option<Term>>,
-    /// The highest term in which anything was committed, and up to where.
+    /// Each term that had a leader, in ascending order, with the highest commit index known in that term.
     committed: Vec<(Term, Index)>,
 }
 

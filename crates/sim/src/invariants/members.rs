@@ -41,7 +41,7 @@ impl Members {
         Self { founding, committed: Vec::new(), written, seen: BTreeSet::new(), settled: None }
     }
 
-    /// The cluster is founded, and the directories of its members are known.
+    /// Records the founding membership, once the data directories of its members are known.
     pub fn founded(&mut self, membership: &Membership) {
         if self.committed.is_empty() {
             self.founding = Arc::new(membership.clone());
@@ -71,7 +71,7 @@ impl Members {
         latest.map_or_else(|| self.committed_at(log.base()), |(index, latest)| (*index, latest))
     }
 
-    /// The latest membership of a log, and the previous one if the latest is not committed.
+    /// The latest membership of a log, and also the previous membership if the latest is not committed.
     pub fn latest_of_log<'a>(&'a self, log: &'a LogModel, commit: Index) -> Vec<&'a Arc<Membership>> {
         let (index, latest) = self.latest_of(log);
         let mut both = vec![latest];
@@ -82,7 +82,8 @@ impl Members {
         both
     }
 
-    /// All memberships that can still take effect: the latest committed one and all later ones in any log.
+    /// All memberships that can still take effect: the latest committed membership, and all later memberships
+    /// in any log.
     pub fn to_count<'a>(&'a self, ledger: &'a Ledger) -> Vec<&'a Arc<Membership>> {
         let (from, latest) = self.committed();
         let mut all = vec![latest];
@@ -94,7 +95,7 @@ impl Members {
         all
     }
 
-    /// Each new membership must overlap with the previous one.
+    /// Checks that each membership in this write overlaps with the previous membership.
     pub fn wrote(&mut self, host: HostIndex, write: &DiskWrite, log: &LogModel) -> Result<(), Violation> {
         let of_entries = write
             .entries
@@ -139,7 +140,7 @@ impl Members {
         self.committed.extend(fresh.cloned());
     }
 
-    /// A leader may have only one uncommitted membership.
+    /// Checks that a leader has at most one uncommitted membership.
     pub fn stepped(&self, view: View, log: &LogModel, committed: Index) -> Result<(), Violation> {
         if view.role != Role::Leader {
             return Ok(());
@@ -179,8 +180,9 @@ impl Members {
     }
 }
 
-/// Leadership is transferred only to a server that holds the sender's whole log. `last` is the end of that
-/// log before this step, because the sender may have lost leadership and continued in the same step.
+/// Checks that leadership is transferred only to a server that holds the sender's whole log. `last` is the
+/// end of that log before this step, because the sender may have lost leadership and written more entries in
+/// the same step.
 pub fn hands_over(
     host: HostIndex,
     envelope: &PeerEnvelope,

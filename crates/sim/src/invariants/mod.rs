@@ -1,4 +1,5 @@
-//! What must hold after every event, one property per file. Each event checks only what it can have affected.
+//! The properties that must hold after every event, one per file. After an event, only the properties that it
+//! can have affected are checked.
 //!
 //! | file | property |
 //! |---|---|
@@ -126,7 +127,7 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// For a new cluster in which all servers are founders.
+    /// Creates the checks for a new cluster in which all servers are founders.
     pub fn new(hosts: usize) -> Self {
         Self::founded_by(hosts, hosts)
     }
@@ -149,12 +150,12 @@ impl Invariants {
         }
     }
 
-    /// A server takes a step. Its writes and messages are reported next.
+    /// Called before a server takes a step. Its writes and messages are reported next.
     pub fn steps(&mut self, host: HostIndex) {
         self.before[host] = self.ledger.host(host).log.last();
     }
 
-    /// A server hands a write to its disk.
+    /// Checks a write that a server hands to its disk.
     pub fn wrote(&mut self, host: HostIndex, write: &DiskWrite) -> Result<(), Violation> {
         let before = self.ledger.host(host).hard_state;
         let base = match write.reset_to.map(|position| (position, self.committed.chain_at(position.index))) {
@@ -178,7 +179,7 @@ impl Invariants {
         self.ledger.synced(host, through);
     }
 
-    /// A server starts from what its disk returned.
+    /// Checks the state that a server's disk has returned at a start.
     pub fn restarted(&mut self, host: HostIndex, restored: &Restored) -> Result<(), Violation> {
         self.monotonic.restarted(host);
         self.leader_completeness.restarted(host);
@@ -209,12 +210,12 @@ impl Invariants {
         self.leader_completeness.stepped(view, log, &self.committed)
     }
 
-    /// A server uses this membership, which is the entry at `index`.
+    /// Checks the membership that a server uses, which is the entry at `index`.
     pub fn acts_by(&self, host: HostIndex, index: Index, membership: &Membership) -> Result<(), Violation> {
         self.members.acts_by(host, (index, membership), &self.ledger.host(host).log)
     }
 
-    /// A committed entry has this timestamp.
+    /// Checks the timestamp of a committed entry.
     pub fn stamped(&mut self, position: Position, stamp_ms: u64) -> Result<(), Violation> {
         self.replicated_time.stamped(position, stamp_ms, &self.members)
     }

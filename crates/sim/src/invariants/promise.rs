@@ -1,5 +1,5 @@
-//! A server sends a vote, an acknowledgement or a new term only after its disk holds it, so that a power loss
-//! cannot undo it (Raft paper, figure 2; thesis §3.8).
+//! A server sends a *promise* (a vote, an acknowledgement or a new term) only after the promise is durable,
+//! so that a power loss cannot undo it (Raft paper, figure 2; thesis §3.8).
 
 use quorate_raft::{Body, Message, Position};
 use quorate_replica::wire::{PeerEnvelope, PeerMessage};
@@ -27,7 +27,7 @@ pub fn check(host: HostIndex, ledger: &HostLedger, envelope: &PeerEnvelope) -> R
             let stands = durable.term >= *term && holds;
             (!stands).then(|| format!("an acknowledgement up to {matched} in term {term}"))
         }
-        // The term in these messages is a proposal; no server has entered it.
+        // The term in these messages is only proposed; no server needs to have entered it.
         Body::PreVote { .. } | Body::PreVoteReply { granted: true } => None,
         Body::PreVoteReply { granted: false }
         | Body::VoteReply { granted: false }

@@ -17,16 +17,17 @@ use crate::world::host::host_of;
 use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros};
 
-/// Timestamps are whole milliseconds, and the difference of two of them is compared.
+/// The allowance for rounding: timestamps are whole milliseconds, and a check compares two timestamps.
 const ROUNDING: Micros = 2 * MS;
 /// How far the timestamps may run ahead of true time, which makes a deadline early. Keys expire one
 /// millisecond after their deadline.
 const EARLY_MAX: Micros = MS;
 /// How much the wall clocks may slow the replicated time down, in microseconds per second.
 const CORRECTION_PPM: u64 = 500;
-/// How exactly a leader knows the wall clocks of the others.
+/// The largest error with which a leader knows the wall clocks of the other servers.
 const COMPARED_MS: u64 = 2 * TICK_MS;
-/// How late a new leader may continue, besides the time for which the latest entry was on its way.
+/// The most true time that the replicated time may lose at a change of the leader, besides the time for which
+/// the latest entry was on its way.
 const ELECTION: Micros = 1_000 * MS;
 
 /// Compares the timestamps of committed entries with true time and with the servers' wall clocks.
@@ -90,7 +91,7 @@ impl ReplicatedTime {
         }
     }
 
-    /// The monotonic clocks of the servers drift by this much, in microseconds per second.
+    /// Sets the most by which the monotonic clocks of the servers drift, in microseconds per second.
     pub fn drifts_by(&mut self, ppm: u64) {
         self.drift_ppm = ppm;
     }
@@ -107,7 +108,7 @@ impl ReplicatedTime {
         if wall_ms == 0 { 0 } else { wall_ms + now.saturating_sub(at) / MS }
     }
 
-    /// A server has handled events.
+    /// Records a server's wall clock after a step.
     pub fn stepped(&mut self, host: HostIndex, wall_ms: u64) {
         self.stepped_ms[host] = wall_ms;
         self.terms.values_mut().for_each(|began| began.lowest_ms = wall_ms.min(began.lowest_ms));
@@ -132,7 +133,7 @@ impl ReplicatedTime {
         }
     }
 
-    /// A server is in this term.
+    /// Records that a server is in this term.
     pub fn entered(&mut self, term: Term, now: Micros) {
         if self.terms.last_key_value().is_none_or(|(last, _)| *last < term) {
             let stepped = self.stepped_ms.iter().copied().filter(|stepped| *stepped > 0);
@@ -141,7 +142,7 @@ impl ReplicatedTime {
         }
     }
 
-    /// A server writes these entries.
+    /// Records that a server writes these entries.
     pub fn wrote(&mut self, entries: &[Entry], now: Micros) {
         for entry in entries {
             self.made.entry(entry.position).or_insert((now, now)).1 = now;
@@ -151,13 +152,13 @@ impl ReplicatedTime {
         }
     }
 
-    /// An entry with this timestamp is committed.
+    /// Checks the timestamp of an entry that was just committed.
     ///
     /// # Errors
     /// If the replicated time was faster or slower than it may be.
     pub fn stamped(&mut self, position: Position, stamp_ms: u64, members: &Members) -> Result<(), Violation> {
-        // Leaders that have written no timestamps since the latest one may have asked the wall clocks. The
-        // time continues from the time that those leaders chose.
+        // Leaders since the latest timestamp may have consulted the wall clocks, although none of their
+        // timestamps was committed. The time continues from the time that those leaders chose.
         let latest = self.latest.map_or(Position::default(), |latest| latest.position);
         // An entry of an earlier term with a higher index is lost.
         let is_since = |other: &Position| latest < *other && other.index <= position.index;

@@ -10,12 +10,12 @@ use crate::world::schedule::{MS, Micros, SECOND};
 
 /// A new leader may still be replaced during this time, because of earlier events.
 const SETTLED_AFTER: Micros = 2 * SECOND;
-/// A step that waits longer for the processor can cause an election.
+/// The longest wait of a step for the processor that is no reason for an election.
 const WAKE_MAX: Micros = 5 * MS;
-/// A message that takes longer can cause an election.
+/// The longest delay of a message that is no reason for an election.
 const DELAY_MAX: Micros = 20 * MS;
-/// Broken links are harmless if they are this rare on average. Otherwise both links of a leader may break at
-/// once.
+/// Broken links between servers are harmless if they are at least this far apart on average. Otherwise both
+/// links of a leader may break at once.
 const RESETS_APART: Micros = 4 * SECOND;
 
 /// The current leader, and since when it leads.
@@ -31,7 +31,7 @@ impl Steady {
         Self { is_watched: has_no_reason(options), since: None }
     }
 
-    /// There is a reason for an election from now on.
+    /// Stops the check, because from now on there is a reason for an election.
     pub fn disturbed(&mut self) {
         self.is_watched = false;
     }

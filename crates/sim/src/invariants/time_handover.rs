@@ -14,11 +14,11 @@ use crate::world::host::{host_of, node_id};
 use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros};
 
-/// After two seconds of its term, a leader may assume that a follower which does not report the time runs an
-/// older version, and never will report it.
+/// The check applies only for this time after a term begins. After two seconds, a leader may assume that a
+/// follower which does not report the time runs an older version, and never will report it.
 const PATIENCE: Micros = 1_500 * MS;
 
-/// Which servers know the replicated time, and which have known it until when.
+/// For each server, since when it has known the replicated time, or until when it knew that time.
 #[derive(Debug)]
 pub struct TimeHandover {
     knowledge: Vec<Knowledge>,
@@ -37,7 +37,7 @@ impl TimeHandover {
         Self { knowledge: vec![Knowledge::Until(0); hosts], began: BTreeMap::new() }
     }
 
-    /// A server has taken a step, or has crashed.
+    /// Records whether a server knows the replicated time, after a step or a crash.
     pub fn knows(&mut self, host: HostIndex, knows: bool, now: Micros) {
         self.knowledge[host] = match (self.knowledge[host], knows) {
             (Knowledge::Until(_), true) => Knowledge::Since(now),
@@ -46,12 +46,12 @@ impl TimeHandover {
         };
     }
 
-    /// A server is in this term.
+    /// Records that a server is in this term.
     pub fn entered(&mut self, term: Term, now: Micros) {
         self.began.entry(term).or_insert(now);
     }
 
-    /// The leader of this term has ended a joint configuration with the membership `next`.
+    /// Checks the leader of this term, which has ended a joint configuration with the membership `next`.
     ///
     /// # Errors
     /// If the leader leaves, and most of the voters that stay cannot have told it in this term that they know

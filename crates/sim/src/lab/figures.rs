@@ -1,4 +1,4 @@
-//! The measured values of a test, with the limit of the MIT course and our own.
+//! The measured values of a test, each with the limit of the MIT course and Quorate's own limit.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// A value with the limit of the course and our own, which must not be higher.
+    /// A value with the limit of the course and our own limit, which must not be higher.
     pub fn new(what: &'static str, measured: u64, lab: u64, ours: u64) -> Self {
         assert!(ours <= lab, "our limit of {what} is looser than the course's");
         Self { what, measured, lab: Some(lab), ours: Some(ours), at_least: 0 }

@@ -15,7 +15,8 @@ const fn test(
 
 /// The tests, with one row for each.
 pub const SCENARIOS: &[Scenario] = &[
-    // This test is first, because later the process holds memory that it does not use.
+    // This test measures memory, so it runs first: after other tests, the process holds memory that it does
+    // not use.
     test(
         "kvsrv-MemPutManyClients",
         1,

@@ -46,7 +46,7 @@ pub struct Figures {
     pub took: Micros,
 }
 
-/// The limit of the course for each test; virtual time here.
+/// The time limit of the course for each test. Here it applies to virtual time.
 const SCENARIO_MAX: Micros = 120 * SECOND;
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub enum Outcome {
 }
 
 impl Scenario {
-    /// A panic of the code under test is a failure like any other.
+    /// Runs the test. A panic of the code under test counts as a failure.
     pub fn run(&self, seed: u64) -> Outcome {
         match panic::catch_unwind(AssertUnwindSafe(|| (self.script)(seed))) {
             Ok(Ok(figures)) => figures.judged(),

@@ -12,14 +12,15 @@ type Failure = &'static str;
 /// The next request.
 enum Stage {
     Next,
-    /// The first group has answered this act. Next, the state of the second group is read.
+    /// The first group has answered this act (a request of the run). Next, the state of the second group is
+    /// read.
     LookAtSecond(Act),
     /// The state of the second group is known. Next, the state of the first group is read again.
     LookAtFirst(Act, Option<Migration>),
     /// The second group gets the step that aligns it with the first group.
     Step(Act, MigrationStep),
-    /// This group gets the numbers up to this position of the source. If the flag is set, they replace all
-    /// that the group has.
+    /// The group with this index gets the numbers up to this position of the source. If the flag is set,
+    /// these numbers replace all numbers that the group has.
     Write(Act, usize, (usize, bool)),
 }
 

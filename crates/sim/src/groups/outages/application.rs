@@ -40,15 +40,16 @@ pub(super) struct Application {
     time_limit: Micros,
     connection: Option<Connection>,
     unanswered: VecDeque<Request>,
-    /// Since when the oldest unanswered command has been the oldest. Its time limit begins then, because it
-    /// has waited behind earlier commands until then.
+    /// When the oldest unanswered command became the oldest. Its time limit begins then, because before that
+    /// it was waiting behind earlier commands.
     first_since: Micros,
     /// When the connection was last idle, and the groups of all commands since then.
     busy_since: Micros,
     busy_groups: GroupSet,
     /// The groups of this simulation.
     all_groups: GroupSet,
-    /// If the last answer was for a subscriber command: when the connection was last idle before that.
+    /// If the last answer was for a subscriber command: when the connection was last idle before that
+    /// command.
     subscribed_since: Option<Micros>,
     next_commands_at: Micros,
     /// How likely the application is to pause for longer than the TTL of its session.

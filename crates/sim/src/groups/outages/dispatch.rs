@@ -1,6 +1,6 @@
-//! Turns the words of a command into a request, as a server does. The real table of commands is part of the
-//! socket code, so this is a model of the rows that the applications, relays and routers of this simulation
-//! use.
+//! Turns the words of a command into a request, as a server does. The server's real command table cannot be
+//! used without sockets, so this file models the commands that the applications, relays and routers of this
+//! simulation use.
 
 use bytes::Bytes;
 use quorate_frontend::{Client, ClientRequest, Clients, ConnectionId, Exec, Kind, Numbering, Once, Then};
@@ -109,7 +109,7 @@ fn session_order(words: &[Bytes], client: &Client) -> Result<ClientRequest, Stri
     })
 }
 
-/// `ONCE <session> <sequence> <acknowledged> <command> …`.
+/// Builds the request for `ONCE <session> <sequence> <acknowledged> <command> …`.
 fn once_order(words: &[Bytes], client: &Client) -> Result<ClientRequest, String> {
     let (seq, acknowledged) = (Seq(number(&words[2])), Seq(number(&words[3])));
     let once = session(&words[1]).map(|session| Once { session, seq, acknowledged, is_counted: false });

@@ -10,12 +10,12 @@ use super::{Settings, proxies};
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// The groups are founded before the first fault.
+/// No outage begins before this time, so that the groups can be founded first.
 const FIRST_FAULT_AT: Micros = 4 * SECOND;
 /// No outage begins after this time.
 const LAST_OUTAGE_AT: Micros = 45 * SECOND;
-/// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed
-/// that.
+/// After a fault or a repair, a group has elected a leader within this time, and the proxies have noticed the
+/// new leader.
 const SETTLING: Micros = 4 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
@@ -145,8 +145,9 @@ impl Record {
         self.states.get(&process).is_some_and(|(state, since)| *state == State::Running && *since <= begin)
     }
 
-    /// Whether commands that began at `begin` have had everything they need since then. Other groups may fail
-    /// in any way. A process that the commands need may fail too, if that is the only failure.
+    /// Whether commands that began at `begin` have had everything they need since then. Groups that the
+    /// commands do not need may fail in any way. A process that the commands need may fail too, if that is
+    /// the only failure.
     pub(super) fn is_healthy_since(&self, begin: Micros, needs: Needs<'_>) -> bool {
         let Some(settled) = begin.checked_sub(SETTLING) else { return false };
         let runs = |process: &&Process| self.runs_since(settled, **process);

@@ -110,7 +110,7 @@ impl Health {
         self.down_since.is_none()
     }
 
-    /// A client has lost its connection, so the next check begins at once.
+    /// Makes the next check begin at once, because a client has lost its connection.
     pub(super) fn hurry(&mut self) {
         self.next_check_at = 0;
     }

@@ -1,5 +1,5 @@
-//! A group connection: how a proxy serves one client of one group. This is a model of `client.rs` in
-//! `quorate-proxy`, around the real relay and the real time limit.
+//! A *group connection*: the connection through which a proxy passes the commands of one client to one group.
+//! This is a model of `client.rs` in `quorate-proxy`, around the real relay and the real time limit.
 
 use bytes::Bytes;
 use quorate_client::relay::Answer;
@@ -40,7 +40,7 @@ impl GroupConnection {
         self.uplink.close(network);
     }
 
-    /// Returns the replies for the client.
+    /// Reads, connects and sends as far as possible. Returns the replies for the client.
     pub(super) fn work(&mut self, health: &mut Health, network: &mut Network) -> Vec<Bytes> {
         let reading = self.uplink.read(network);
         if self.uplink.out.client.iter().any(|answer| matches!(answer, Answer::Reply(_))) {

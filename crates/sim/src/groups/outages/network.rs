@@ -90,7 +90,7 @@ impl Network {
         self.backlogs.contains_key(&process)
     }
 
-    /// The process has died, so the kernel closes its sockets.
+    /// Closes all sockets of a process that has died, as the kernel does.
     pub(super) fn close_all(&mut self, process: Process) {
         self.backlogs.remove(&process);
         for at in 0..self.ends.len() {
@@ -155,7 +155,7 @@ impl Network {
     }
 }
 
-/// Commands or replies without the lengths of their words.
+/// Formats commands or replies for the trace, without the lengths of their words.
 fn readable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let words = text.lines().filter(|line| !line.starts_with('$') || *line == "$-1");

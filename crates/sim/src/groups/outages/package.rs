@@ -53,9 +53,10 @@ impl Package {
         self.uplink.close(network);
     }
 
-    /// Takes these commands from the application, which has all earlier answers.
+    /// Takes these commands from the application. All earlier commands must have been answered.
     pub(super) fn commands(&mut self, commands: Vec<Bytes>, network: &mut Network) {
-        // A command that is written to a closed connection counts as an attempt that may have run.
+        // Look for a closed connection first. A command that is written to a closed connection would count as
+        // an attempt that may have run.
         if !is_on("idle-connection-trusted") && self.uplink.read(network) == Reading::Closed {
             self.uplink.end_link(End::Left, network);
         }
@@ -65,7 +66,7 @@ impl Package {
         self.uplink.flush(network);
     }
 
-    /// Returns the replies for the application.
+    /// Reads, connects and sends as far as possible. Returns the replies for the application.
     pub(super) fn work(&mut self, network: &mut Network) -> Vec<Bytes> {
         let reading = self.uplink.read(network);
         if !self.uplink.out.client.is_empty() {

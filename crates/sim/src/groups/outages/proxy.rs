@@ -100,7 +100,7 @@ impl Client {
         }
     }
 
-    /// Returns false if the client has gone.
+    /// Reads the commands of the client. Returns false if the client has disconnected.
     fn read_commands(&mut self, network: &mut Network) -> bool {
         let is_open = network.receive(self.socket, &mut self.input);
         while !self.input.is_empty()

@@ -24,8 +24,8 @@ use crate::world::schedule::{MS, Micros};
 
 /// The number of servers in a group.
 pub(super) const GROUP_SIZE: usize = 3;
-/// The ticks of a replica are this many times as long as in a real server, because idle ticks are most of the
-/// work of a run. The timeouts that count ticks are shortened to match.
+/// The factor by which a tick is longer than in a real server, because idle ticks are most of the work of a
+/// run. The timeouts that count ticks are shortened to match.
 const TICK_FACTOR: u64 = 10;
 /// The time between two ticks of this simulation.
 pub(super) const TICK: Micros = TICK_FACTOR * TICK_MS * MS;
@@ -174,7 +174,8 @@ impl Server {
         }
     }
 
-    /// All messages between servers take the same time, so they keep their order, as they do with TCP.
+    /// Sends a message to another server. All such messages take the same time, so they keep their order, as
+    /// they do with TCP.
     fn send(&self, envelope: PeerEnvelope, network: &mut Network) {
         let to = self.place - self.place % GROUP_SIZE + host_of(envelope.to);
         network.schedule.after(network.latency_max / 2, Happening::ForReplica(to, Event::Peer(envelope)));

@@ -1,5 +1,5 @@
-//! The real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and client libraries both use
-//! this, and differ in how they choose the other end.
+//! An *uplink* is the real [`Relay`] and the real [`TimeLimit`] with their connection. Proxies and client
+//! libraries both use an uplink. They differ in how they choose the *peer*, the process at the other end.
 
 use bytes::{Bytes, BytesMut};
 use quorate_client::relay::{Answer, Output, RawReplies, RawReply, Relay, UNSENT};

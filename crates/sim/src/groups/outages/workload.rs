@@ -1,4 +1,5 @@
-//! What an application sends, which answers are right, and what must be in the groups at the end.
+//! The commands that an application sends, the correct answers, and the data that the groups must have at the
+//! end.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) enum Expected {
     Status(&'static str),
     /// The write with this number has run.
     Written(u64),
-    /// The length of a list is at least this.
+    /// The length of a list, which must be at least this number.
     Length(usize),
     /// No element comes, so the answer is nil after this time.
     Timeout(Micros),
@@ -41,7 +42,7 @@ pub(super) enum Expected {
     ScriptName,
     /// The answer of a script that the application has sent before, perhaps for another group.
     KnownScript,
-    /// The write with this number names a closed session.
+    /// The write with this number names a closed session, so it must be refused.
     Expired(u64),
 }
 
@@ -95,8 +96,8 @@ impl Workload {
         self.sequel.is_some()
     }
 
-    /// Records the end of the connection. The subscriptions have ended with it, and the next connection need
-    /// not know the application's script.
+    /// Records the end of the connection. The subscriptions have ended with it, and the server of the next
+    /// connection may not know the application's script.
     pub(super) fn disconnected(&mut self) {
         self.sequel.take_if(|sequel| matches!(sequel, Sequel::Script(_) | Sequel::Subscriber(_)));
     }

@@ -50,8 +50,8 @@ impl GroupConnection {
         self.numbering.is_some()
     }
 
-    /// The group has been down for too long. The relay of the group connection gives up, unless the client
-    /// numbers its commands itself.
+    /// Gives up the waiting commands, as the relay does if the group has been down for too long. Does nothing
+    /// if the client numbers its commands itself.
     pub(super) fn give_up(&mut self) {
         if !self.is_numbered() {
             self.replies.extend(self.commands.drain(..).map(|_| format!("-{UNSENT}\r\n").into()));

@@ -1,5 +1,6 @@
 //! The checks of the MIT course's own test driver: leaders, terms, and agreement on a command within a time
-//! limit. They poll more often than the course, so that they measure the cluster and not the polling.
+//! limit. They poll more often than the course, so that they measure the cluster and not the polling. Names
+//! such as `one()` and `checkOneLeader` are functions of that driver.
 
 use bytes::Bytes;
 use quorate_raft::{Role, Term};
@@ -21,7 +22,8 @@ const PROPOSED_MAX: Micros = 2 * SECOND;
 /// How often the result is checked. The course checks every 20 ms.
 const POLL: Micros = MS;
 
-/// Our limit: the longest election timeout of 500 ms, and another one for a split vote.
+/// Our time limit for an election: the longest election timeout of 500 ms, and a second timeout for a split
+/// vote.
 pub(crate) const LEADER_WITHIN_MS: u64 = 1_000;
 
 pub(crate) fn failed<T>(details: String) -> Result<T, Violation> {
@@ -76,7 +78,8 @@ impl Agreement {
         Ok(None)
     }
 
-    /// Asks one server after the other, each time beginning with another one.
+    /// Proposes the command to one connected server after the other, until a server accepts it. Each call
+    /// begins after the server that was asked last.
     fn propose(&self, cluster: &mut Cluster) -> Result<Option<Started>, Violation> {
         for _ in 0..cluster.count() {
             cluster.next_asked = (cluster.next_asked + 1) % cluster.count();
@@ -93,7 +96,7 @@ impl Agreement {
 }
 
 impl Cluster {
-    /// `one()`: this many servers agree on a new command. Returns its index.
+    /// `one()`: proposes a new command, and waits until `servers` servers have applied it. Returns its index.
     pub(crate) fn one(&mut self, servers: usize, retry: bool) -> Result<usize, Violation> {
         let command = self.command(8);
         self.one_of(command, servers, retry)
@@ -138,8 +141,8 @@ impl Cluster {
         Ok(leaders.into_iter().max().map(|(_, server)| server))
     }
 
-    /// `checkOneLeader`: waits for about half a second and checks, up to ten times. Records when the leader
-    /// was first there.
+    /// `checkOneLeader`: waits for about half a second and looks for a leader, up to ten times. Records how
+    /// long it took until a leader first existed.
     pub(crate) fn one_leader(&mut self) -> Result<usize, Violation> {
         let began = self.now();
         let mut found_at = None;
@@ -180,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// `wait`: waits until this many servers have applied `index`, and returns the command; `None` if the
+    /// `wait`: waits until `servers` servers have applied `index`, and returns the command; `None` if the
     /// term has changed.
     pub(crate) fn wait(
         &mut self,

@@ -1,5 +1,6 @@
-//! Consensus nodes with simple disks and a network, on a virtual clock. Every step checks all `invariants`,
-//! and every applied command is compared with the one that the other servers applied at the same index.
+//! A cluster of Raft nodes (`quorate_raft::Node`) with simple disks and a network, on a virtual clock. Every
+//! step checks all `invariants`, and every applied command is compared with the command that the other
+//! servers applied at the same index.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -69,7 +70,7 @@ pub(super) enum SimEvent {
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) node: Option<Node>,
-    /// Counts processes. Events of an earlier one are ignored.
+    /// The number of the current process. Events of earlier processes are ignored.
     pub(super) life: u64,
     pub(super) hard_state: HardState,
     /// The position before the first entry on disk.
@@ -93,7 +94,7 @@ pub(crate) struct Cluster {
     pub(super) agreed: Vec<Bytes>,
     /// How many of the entries up to each index are commands.
     commands_upto: Vec<usize>,
-    /// Each server takes a snapshot after this many commands; `None` for no snapshots.
+    /// The number of commands between two snapshots of a server; `None` for no snapshots.
     pub(super) snapshot_every: Option<usize>,
     /// The largest log on a disk, if servers take snapshots.
     pub(crate) largest_log: u64,
@@ -157,7 +158,7 @@ impl Cluster {
         self.servers.len()
     }
 
-    /// A unique command of at least this many bytes.
+    /// A unique command of at least `bytes` bytes.
     pub(crate) fn command(&mut self, bytes: usize) -> Bytes {
         self.commands += 1;
         let text = format!("{}.", self.commands);
@@ -166,7 +167,7 @@ impl Cluster {
 
     // --- processes ---
 
-    /// Starts a process on the server's disk. A running one is killed first.
+    /// Starts a process on the server's disk. A running process is killed first.
     pub(crate) fn start(&mut self, server: usize) -> Result<(), Violation> {
         self.crash(server);
         let voters = (0..self.count()).map(node_id).collect();
@@ -188,7 +189,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A process dies. The first of its unsynced writes may survive.
+    /// Kills the process of a server. A random prefix of its unsynced writes survives.
     pub(crate) fn crash(&mut self, server: usize) {
         let place = &mut self.servers[server];
         if place.node.take().is_none() {
@@ -412,7 +413,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether the message is a request.
+    /// Counts a message in the traffic. Returns whether the message is a request.
     fn count_message(&mut self, envelope: &PeerEnvelope, bytes: u64) -> bool {
         self.traffic.bytes += bytes;
         let PeerMessage::Raft(Message { body, .. }) = &envelope.message else {
@@ -444,7 +445,7 @@ impl Cluster {
         is_request
     }
 
-    /// The command must equal the one that other servers applied at the same index.
+    /// Applies an entry. Its command must equal the command that other servers applied at the same index.
     fn apply(&mut self, server: usize, entry: &Entry) -> Result<(), Violation> {
         let place = &mut self.servers[server];
         let position = (entry.position.term.0, entry.position.index.0);
@@ -475,7 +476,7 @@ impl Cluster {
 
 /// The normal limits, but followers learn of a commit at once, because the course waits for all servers.
 fn default_limits() -> Limits {
-    // Many entries at once, because these servers do no work for them.
+    // One step may apply many entries, because applying costs these servers no work.
     Limits { notice_ticks: u32::MAX, apply_bytes_max: 64 << 10, ..ReplicaConfig::default_limits() }
 }
 
