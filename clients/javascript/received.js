@@ -76,7 +76,7 @@ function handle(relay, reply, error) {
     case ConnectionState.AWAITING_LAST_ENTRY:
       relay.state = ConnectionState.AWAITING_REPLIES;
       return onLastEntry(relay, reply, error);
-    default: // Late, or not asked for.
+    default: // The reply is late, or belongs to no command.
       return undefined;
   }
 }

@@ -135,8 +135,7 @@ impl Clerk {
         self.calls.len()
     }
 
-    // ----
-    // calls ------------------------------------------------------------------------------------------------
+    // ---- calls --------------------------------------------------------------------------------------------
 
     fn on_call(&mut self, id: CallId, operation: Operation, deadline_ms: u64) {
         assert!(self.last_call < Some(id), "call ids must increase");
@@ -204,8 +203,7 @@ impl Clerk {
         causes
     }
 
-    // ----
-    // sessions ---------------------------------------------------------------------------------------------
+    // ---- sessions -----------------------------------------------------------------------------------------
 
     /// Assigns sequences to waiting writes, in the order of the calls, and sends them.
     fn send_waiting_writes(&mut self) {
@@ -290,8 +288,7 @@ impl Clerk {
         self.arm(Owner::Call(id));
     }
 
-    // ----
-    // attempts ---------------------------------------------------------------------------------------------
+    // ---- attempts -----------------------------------------------------------------------------------------
 
     fn send(&mut self, owner: Owner) {
         let server = self.servers.preferred();
@@ -346,8 +343,7 @@ impl Clerk {
         self.pause(owner, failures);
     }
 
-    // ----
-    // outcomes ---------------------------------------------------------------------------------------------
+    // ---- outcomes -----------------------------------------------------------------------------------------
 
     /// Forgets a send and says whether it was the latest one of its owner; `None` if the owner has ended.
     fn settle(&mut self, attempt: AttemptId) -> Option<(Attempt, bool)> {
@@ -482,8 +478,7 @@ impl Clerk {
         }
     }
 
-    // ----
-    // time -------------------------------------------------------------------------------------------------
+    // ---- time ---------------------------------------------------------------------------------------------
 
     fn run_timers(&mut self) {
         while let Some(&(at_ms, owner)) = self.timers.first()
