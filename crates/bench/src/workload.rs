@@ -1,10 +1,11 @@
-//! The commands to send: which kind, which key, which value.
+//! Generates the commands to send, each with its kind, key and value.
 
 use std::str::FromStr;
 
 use anyhow::{Context, Error, Result, ensure};
 
-/// Random bytes that values are cut from, so that they differ and do not compress.
+/// The size of the pool of random bytes from which values are cut, so that the values differ and do not
+/// compress.
 const POOL_BYTES: usize = 1 << 16;
 /// Every key is this prefix and ten digits. The keys stay on the server, and the prefix says where they came
 /// from.
@@ -83,7 +84,7 @@ impl FromStr for Workload {
 pub(crate) struct Command<'a> {
     pub(crate) kind: Kind,
     pub(crate) key: &'a [u8],
-    /// Empty if the command has none.
+    /// The value, which is empty for a command without a value.
     pub(crate) value: &'a [u8],
 }
 

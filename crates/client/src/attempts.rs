@@ -1,5 +1,5 @@
-//! Tracks the sends of one request, and whether the request may have run. The request's content is unknown
-//! here.
+//! Tracks the sends of one request, and whether the request may have run. A send is one attempt to transmit
+//! the request to a server. This module does not know the request's content.
 
 use crate::cause::Causes;
 use crate::event::AttemptId;
@@ -16,11 +16,11 @@ pub(crate) enum Phase {
     Pausing { until_ms: u64 },
 }
 
-/// All attempts of one request under one sequence.
+/// All attempts of one request under one sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct Attempts {
     pub(crate) phase: Phase,
-    /// Sends that may have left this machine.
+    /// The number of sends that may have left this machine.
     sends: u32,
     /// Sends without an answer, in the order sent.
     open: Vec<AttemptId>,
@@ -49,7 +49,7 @@ impl Attempts {
         matches!(self.phase, Phase::Trying { attempt: current, .. } if current == attempt)
     }
 
-    /// Takes back a send that has ended: it never left this machine.
+    /// Stops counting a send that has ended without leaving this machine.
     pub(crate) fn revoke(&mut self) {
         assert!(self.sends > 0, "a send that never began");
         self.sends -= 1;

@@ -14,17 +14,18 @@ use crate::tcp;
 
 /// Like [`tcp::Clerk`], but each call blocks the thread until it ends.
 ///
-/// It has its own runtime, which runs on the calling thread and only during calls. Its methods panic on a
-/// thread that already runs a runtime: use [`tcp::Clerk`] there.
+/// The Clerk has its own runtime, which runs on the calling thread and only during calls. The methods panic
+/// on a thread that already runs a runtime: use [`tcp::Clerk`] there.
 #[derive(Debug)]
 pub struct Clerk {
     clerk: tcp::Clerk,
-    // The last field, because the Clerk's task must be dropped before its runtime.
+    // This field comes last, because the Clerk's task must be dropped before its runtime.
     runtime: Runtime,
 }
 
 impl Clerk {
-    /// A client of the cluster with these servers, each as `HOST:PORT`. It connects at the first call.
+    /// Creates a client of the cluster with these servers, each as `HOST:PORT`. The client connects at the
+    /// first call.
     ///
     /// # Errors
     /// If there is no server address, one is malformed, or the operating system has no more file descriptors.
@@ -94,7 +95,7 @@ impl Clerk {
     /// Does nothing if a write is in flight or in doubt.
     ///
     /// # Errors
-    /// The session remains until it expires.
+    /// If the session could not be closed. The session then remains until it expires.
     pub fn close(&self, timeout: Duration) -> Result<(), Failure> {
         self.runtime.block_on(self.clerk.close(timeout))
     }

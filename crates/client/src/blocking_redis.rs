@@ -29,16 +29,17 @@ fn runtime() -> io::Result<Runtime> {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// It has its own runtime, which runs on the calling thread and only during commands.
+/// The client has its own runtime, which runs on the calling thread and only during commands.
 #[derive(Debug)]
 pub struct Redis {
     redis: tcp::Redis,
-    // The last field, because the task must be dropped before its runtime.
+    // This field comes last, because the task must be dropped before its runtime.
     runtime: Runtime,
 }
 
 impl Redis {
-    /// A client of the cluster with these servers, each as `HOST:PORT`. It connects when it is used.
+    /// Creates a client of the cluster with these servers, each as `HOST:PORT`. The client connects when it
+    /// is used.
     ///
     /// # Errors
     /// If there is no server address, one is malformed, or the operating system has no more file descriptors.

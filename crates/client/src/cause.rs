@@ -111,7 +111,7 @@ impl fmt::Display for Cause {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Causes(Vec<Cause>);
 
-/// The limit of causes for one call. A server may keep redirecting to new addresses.
+/// The most causes that are kept for one call. A server may keep redirecting to new addresses.
 const CAUSES_MAX: usize = 8;
 
 impl Causes {
@@ -140,7 +140,7 @@ impl Causes {
     }
 }
 
-/// An answer of the cluster explains everything. Without one, each server is named.
+/// If the cluster has answered, shows only that answer. Otherwise, names each server with its cause.
 impl fmt::Display for Causes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(answer) = self.best().filter(|cause| cause.is_answer()) {

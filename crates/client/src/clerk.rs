@@ -1,6 +1,7 @@
 //! The Clerk as a pure state machine. It decides which request goes to which server and when, and what an
-//! error may claim about a write. It uses no clock, entropy or sockets: time and a seed come in, requests go
-//! out.
+//! error may claim about a write. The Clerk uses no clock, entropy or sockets: time and a seed come in,
+//! requests go out. A send is one attempt to transmit a request to a server. The window limits the writes in
+//! flight of a session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::pause::{Pauses, doubled};
 use crate::servers::Servers;
 use crate::session::Session;
 
-/// The purpose of a request: opening a session, or a call.
+/// The owner of a request, which is its purpose: opening a session, or a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     /// Opening a session.
@@ -21,7 +22,7 @@ enum Owner {
     Call(CallId),
 }
 
-/// The session and the sequence of a write.
+/// The session and the sequence number of a write.
 #[derive(Debug, Clone, Copy)]
 struct WriteId {
     /// Which of this Clerk's sessions the write belongs to, counted from 1.
@@ -33,7 +34,7 @@ struct WriteId {
 struct Call {
     operation: Operation,
     deadline_ms: u64,
-    /// Set once a write is sent.
+    /// The session and the sequence number, which are set when a write is first sent.
     write_id: Option<WriteId>,
     /// The session that a close ends.
     closes: Option<SessionId>,
@@ -49,12 +50,12 @@ struct Attempt {
 /// A client whose writes run exactly once, or end with an error that says whether they may have run.
 ///
 /// Invariants:
-/// - A sequence belongs to one write and is never used again.
+/// - A sequence number belongs to one write and is never used again.
 /// - An error reply proves only that its own send did not run. So the Clerk reports `NotExecuted` only if a
 ///   write was never sent, or was sent once and that send was answered with such an error. After a second
 ///   send, or a send without a clear answer, it retries the write until the deadline and then reports
 ///   `InDoubt`.
-/// - Each send acknowledges all sequences below the oldest write in flight. So if no older write is in
+/// - Each send acknowledges all sequence numbers below the oldest write in flight. So if no older write is in
 ///   flight, a write in doubt runs before the next write or never.
 ///
 /// Overlapping calls are sent in the order of the calls, but a retry may let a later write overtake
@@ -69,12 +70,12 @@ pub struct Clerk {
     /// Writes that wait for a session, or for room in its window.
     waiting: BTreeSet<CallId>,
     last_call: Option<CallId>,
-    /// Older sessions are kept while one of their writes is unfinished.
+    /// The sessions, by generation. Older sessions are kept while one of their writes is unfinished.
     sessions: BTreeMap<u64, Session>,
     current: Option<u64>,
     last_generation: u64,
     opening: Option<Attempts>,
-    /// Sessions that expired since the last successful write.
+    /// The number of sessions that have expired since the last successful call.
     expiries: u32,
     attempts: BTreeMap<AttemptId, Attempt>,
     last_attempt: u64,
@@ -82,7 +83,7 @@ pub struct Clerk {
     actions: Vec<Action>,
 }
 
-/// Redirects that are followed without a pause. Two servers may redirect to each other.
+/// The most redirects that are followed without a pause. Two servers may redirect to each other.
 const REDIRECTS_MAX: u32 = 3;
 
 impl Clerk {
@@ -205,7 +206,7 @@ impl Clerk {
 
     // ---- sessions -----------------------------------------------------------------------------------------
 
-    /// Assigns sequences to waiting writes, in the order of the calls, and sends them.
+    /// Assigns sequence numbers to waiting writes, in the order of the calls, and sends them.
     fn send_waiting_writes(&mut self) {
         while let Some(&id) = self.waiting.first() {
             let Some(generation) = self.current else {
@@ -433,7 +434,7 @@ impl Clerk {
         }
     }
 
-    /// The owner, if it is a write that was sent.
+    /// The id of the call, if the owner is a write that was sent.
     fn sent_write(&self, owner: Owner) -> Option<CallId> {
         let Owner::Call(id) = owner else { return None };
         self.calls.get(&id).and_then(|call| call.write_id).map(|_| id)
@@ -441,7 +442,7 @@ impl Clerk {
 
     fn on_redirect(&mut self, owner: Owner, is_current: bool, to: &str, cause: Cause) {
         if !is_current {
-            // The leader may have changed since.
+            // Ignore the redirect of an earlier send, because the leader may have changed since.
             return;
         }
         let attempts = self.attempts_mut(owner);

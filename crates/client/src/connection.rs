@@ -19,8 +19,8 @@ use crate::message::{Refusal, Request, Response, Unsent};
 use crate::tls::Tls;
 use crate::wire::{self, Expected};
 
-/// The limit of encoded bytes that wait for the socket. Above this limit, requests stay in the queue, so they
-/// are known to be unsent.
+/// The most encoded bytes that wait for the socket. Above this limit, requests stay in the queue, so they are
+/// known to be unsent.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// The time without a packet before the kernel sends a TCP keepalive probe, and between its probes.
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -47,9 +47,9 @@ pub(crate) enum ConnectionRequest {
 struct Pending {
     attempt: AttemptId,
     expected: Expected,
-    /// Offset of its first byte in the output stream.
+    /// The offset of the request's first byte in the output stream.
     begins_at: u64,
-    /// Bytes received before it was encoded.
+    /// The number of bytes that the connection had received when the request was encoded.
     received_before: u64,
 }
 
@@ -91,7 +91,7 @@ pub(crate) async fn run(
             Unsent::Unreachable
         }
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Unsent::ConnectionRefused,
-        // A failed handshake.
+        // The TLS handshake has failed.
         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Unsent::Untrusted,
         Ok(Err(_)) | Err(_) => Unsent::Unreachable,
     };

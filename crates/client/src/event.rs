@@ -25,16 +25,17 @@ pub struct Config {
     pub pause_ms_min: u64,
     /// Upper limit of the pause.
     pub pause_ms_max: u64,
-    /// Writes in flight per session: how many sequences above the acknowledged one the servers accept.
+    /// The most writes in flight per session: how many sequence numbers above the acknowledged number the
+    /// servers accept.
     pub window: u64,
-    /// Limit of unfinished calls, including those that wait for the window.
+    /// The most unfinished calls, including the calls that wait for room in the window.
     pub calls_max: usize,
     /// If only one server is known and refuses connections: whether a call waits for it or fails at once.
     /// Waiting suits a long-running program, failing suits a command line tool.
     pub waits_for_lone_server: bool,
-    /// The limit for the encoded size of a reply in a [`Pipeline`](crate::pipeline::Pipeline).
+    /// The largest encoded size of a reply in a [`Pipeline`](crate::pipeline::Pipeline).
     pub reply_bytes_max: usize,
-    /// Encrypts the connections; `None` leaves them plain.
+    /// The TLS settings; `None` leaves the connections unencrypted.
     pub tls: Option<Tls>,
     /// The user and its password, if the servers ask for them.
     pub login: Option<Login>,
@@ -106,7 +107,7 @@ pub struct AttemptId(pub u64);
 /// Every input of a Clerk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The application calls.
+    /// The application requests an operation.
     Call {
         /// The id of the call, higher than all earlier ids.
         call: CallId,
@@ -150,7 +151,7 @@ pub enum Action {
         /// The request.
         request: Request,
     },
-    /// The server did not answer in time, and the request goes to another one. Reconnect if the connection
+    /// The server did not answer in time, and the request goes to another server. Reconnect if the connection
     /// has received nothing since the send. The send is not over: a late answer still counts.
     Suspect {
         /// The unanswered send.
@@ -171,7 +172,7 @@ pub enum Action {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "dropping actions loses calls"]
 pub struct Actions {
-    /// To be performed in this order.
+    /// The actions, which the driver must perform in this order.
     pub list: Vec<Action>,
     /// When to send [`Event::Tick`], unless another event comes first; `None` if the Clerk waits for nothing.
     pub wake_at_ms: Option<u64>,

@@ -45,8 +45,9 @@
 //!    first session expires.
 //! 2. Each write gets the next **sequence number** of the session and is sent as
 //!    `ONCE session sequence acknowledged …`. The servers keep its reply until a later send acknowledges it.
-//! 3. After a timeout, a broken connection or an unclear error, the Clerk sends the same sequence to the next
-//!    server. If the write has run already, the server answers with the stored reply.
+//! 3. After a timeout, a broken connection or an unclear error, the Clerk sends the write with the same
+//!    sequence number to the next server. If the write has run already, the server answers with the stored
+//!    reply.
 //! 4. The Clerk follows `MOVED` and remembers the leader. After `CLUSTERDOWN` and `TRYAGAIN` it tries again,
 //!    with growing, random pauses.
 //! 5. At the caller's deadline the Clerk gives up and reports what it knows.
@@ -58,9 +59,9 @@
 //! - [`Failure::InDoubt`]: the write may have run, or may still run. An error answers only the latest send
 //!   and proves nothing about an earlier one.
 //!
-//! By default, a session expires an hour after its last write. The Clerk then opens a new one automatically,
-//! unless the current write may have run: that write ends in doubt. The number of sessions is limited, so a
-//! short-lived program should close its session before it exits ([`blocking::Clerk::close`]).
+//! By default, a session expires an hour after its last write. The Clerk then opens a new session
+//! automatically, unless the current write may have run: that write ends in doubt. The number of sessions is
+//! limited, so a short-lived program should close its session before it exits ([`blocking::Clerk::close`]).
 //!
 //! # Order
 //!
@@ -71,7 +72,8 @@
 //! # Map
 //!
 //! The crate has two independent ways to make writes exactly-once. The Clerk wraps each write in `ONCE`. The
-//! relay numbers all commands of a connection with `SESSION USE`; the `redis` interface and the proxy use it.
+//! relay numbers all commands of a connection with `SESSION USE`; the `redis` interface and the proxy use the
+//! relay.
 //!
 //! | module | job |
 //! |---|---|

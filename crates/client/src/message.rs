@@ -72,7 +72,8 @@ pub enum Request {
         session: SessionId,
         /// Identifies the write within the session.
         sequence: u64,
-        /// The client never sends this sequence or a lower one again, so the server can forget their replies.
+        /// The client never sends this sequence number or a lower number again, so the server can forget the
+        /// replies up to this number.
         acknowledged: u64,
         /// The write.
         command: Command,
@@ -124,7 +125,8 @@ impl Reply {
     }
 }
 
-/// The class of an error. It is the first word of the text and a promise about the request.
+/// The class of an error. The class is the first word of the error's text, and says whether the request was
+/// executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Class {
     /// Not executed; another server is the leader.
@@ -138,15 +140,15 @@ pub enum Class {
     TryAgain,
     /// Not executed; the memory or the disk is full.
     OutOfMemory,
-    /// May or may not take effect, now or later.
+    /// The request may have taken effect, or may still take effect.
     InDoubt,
-    /// This send was not executed. Whether an earlier one was is no longer known.
+    /// This send was not executed. The servers no longer know whether an earlier send was executed.
     SessionExpired,
-    /// Not executed, and never will be: the client has acknowledged this sequence.
+    /// Not executed, and never will be: the client has acknowledged this sequence number.
     StaleSequence,
     /// Not executed: invalid or forbidden (`ERR`, `NOAUTH`, `WRONGTYPE`, …).
     Rejected,
-    /// `PARTIAL`, or an unknown class. It promises nothing.
+    /// `PARTIAL`, or an unknown class. Such an error does not say whether the request was executed.
     Unknown,
 }
 
@@ -159,7 +161,8 @@ pub struct Refusal {
     pub text: String,
 }
 
-/// Sent by a server that closes a connection above its limit. Another server may accept it.
+/// The error of a server that closes a connection because it has too many clients. Another server may accept
+/// the connection.
 const CLIENTS_FULL: &str = "ERR max number of clients reached";
 
 impl Refusal {

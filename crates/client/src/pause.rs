@@ -25,7 +25,7 @@ impl Pauses {
     }
 }
 
-/// Doubles `ms` this many times, up to `ms_max`.
+/// Doubles `ms` as often as `times` says. The result is at most `ms_max`.
 pub(crate) fn doubled(ms: u64, times: u32, ms_max: u64) -> u64 {
     let factor = 1_u64.checked_shl(times).unwrap_or(u64::MAX);
     ms.saturating_mul(factor).min(ms_max)

@@ -31,7 +31,7 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE_MS: (u64, u64) = (20, 500);
 /// A command that crashes a server does so within this time.
 const CRASHED_SOON: Duration = Duration::from_secs(1);
-/// The limit of encoded bytes that wait for the socket. Above this limit, commands wait in the queue.
+/// The most encoded bytes that wait for the socket. Above this limit, commands wait in the queue.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -39,7 +39,7 @@ const READ_BYTES: usize = 16 << 10;
 /// Why commands have no answers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswered {
-    /// The limit of unanswered requests, given here, is reached. Nothing was sent.
+    /// The limit of unanswered requests is reached. The field is that limit. Nothing was sent.
     #[error("{0} requests have no answer yet, the limit of this connection")]
     TooMany(usize),
     /// The commands could not be retried safely. Nothing was sent.

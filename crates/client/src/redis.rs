@@ -34,14 +34,15 @@ use crate::pipeline::{Pipeline, Unanswered};
 /// is true. The command may have run, or may still run. After `SESSIONEXPIRED`, the command may have run,
 /// too.
 ///
-/// A background task on the current runtime does the work. It ends with the last clone.
+/// A background task on the current runtime does the work. The task ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Redis {
     pipeline: Pipeline,
 }
 
 impl Redis {
-    /// A client of the cluster with these servers, each as `HOST:PORT`. It connects when it is used.
+    /// Creates a client of the cluster with these servers, each as `HOST:PORT`. The client connects when it
+    /// is used.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.

@@ -32,7 +32,7 @@
 //! # Connection states
 //!
 //! The state names the reply that the relay expects next. `AwaitingReplies` is the normal state. The relay
-//! leaves it for a command of its own only when nothing is in flight, so no reply can be mistaken for
+//! leaves that state for a command of its own only when nothing is in flight, so no reply can be mistaken for
 //! another.
 //!
 //! ```text
@@ -245,7 +245,7 @@ impl Default for Relay {
 }
 
 impl Relay {
-    /// A relay that lets the servers forget their stored replies after this many commands.
+    /// Creates a relay that lets the servers forget their stored replies after `kept_answers_max` commands.
     #[must_use]
     pub fn new(kept_answers_max: u64) -> Self {
         Self {
@@ -469,7 +469,8 @@ impl Relay {
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
-        // A subscriber may have missed messages. It is disconnected, and subscribes again by itself.
+        // A subscriber may have missed messages. The subscriber is disconnected, and subscribes again by
+        // itself.
         self.is_over |= self.is_listening();
         if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Limit of known servers, configured and learned ones together.
+/// The most known servers, counting both the configured servers and the servers learned from redirects.
 const SERVERS_MAX: usize = 64;
 
 /// A ring of servers. The preferred server is the one that answered last, or the target of the last redirect.
@@ -47,7 +47,7 @@ impl Servers {
             self.preferred = known;
             return;
         }
-        // At the limit, the latest learned server is removed. The configured ones are needed to find the
+        // At the limit, the latest learned server is removed. The configured servers are needed to find the
         // cluster again.
         if self.ring.len() >= SERVERS_MAX.max(self.configured + 1) {
             self.ring.pop();
@@ -56,8 +56,8 @@ impl Servers {
         self.preferred = self.ring.len() - 1;
     }
 
-    /// Moves on to the next server. If many requests fail at the same server, only the first one moves the
-    /// ring.
+    /// Moves on to the next server. If many requests fail at the same server, only the first failure changes
+    /// the preferred server.
     pub(crate) fn avoid(&mut self, server: &str) {
         if self.position(server) == Some(self.preferred) {
             self.preferred = (self.preferred + 1) % self.ring.len();

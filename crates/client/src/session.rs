@@ -1,10 +1,10 @@
-//! The sequence numbers of one session. The writes that they belong to are unknown here.
+//! The sequence numbers of one session. This module does not know the writes to which the numbers belong.
 
 use std::collections::BTreeSet;
 
 use crate::message::SessionId;
 
-/// Assigns sequences, starting at 1.
+/// Assigns sequence numbers, starting at 1.
 #[derive(Debug)]
 pub(crate) struct Session {
     id: SessionId,
@@ -27,7 +27,7 @@ impl Session {
         self.id
     }
 
-    /// The next sequence, if the window has room for it.
+    /// Assigns the next sequence number, if the window (the limit of writes in flight) has room.
     pub(crate) fn begin(&mut self, window: u64) -> Option<u64> {
         let sequence = self.next;
         if sequence - self.acknowledged() > window {
@@ -38,13 +38,13 @@ impl Session {
         Some(sequence)
     }
 
-    /// The write of this sequence has ended and is not sent again.
+    /// Records that the write with this sequence number has ended and is not sent again.
     pub(crate) fn end(&mut self, sequence: u64, in_doubt: bool) {
         assert!(self.in_flight.remove(&sequence), "a sequence ends once");
         self.has_doubt |= in_doubt;
     }
 
-    /// The highest sequence below every write in flight.
+    /// The highest sequence number below every write in flight.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.in_flight.first().unwrap_or(&self.next) - 1
     }

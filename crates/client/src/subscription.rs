@@ -19,8 +19,8 @@ use crate::servers::Servers;
 use crate::tcp::{now, seed};
 use crate::upstream::Socket;
 
-/// After this time without a message, the subscriber sends `PING`. After the same time again, it leaves the
-/// server.
+/// After this time without a message, the subscriber sends `PING`. If the silence lasts as long again, the
+/// subscriber leaves the server.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// An event of a subscription.
@@ -28,12 +28,13 @@ const SILENCE: Duration = Duration::from_secs(5);
 pub enum Notice {
     /// A message.
     Message(Msg),
-    /// The connection has ended, and the subscription continues on another one. Messages may be missing.
+    /// The connection has ended, and the subscription continues on another connection. Messages may be
+    /// missing.
     Gap,
 }
 
-/// Receives the messages of channels. If its server dies, it subscribes on another one, and reports a
-/// [`Notice::Gap`].
+/// Receives the messages of channels. If the server fails, the subscription continues on another server, and
+/// reports a [`Notice::Gap`].
 ///
 /// ```no_run
 /// use quorate_client::{Config, tcp::{Notice, Subscription}};

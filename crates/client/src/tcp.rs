@@ -40,7 +40,8 @@ struct Call {
 }
 
 impl Clerk {
-    /// A client of the cluster with these servers, each as `HOST:PORT`. It connects at the first call.
+    /// Creates a client of the cluster with these servers, each as `HOST:PORT`. The client connects at the
+    /// first call.
     ///
     /// # Errors
     /// If there is no server address, or one is malformed.
@@ -147,7 +148,7 @@ impl Clerk {
     }
 }
 
-/// The background task of one Clerk. It is the only place that waits.
+/// The background task of one Clerk. This task does all the waiting for the pure Clerk.
 struct Driver {
     machine: Machine,
     inbox: UnboundedReceiver<Call>,
@@ -167,8 +168,8 @@ impl Driver {
     fn new(config: Config, inbox: UnboundedReceiver<Call>) -> Self {
         let (reports, events) = unbounded_channel();
         Self {
-            // Shorter than the timeout of an attempt, so that the Clerk learns in time that the request was
-            // not sent.
+            // The connect timeout is shorter than the timeout of an attempt, so that the Clerk learns in time
+            // that the request was not sent.
             connect_timeout: Duration::from_millis(
                 (config.try_timeout_ms - config.try_timeout_ms / 10).max(1),
             ),

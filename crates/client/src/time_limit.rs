@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-/// A server answers within 4 seconds, if only with an error. So a server that has kept a command for longer
-/// has accepted it.
+/// A server answers within 4 seconds, if only with an error. So a command that a server has kept for longer
+/// than this time counts as accepted.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
 /// Converts a duration to the unit of [`TimeLimit`]. A duration that overflows becomes a limit that never
@@ -44,7 +44,7 @@ pub struct TimeLimit {
 }
 
 impl TimeLimit {
-    /// Commands are given up when no server could answer them for this long.
+    /// Creates a limit that gives up commands when no server could answer them for `limit_ms`.
     #[must_use]
     pub fn new(limit_ms: u64) -> Self {
         Self { limit_ms, failing_since_ms: None, connected_at_ms: 0, prospect: Prospect::Trying }
@@ -65,13 +65,13 @@ impl TimeLimit {
         (self.connected_at_ms, self.prospect) = (now_ms, Prospect::Trying);
     }
 
-    /// The server of the connection has passed a health check while a command was waiting.
+    /// Reports that the server of the connection has passed a health check while a command was waiting.
     pub fn server_is_well(&mut self) {
         self.prospect = Prospect::Well;
     }
 
-    /// The server cannot be reached, has crashed, or has failed a health check. `since_ms` is the current
-    /// time, or an earlier one if the caller knows that no server has served since then.
+    /// Reports that the server cannot be reached, has crashed, or has failed a health check. `since_ms` is
+    /// the current time, or an earlier time if the caller knows that no server has served since then.
     pub fn server_failed(&mut self, since_ms: u64) {
         sabotage!(server_failed());
         let earlier_ms = self.failing_since_ms.filter(|_| self.prospect != Prospect::Well);
@@ -79,7 +79,7 @@ impl TimeLimit {
         self.prospect = Prospect::Failing;
     }
 
-    /// The server runs, but has answered with a temporary error or closed the connection.
+    /// Reports that the server runs, but has answered with a temporary error or closed the connection.
     pub fn server_refused(&mut self, now_ms: u64) {
         // A server can pass every health check and still refuse every write. Its health checks must not keep
         // extending the deadline.

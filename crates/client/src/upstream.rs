@@ -53,7 +53,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 pub struct Upstream {
     /// The addresses, each as `HOST:PORT`.
     pub servers: Vec<Arc<str>>,
-    /// Encrypts the connections; `None` leaves them plain.
+    /// The TLS settings; `None` leaves the connections unencrypted.
     pub tls: Option<Tls>,
     /// The user and its password, if the servers ask for them.
     pub login: Option<Login>,
@@ -153,9 +153,9 @@ impl Upstream {
         if !matches!(&answer, Frame::Error(text) if !Relay::is_temporary(text)) {
             return Ok(Ok(answer));
         }
-        // The user may not run `DBSIZE`, and a server reports that even without a majority. `GROUP VERDICT`
-        // needs no permission. A server of an older version does not know that command, and counts as healthy
-        // because it answers.
+        // The user has no permission for `DBSIZE`. A server sends that refusal even without a majority, so
+        // the refusal shows nothing. `GROUP VERDICT` needs no permission. A server of an older version does
+        // not know that command, and counts as healthy because it answers.
         loop {
             let verdict = call(&mut socket, &["GROUP", "VERDICT"]).await?;
             if !matches!(&verdict, Frame::Array(items) if items.first() == Some(&Frame::bulk(NOT_SERVING))) {

@@ -64,7 +64,8 @@ pub(crate) fn decode(expected: Expected, frame: Frame) -> Option<Response> {
         (_, Frame::Error(text)) => {
             return Some(Response::Refused(Refusal::parse(&String::from_utf8_lossy(&text))));
         }
-        // A copy: a slice would keep the whole read buffer in memory as long as the session.
+        // The id is copied, because a slice would keep the whole read buffer in memory as long as the
+        // session.
         (Expected::Session, Frame::Bulk(id)) => {
             return Some(Response::Session(SessionId(Bytes::copy_from_slice(&id))));
         }

@@ -76,7 +76,7 @@ pub struct Migration {
     /// When the current run last wrote something, in milliseconds since 1970.
     pub heard_ms: u64,
     /// The databases that belong to the migration, one bit for each. After the cutover, other migrations can
-    /// claim those that are empty, even all of them.
+    /// claim the databases that are empty, so no bit may be left.
     pub databases: u16,
     /// The database in which the import stores its position in the replication stream.
     pub home: u8,

@@ -1,6 +1,7 @@
 //! The steps of each command. Their order protects the data, so it is defined only here.
 //!
-//! A *run* is one execution of `quorate import` or `quorate export`.
+//! A *run* is one execution of `quorate import` or `quorate export`. The source or the cluster is *closed*
+//! while it refuses the writes of applications, and otherwise *open*.
 
 use crate::phase::Phase;
 
@@ -147,7 +148,7 @@ pub(crate) fn switching() -> Vec<Act> {
 
 /// The steps of migrating back. Writes may have been paused in the source since the cutover. The source
 /// becomes a replica before that pause ends, so that it refuses those writes. The cluster is closed before
-/// the run waits for its last change.
+/// the run waits for the cluster's last change.
 pub(crate) fn giving_back(phase: Phase) -> Vec<Act> {
     sabotage!(return_plan(phase));
     let mut acts = Vec::new();

@@ -43,7 +43,7 @@ pub enum Ending {
     Incomplete,
     /// Another run has superseded this run.
     Overtaken,
-    /// The command has failed for this reason. The source accepts writes.
+    /// The command has failed for this reason. The side that was in use still accepts writes.
     Failed(String),
     /// The command has failed for this reason. Possibly neither side accepts writes until the command is
     /// repeated.
@@ -335,8 +335,8 @@ impl Run {
         self.has_closed
     }
 
-    /// Whether this run may reopen the source. It must not once the step to `TakenOver` was sent, because
-    /// then both sides could accept writes.
+    /// Whether this run may reopen the source. The run must not do so after it has sent the step to
+    /// `TakenOver`, because then both sides could accept writes.
     fn may_open(&self) -> bool {
         sabotage!(may_open(self));
         self.has_closed && !self.has_sent_last

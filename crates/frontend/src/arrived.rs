@@ -14,9 +14,10 @@ use crate::client::Client;
 use crate::clients::{Clients, bytes_of};
 use crate::page::Part;
 
-/// Bytes of one client's commands that may be queued. Above this, the client's connection is not read.
+/// The most bytes of one client's commands that may be queued. From this size on, the client's connection is
+/// not read.
 const WAITING_BYTES_MAX: usize = 64 << 10;
-/// The connection is read again when only this many bytes are queued.
+/// A paused connection is read again when at most this number of bytes is queued.
 const WAITING_BYTES_FEW: usize = WAITING_BYTES_MAX / 2;
 /// Commands up to this size are copied if they stay queued after the client's fair share, because they share
 /// a read buffer with other commands.
@@ -38,7 +39,7 @@ pub enum Backlog {
     None,
     /// The client may send more.
     Small,
-    /// Between the two thresholds: a paused connection stays paused, and any other is still read.
+    /// Between the two thresholds: a paused connection stays paused, and any other connection is still read.
     Medium,
     /// The connection must not be read for now.
     Large,
@@ -56,7 +57,8 @@ impl SentCommand {
 pub(crate) struct Arrived {
     pub(crate) commands: VecDeque<SentCommand>,
     bytes: usize,
-    /// This many commands at the front share no read buffer.
+    /// The number of commands at the front of the queue that no longer need to be copied out of a read
+    /// buffer.
     kept: usize,
     /// The client is in [`FairShare::ready`].
     has_turn: bool,
@@ -64,7 +66,7 @@ pub(crate) struct Arrived {
     holds: usize,
     /// The client must read its answers before its next command runs.
     leaves_answers: bool,
-    /// No more commands come.
+    /// The client sends no more commands.
     has_ended: bool,
 }
 
@@ -204,7 +206,7 @@ impl Clients {
         }
     }
 
-    /// The client sends no more. Returns whether it has all answers.
+    /// Records that the client sends no more commands. Returns whether the client has all its answers.
     #[must_use]
     pub fn end(&mut self, id: ConnectionId) -> bool {
         self.by_id.get_mut(&id).is_some_and(|client| {

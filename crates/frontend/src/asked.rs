@@ -1,19 +1,19 @@
-//! Notes about a command, for statistics when it has its answer.
+//! The facts about a command that are kept until it is answered, for the statistics.
 
 use std::time::Duration;
 
 use quorate_keyspace::{Call, Keys};
 use quorate_replica::command::Operation;
 
-/// The facts about a command that statistics need. Every command has one, so it is small, and shares the
-/// arguments with the request.
+/// The facts about a command that statistics need. Every command has such a record, so the record is small,
+/// and shares the arguments with the request.
 #[derive(Clone, Debug)]
 pub struct Asked {
     /// When the command arrived, since the start of the server.
     pub arrived: Duration,
     /// The name of the command.
     pub name: &'static str,
-    /// The command on the data; the first one of a transaction.
+    /// The command that accesses the data. For a transaction, this is its first command.
     pub call: Option<Call>,
     /// The command goes through the log.
     pub is_write: bool,

@@ -1,4 +1,4 @@
-//! Commands of a client that the replica has to answer.
+//! Turns the commands of a client into requests for the replica, which answers them.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::{self as keyspace, Transaction};
@@ -15,7 +15,7 @@ use crate::outbox::Expected;
 use crate::transaction::{self, Queued};
 
 impl Client {
-    /// Asks the replica.
+    /// Adds a request for the replica to `out`.
     pub(crate) fn ask(
         &mut self,
         call: &ClientCommand<'_>,
@@ -28,7 +28,7 @@ impl Client {
         out.request_bytes += call.bytes;
     }
 
-    /// Reserves a slot for the answer, and returns the request for the replica.
+    /// Reserves a place for the answer in the client's outbox, and returns the request for the replica.
     pub(crate) fn expect(&mut self, call: &ClientCommand<'_>, operation: Operation, then: Then) -> Request {
         let caller = match (&then, &operation) {
             // The server makes these reads for itself, so the client needs no permission for them.

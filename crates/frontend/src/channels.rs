@@ -19,19 +19,19 @@ use crate::message::{MESSAGE_BYTES, Message, Shared};
 use crate::messages::{Closed, Output};
 use crate::patterns::Patterns;
 
-/// Channels and patterns of one client.
+/// The most channels and patterns of one client.
 const SUBSCRIPTIONS_MAX: usize = 10_000;
 /// The most steps that all patterns of this server may cost together, see [`steps`]. Every message is
 /// compared with the patterns.
 const PATTERN_STEPS_MAX: usize = 10_000_000;
-/// Steps for comparing the messages of one input with patterns, before the clients with the most expensive
-/// patterns are disconnected. A step takes about a nanosecond.
+/// The most steps for matching the messages of one input against patterns. Beyond this, the clients with the
+/// most expensive patterns are disconnected. A step takes about a nanosecond.
 pub(crate) const SEARCH_STEPS_MAX: usize = 50_000_000;
 /// The most batches that one input delivers, summed over all clients. Further receivers are disconnected.
 const DELIVERED_MAX: usize = 500_000;
 /// The most bytes of messages that are delivered as one batch. A longer message has its own batch.
 const BATCH_BYTES_MAX: usize = 64 << 10;
-/// Patterns that do not begin with this are not meant for key events.
+/// The prefix of the channels of key events. A pattern without this prefix gets no key events.
 const KEY_EVENTS: &[u8] = b"__key";
 
 /// The kind of a subscription.
@@ -64,7 +64,7 @@ impl Kind {
 pub enum Counted {
     /// Only the clients of this server.
     ThisServer,
-    /// The clients of all servers that this one can reach.
+    /// The clients of all servers that this server can reach.
     AllServers,
 }
 
@@ -93,7 +93,7 @@ pub struct Channels {
 #[derive(Debug)]
 struct Pending {
     client: ConnectionId,
-    /// The tag of the command that subscribes.
+    /// The tag that identifies the subscribing command in the client's outbox.
     tag: u64,
     names: Vec<Name>,
     /// The number of the announcement, see [`Elsewhere::knows`].
@@ -115,7 +115,7 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// The number that a client is told: sharded channels are counted apart.
+    /// The number of subscriptions to report to the client. Sharded channels are counted separately.
     fn count(&self, kind: Kind) -> usize {
         if kind == Kind::Shard { self.shards } else { self.names.len() - self.shards }
     }
@@ -124,7 +124,7 @@ impl Subscriptions {
         self.bytes + self.names.len() * SUBSCRIPTION_BYTES + self.patterns * PATTERN_BYTES
     }
 
-    /// How many there are of one kind.
+    /// The number of subscriptions of one kind.
     pub fn count_of(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel => self.names.len() - self.shards - self.patterns,
@@ -176,7 +176,7 @@ impl Channels {
         self.names(kind, Counted::AllServers)
     }
 
-    /// The different names to which these clients have subscribed.
+    /// The different names to which the clients of the `counted` servers have subscribed.
     pub fn names(&self, kind: Kind, counted: Counted) -> BTreeSet<&Bytes> {
         let elsewhere = self.elsewhere.counts().filter(|_| counted == Counted::AllServers);
         let all = self.subscribers.keys().chain(elsewhere.flat_map(BTreeMap::keys));
@@ -188,7 +188,7 @@ impl Channels {
         self.subscribers_of(kind, name, Counted::AllServers)
     }
 
-    /// How many of these clients have this subscription.
+    /// How many clients of the `counted` servers have this subscription.
     pub fn subscribers_of(&self, kind: Kind, name: &[u8], counted: Counted) -> usize {
         let name = (kind, Bytes::copy_from_slice(name));
         let elsewhere = self.elsewhere.counts().filter(|_| counted == Counted::AllServers);
@@ -220,7 +220,7 @@ impl Channels {
         names.is_some_and(|names| names.contains(&(Kind::Channel, Bytes::copy_from_slice(channel))))
     }
 
-    /// Whether a client wants to know what happens to keys.
+    /// Whether any client of this server has subscribed to key events.
     pub(crate) fn want_events(&self) -> bool {
         let first = |kind| self.subscribers.range((kind, Bytes::from_static(KEY_EVENTS))..).next();
         let mut names = [Kind::Channel, Kind::Pattern].into_iter().filter_map(first);
@@ -333,7 +333,7 @@ impl Channels {
         answer.freeze()
     }
 
-    /// Returns how many subscriptions the client has now.
+    /// Adds a subscription, and returns how many subscriptions the client then has.
     fn subscribe(&mut self, client: ConnectionId, name: Name) -> usize {
         let subscribers = self.subscribers.entry(name.clone()).or_default();
         let steps = if name.0 == Kind::Pattern { steps(&name.1) } else { 0 };
@@ -353,7 +353,7 @@ impl Channels {
         all.count(kind)
     }
 
-    /// Returns how many subscriptions are left.
+    /// Removes a subscription, and returns how many subscriptions are left.
     fn unsubscribe(&mut self, client: ConnectionId, name: &Name) -> usize {
         self.remove(client, name);
         let Some(all) = self.by_client.get_mut(&client) else { return 0 };
@@ -370,7 +370,7 @@ impl Channels {
         left
     }
 
-    /// The connection has ended, or the client has reset it.
+    /// Removes all subscriptions of a client whose connection has ended or was reset.
     pub(crate) fn forget(&mut self, client: ConnectionId) {
         for name in self.by_client.remove(&client).unwrap_or_default().names {
             self.remove(client, &name);
@@ -578,7 +578,7 @@ fn encode(protocol: Protocol, pattern: Option<&Bytes>, messages: &[&Sent], text:
     })
 }
 
-/// This client no longer waits for this subscription.
+/// Records that this client no longer waits for this subscription.
 fn withdraw(awaited: &mut BTreeMap<Name, BTreeSet<ConnectionId>>, name: &Name, client: ConnectionId) {
     let Some(clients) = awaited.get_mut(name) else { return };
     clients.remove(&client);

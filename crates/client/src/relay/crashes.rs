@@ -1,7 +1,7 @@
 //! A command that crashes a server would crash the whole cluster if it was retried on one server after
-//! another. So the relay *stops* a command during which two servers have crashed: no third server gets it.
-//! The relay then probes the command's sequence number. If the command has run, the client gets the stored
-//! reply. If not, the probe uses up the number, so the command never runs.
+//! another. So the relay *stops* a command during which two servers have crashed: no third server gets the
+//! command. The relay then probes the command's sequence number. If the command has run, the client gets the
+//! stored reply. If not, the probe uses up the number, so the command never runs.
 
 use quorate_resp::encode_command;
 

@@ -1,5 +1,5 @@
 //! While a client is subscribed, its commands and the server's replies pass unchanged. The relay only watches
-//! for the end of the last subscription, because from then on it numbers the commands again.
+//! for the end of the last subscription, because from then on the relay numbers the commands again.
 
 use memchr::memmem;
 use quorate_resp::encode_command;
@@ -35,7 +35,7 @@ impl Listener {
         request.ends_subscription()
     }
 
-    /// Updates the subscriptions if this reply confirms that one begins or ends.
+    /// Updates the subscriptions if this reply confirms that a subscription begins or ends.
     pub(super) fn note(&mut self, reply: &impl Reply) {
         match reply.subscriptions() {
             Some((true, count)) => self.has_shards = count > 0,
@@ -96,7 +96,7 @@ impl Relay {
             self.state = ConnectionState::AwaitingReplies;
         } else if is_unsubscribing && is_free && reply.ends_listening() {
             // Several commands may have unsubscribed, and each gets confirmations. The reply to `PING` marks
-            // their end.
+            // the end of the confirmations.
             encode_command(&mut out.server, &[b"PING", MARK]);
             self.state = ConnectionState::AwaitingPong;
         } else {

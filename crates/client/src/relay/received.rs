@@ -16,7 +16,7 @@ use super::request::{Request, Role};
 use super::state::{ClientTransaction, ConnectionState, Watch};
 use super::{Answer, Leave, Output, Relay, UNSENT};
 
-/// A proxy's error if the session has no part in the command's group, so that no attempt can have run.
+/// A proxy's error if the session was not opened in the command's group, so that no attempt can have run.
 const NEVER_RUN: &[u8] = b"SESSIONEXPIRED nothing has run from this command on";
 
 impl Relay {
@@ -83,7 +83,7 @@ impl Relay {
 
     /// Whether the next reply belongs to a write after which more commands were sent. A proxy of version 0.2
     /// runs those commands after answering with [`UNSENT`], so a retry of the write would change the order.
-    /// Later proxies answer with `CLUSTERDOWN`, and run nothing more.
+    /// Proxies of later versions answer with `CLUSTERDOWN`, and run nothing more.
     fn may_be_overtaken(&self) -> bool {
         // A transaction is always retried, because its other commands must not run without this one.
         let is_write = |request: &Request| {
@@ -98,7 +98,7 @@ impl Relay {
     fn on_session_open<R: Reply>(&mut self, reply: R, out: &mut Output<R>) {
         self.state = ConnectionState::AwaitingReplies;
         if let Some(session) = reply.text() {
-            // A copy: a slice would keep the whole input in memory.
+            // The id is copied, because a slice would keep the whole input in memory.
             self.session = Some(Bytes::copy_from_slice(&session));
             self.latest = 0;
         } else {

@@ -205,7 +205,7 @@ impl RawReplies {
 
 /// The longest line of a reply. Errors are short, and bulk strings are read by their length.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// No reply has more bytes or values: a server sends 256 MiB at most.
+/// The largest length of a string or an array in a reply. A server sends at most 256 MiB.
 const LENGTH_MAX: usize = 1 << 29;
 
 /// The server has sent bytes that are not in the Redis protocol.

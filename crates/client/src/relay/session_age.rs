@@ -12,7 +12,7 @@ use quorate_resp::encode_command;
 use super::state::{ConnectionState, Watch};
 use super::{Output, Relay, SESSION_TTL_MS};
 
-/// No write begins in a session that is older than this. The rest of the TTL is left for retries.
+/// The greatest age of a session in which a write may begin. The rest of the TTL is left for retries.
 const SESSION_AGE_MS_MAX: u64 = SESSION_TTL_MS / 2;
 
 impl Relay {

@@ -57,7 +57,7 @@ impl Relay {
             None => self.settings.push(setting),
         }
         if is_login {
-            // A session belongs to one user, so the commands after a login wait for its reply.
+            // A session belongs to one user, so the commands after a login need another session.
             (self.session, self.latest, self.is_counted) = (None, 0, false);
         }
     }
