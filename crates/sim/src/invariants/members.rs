@@ -182,7 +182,7 @@ impl Members {
 
 /// Checks that leadership is transferred only to a server that holds the sender's whole log. `last` is the
 /// end of that log before this step, because the sender may have lost leadership and written more entries in
-/// the same step.
+/// that step.
 pub fn hands_over(
     host: HostIndex,
     envelope: &PeerEnvelope,
