@@ -27,7 +27,8 @@ pub const PROCESS_FILE: &str = "process";
 const FORMAT: u32 = 1;
 /// Bytes of the record.
 pub const PROCESS_RECORD_BYTES: usize = 88;
-/// A write that has crashed this many processes in succession does not run again on its own.
+/// The most processes that one write may crash in succession. After that, the write does not run again
+/// automatically.
 pub const ENDS_MAX: u64 = 2;
 
 /// The ordinal that means "some write of this entry", if only the entry is known.
@@ -38,9 +39,9 @@ const NO_WRITE: WritePlace = WritePlace { index: Index::ZERO, ordinal: 0 };
 /// What a process has recorded for the next process: how it ended, and which write was running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessRecord {
-    /// Identifies the start of the machine.
+    /// Identifies the boot of the operating system under which the process ran.
     pub machine_start: u128,
-    /// The process wrote and synced this as its last act.
+    /// The process wrote and synced this record as its last act.
     pub is_last_act: bool,
     /// The last entry whose effects this server may have shown to a client or to another server. `None` if
     /// that is not known.
@@ -70,10 +71,10 @@ pub struct Past {
 }
 
 impl Past {
-    /// What a careful process records before this write runs. Writing a file before each write would make a
-    /// start several times slower. So single writes are recorded only in the entry in which the last process
-    /// crashed. For all other entries, only the entry is recorded. If this process crashes in such an entry,
-    /// the next process finds the write.
+    /// The place that a process records before this write runs, if `is_careful` is set. Writing a file before
+    /// each write would make a start several times slower. So single writes are recorded only in the entry in
+    /// which the last process crashed. For all other entries, only the entry is recorded. If this process
+    /// crashes in such an entry, the next process finds the write.
     pub fn recorded(&self, place: WritePlace) -> WritePlace {
         sabotage!(recorded(place));
         if self.ended_in == Some(place.index) { place } else { WritePlace { ordinal: SOME_WRITE, ..place } }
@@ -81,7 +82,8 @@ impl Past {
 }
 
 impl ProcessRecord {
-    /// Starts the next process. Returns its record, which must be synced before the process applies anything.
+    /// Derives the record of a starting process, and its `Past`, from the previous record. The new record
+    /// must be synced before the process applies anything.
     pub fn next(previous: Option<&Self>, machine_start: u128, boot_number: u64) -> (Self, Past) {
         let fresh =
             Self { machine_start, is_last_act: false, seen: None, running: None, suspect: None, boot_number };
@@ -102,7 +104,8 @@ impl ProcessRecord {
         let suspicious = suspect.filter(is_known).map(|(place, _)| place);
         let ended_in = suspect.map(|(place, _)| place.index);
         let past = Past { seen: previous.seen, suspicious, is_careful, ended_in, is_recorded };
-        // A process that is not careful shows effects, and runs the suspicious write, without recording it.
+        // Without `is_careful`, a process shows effects and runs the suspicious write without updating its
+        // record. So such a process must not inherit `seen` and `suspect`.
         match is_careful {
             true => (Self { seen: previous.seen, suspect, ..fresh }, past),
             false => (fresh, past),
@@ -126,8 +129,8 @@ impl ProcessRecord {
         bytes
     }
 
-    /// `None` if the file is damaged, or of another version. Nothing is known then, as after a restart of the
-    /// machine.
+    /// Decodes the file. Returns `None` if the file is damaged, or of another version. Nothing is known then,
+    /// as after a restart of the machine.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let is_whole = bytes.len() == PROCESS_RECORD_BYTES && u32_at(bytes, 0) == crc32c::crc32c(&bytes[4..]);
         if !is_whole || u32_at(bytes, 4) != FORMAT {

@@ -1,4 +1,5 @@
-//! Quarantined writes: writes that this server must not run, because they have crashed or blocked servers.
+//! Quarantined writes: writes that this server must not run, because they have crashed or blocked servers. A
+//! *promise* is this server's commitment not to run a write until the group has decided about that write.
 //!
 //! The content of the file (`small_file.rs`), in numbers of 8 bytes: the number of promises, and for each the
 //! index, the ordinal and 1 if this server has certainly never run that entry; then the number of skipped
@@ -13,16 +14,16 @@ use crate::fields::{Fields, put_u64};
 use crate::small_file::{FileError, SmallFile};
 
 const FILE: SmallFile = SmallFile { name: "held-writes", kind: b"QRTHELDW" };
-/// Limit of each of the two lists. A server adds to them only after a write has crashed this server or
-/// another server twice.
+/// The most writes in each of the lists `promised` and `skipped`. A server adds to these lists only after a
+/// write has crashed this server or another server twice.
 pub const QUARANTINED_WRITES_MAX: usize = 1_024;
 
-/// The place of a write in the log. The entry is committed, so its index identifies it.
+/// The place of a write in the log. The write's entry is committed, so the index alone identifies the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WritePlace {
     /// The index of its log entry.
     pub index: Index,
-    /// Counts the writes of the entry, beginning with 1.
+    /// The number of the write within its entry, beginning with 1.
     pub ordinal: u32,
 }
 

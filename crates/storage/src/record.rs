@@ -1,5 +1,7 @@
 //! The layout of one record of the log, byte by byte. This module knows nothing of files: it turns values
-//! into bytes and back.
+//! into bytes and back. A *segment* is one file of the log. A *marker* is a record that only says how far the
+//! log is synced. A *seal* is the last record of a finished segment. The *hard state* is the term and the
+//! vote.
 //!
 //! All numbers are little-endian. A record is a head of 48 bytes, a payload, and zeros up to a multiple of 8:
 //!
@@ -54,7 +56,7 @@ pub const ENTRY_BYTES_MAX: usize = RECORD_PAYLOAD_BYTES_MAX - WRITE_FIXED_BYTES 
 
 /// Size of a record without its payload.
 pub(crate) const HEAD_BYTES: usize = 48;
-/// The end of the field with the number of the segment, which is never 0.
+/// The offset in a record at which the segment number ends. The segment number is never 0.
 pub(crate) const SEGMENT_FIELD_END: usize = 24;
 /// Each record starts at a multiple of this.
 pub(crate) const ALIGNMENT: usize = 8;
@@ -133,8 +135,8 @@ pub(crate) enum Body {
     Seal { next_bytes: u64 },
 }
 
-/// Binds a record to its place. It is invalid anywhere else: otherwise, an old record could become valid
-/// again behind a new one.
+/// Binds a record to its place in the log. The record is invalid anywhere else: otherwise, an old record
+/// could become valid again behind a new record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) previous_checksum: u32,
@@ -269,7 +271,7 @@ pub(crate) fn decode(bytes: &[u8], owner: Incarnation, segment: u64) -> Result<R
     Ok(Record { head, body, checksum, bytes: whole.len() })
 }
 
-/// The incarnation in the segment header at the start of `bytes`, of any directory.
+/// The incarnation in the segment header at the start of `bytes`, whichever directory the header belongs to.
 pub(crate) fn header_owner(bytes: &[u8], segment: u64) -> Option<Incarnation> {
     if bytes.len() < HEADER_RECORD_BYTES || &bytes[HEAD_BYTES..HEAD_BYTES + 8] != MAGIC {
         return None;
@@ -303,8 +305,8 @@ fn decode_write(payload: &[u8]) -> Result<Body, NoRecord> {
     if entries.len() == count { Ok(Body::Write { hard_state, entries }) } else { Err(SHAPE) }
 }
 
-/// Includes the incarnation, so that records of other directories are invalid here, even if a client stores
-/// such a record as a value.
+/// The checksum of a record. The checksum includes the incarnation, so that records of other directories are
+/// invalid here, even if a client stores such a record as a value.
 fn checksum(owner: Incarnation, record: &[u8]) -> u32 {
     let sum = crc32c::crc32c(&owner.0.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &record[..4]);

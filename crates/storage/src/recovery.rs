@@ -69,7 +69,7 @@ pub(crate) struct Recovered {
     /// Segments that a snapshot covers and that should have been deleted. A power failure may have brought
     /// them back.
     pub(crate) left_over: Vec<u64>,
-    /// The segments before that of `end`.
+    /// The segments before the segment that contains `end`.
     pub(crate) older: VecDeque<Older>,
     pub(crate) usage: Usage,
     /// Number and checksum of the last record.
@@ -77,7 +77,7 @@ pub(crate) struct Recovered {
     pub(crate) checksum: u32,
     /// The offset after the last record.
     pub(crate) end: LogOffset,
-    /// Size of that segment's file.
+    /// Size of the segment file that contains `end`.
     pub(crate) segment_bytes: u64,
     /// The last record is a seal, so the log continues in a new segment.
     pub(crate) sealed: bool,
@@ -85,7 +85,7 @@ pub(crate) struct Recovered {
     pub(crate) tail: Vec<u8>,
     /// The last record is a marker.
     pub(crate) marked: bool,
-    /// The segment after that of `end`.
+    /// The segment after the segment that contains `end`.
     pub(crate) next: Option<Unused>,
     /// The highest claim after the torn end is removed.
     pub(crate) claimed: LogOffset,
@@ -124,14 +124,14 @@ impl From<LogError> for Stop {
 /// Bytes that are searched at once for a record after an invalid place.
 const SEARCH_BYTES: usize = 4_096;
 
-/// Takes the segments in order, then decides.
+/// Reads the segments in order, and then decides whether the log is usable.
 pub(crate) struct Scan {
     owner: Incarnation,
     /// The newest snapshot, or (0, 0).
     snapshot: Position,
-    /// Maximum size of the entries to keep that the snapshot covers.
+    /// The most bytes of entries that are kept although the snapshot covers them.
     tail_bytes: u64,
-    /// Current size of these entries.
+    /// Current size of the kept entries that the snapshot covers.
     covered_bytes: u64,
     /// The position before the first entry.
     base: Position,
@@ -150,7 +150,7 @@ pub(crate) struct Scan {
     sealed: bool,
     /// The offset after the last record.
     end: LogOffset,
-    /// Size of the file with this offset.
+    /// Size of the segment file that contains `end`.
     segment_bytes: u64,
     /// The bytes before `end` that may not be synced.
     tail: Vec<u8>,
@@ -204,7 +204,7 @@ impl Scan {
         }
     }
 
-    /// Adds a segment that should have been deleted, because a later one is missing.
+    /// Adds a segment that should have been deleted, because a later segment is missing.
     pub(crate) fn left_over(&mut self, number: u64) {
         self.left_over.push(number);
     }
@@ -351,7 +351,7 @@ impl Scan {
             let Some(record) = self.read(place, window)? else { break };
             let follows =
                 record.head.number == self.number + 1 && record.head.previous_checksum == self.checksum;
-            // The previous record was deleted.
+            // The record before the first remaining record was deleted with its segment.
             let is_first = self.number == 0 && number > 1;
             if is_first && !(number..NUMBER_MAX).contains(&record.head.number) {
                 return Err(self.senseless(place, "its number is one that no log reaches").into());
@@ -408,7 +408,7 @@ impl Scan {
         Ok(())
     }
 
-    /// The offset in the last segment up to which it is known to be synced.
+    /// The offset in the last segment up to which that segment is known to be synced.
     fn known(&self) -> u64 {
         if self.synced.segment < self.end.segment { 0 } else { self.synced.min(self.end).offset }
     }
@@ -417,7 +417,7 @@ impl Scan {
     fn search(&mut self, number: u64, from: u64, window: &mut Window<'_>) -> Result<(), Stop> {
         let mut at = from;
         while at + HEAD_BYTES as u64 <= window.bytes() {
-            // The number of the segment is never 0, so no record starts here.
+            // Skip zeros. A record's segment number is never 0, so no record starts in a long run of zeros.
             let zeros = window::zeros(window.get(at, SEARCH_BYTES)?);
             if let Some(more) = zeros.checked_sub(SEGMENT_FIELD_END) {
                 at += (more / ALIGNMENT * ALIGNMENT + ALIGNMENT) as u64;
@@ -425,7 +425,7 @@ impl Scan {
             }
             at += match self.read(LogOffset::new(number, at), window)? {
                 Some(record) => {
-                    // If all of this is a torn end, the claim is removed with it.
+                    // `claimed` is not raised: if this record is part of a torn end, its claim is removed.
                     self.synced = self.synced.max(record.head.synced);
                     record.bytes as u64
                 }
@@ -548,7 +548,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Keeps this number of entries.
+    /// Keeps only the first `keep` entries.
     fn truncate(&mut self, keep: usize) {
         let cut: u64 = self.entries.iter().skip(keep).map(|entry| self.covered_cost(entry)).sum();
         self.covered_bytes -= cut;

@@ -27,7 +27,8 @@ pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     FILE.store(disk, &identity::encode(identity))
 }
 
-/// Executes a request. Call this before anything of the directory is read.
+/// Reinitializes the directory, if `request` has asked for that. Call this before anything of the directory
+/// is read.
 pub(crate) fn execute(disk: &Arc<dyn Disk>) -> Result<(), FolderError> {
     let Some(new) = FILE.load(&**disk, identity::decode)? else { return Ok(()) };
     let old = identity::load(&**disk)?.ok_or(FolderError::IdentityMissing)?;

@@ -57,7 +57,7 @@ pub(crate) fn newest(
     Some(Ok(None))
 }
 
-/// Records the first write of an entry, whichever runs.
+/// Records the first write of an entry, whichever write runs.
 pub(crate) fn recorded(place: WritePlace) -> Option<WritePlace> {
     is_on("first-write-blamed").then_some(WritePlace { ordinal: 1, ..place })
 }

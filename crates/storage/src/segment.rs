@@ -9,7 +9,7 @@ use crate::wal::WriteError;
 pub(crate) struct NextSegment {
     file: Box<dyn DiskFile>,
     size: u64,
-    /// Up to here, the zeros are synced.
+    /// The offset up to which the zeros are written and synced.
     filled: u64,
 }
 

@@ -88,8 +88,9 @@ impl SimDisk {
         self.state().operations
     }
 
-    /// Crashes the process during this operation; the first is number 1. `seed` decides how much of it is
-    /// done. All later operations fail until [`SimDisk::crash_process`] or [`SimDisk::crash_power`].
+    /// Crashes the process during the operation with this number, counted from 1. `seed` decides how much of
+    /// that operation is done. All later operations fail until [`SimDisk::crash_process`] or
+    /// [`SimDisk::crash_power`].
     pub fn crash_at(&self, operation: u64, seed: u64) {
         self.state().crash_at = Some((operation, seed));
     }
@@ -99,7 +100,7 @@ impl SimDisk {
         self.state().crashed
     }
 
-    /// Lets this operation fail; the first is number 1. A failed sync drops data.
+    /// Lets the operation with this number, counted from 1, fail. A failed sync drops data.
     pub fn fail_at(&self, operation: u64) {
         self.state().fail_at = Some(operation);
     }
@@ -374,7 +375,8 @@ impl DiskFile for SimHandle {
         if growth > state.free_bytes() {
             return Err(error(io::ErrorKind::StorageFull.into()));
         }
-        // If the process crashes, the start of the data may be written. If the write fails, nothing is.
+        // If the process crashes, the start of the data may be written. If the write fails, nothing is
+        // written.
         let length = match &mut fate {
             Fate::Done => bytes.len(),
             Fate::Failed => 0,
@@ -460,7 +462,8 @@ impl State {
     }
 
     fn free_bytes(&self) -> u64 {
-        // The simulator calls this at every write. It has hundreds of files, and usually no limit.
+        // The simulator calls this at every write. A simulated disk has hundreds of files, and usually no
+        // limit.
         let Some(capacity_bytes) = self.capacity_bytes else { return FREE_BYTES_UNLIMITED };
         capacity_bytes.saturating_sub(self.used_bytes())
     }
@@ -470,7 +473,8 @@ impl State {
         self.unsynced_names.push(change);
     }
 
-    /// Looks only at changed names, because a directory may contain hundreds of segments.
+    /// Makes the file names durable. Looks only at changed names, because a directory may contain hundreds of
+    /// segments.
     fn sync_names(&mut self) {
         let State { files, handles, unnamed, names, synced_names, unsynced_names, .. } = self;
         unnamed.extend(unsynced_names.iter().filter_map(NameChange::file));
@@ -557,7 +561,7 @@ impl NameChange {
 }
 
 impl Fate {
-    /// Whether an operation that cannot be done partly is done.
+    /// Whether an atomic operation, such as a rename, takes effect.
     fn takes_place(&self) -> bool {
         match self {
             Self::Done => true,

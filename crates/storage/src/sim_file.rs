@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 /// A real disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;
-/// Limit of remembered contents of an unsynced sector. The synced and the newest one are always kept.
+/// The most versions that are remembered of an unsynced sector. The synced version and the newest version are
+/// always kept.
 const SECTOR_VERSIONS_MAX: usize = 6;
 
 #[derive(Clone, Default)]
@@ -98,7 +99,8 @@ impl SimFile {
         });
     }
 
-    /// Unsynced data can still be read, but the next sync does not write it.
+    /// Leaves unsynced data only in the cache: the data can still be read, but the next sync does not write
+    /// it.
     pub(crate) fn leave_in_cache(&mut self) {
         for sector in self.unsynced.values_mut() {
             sector.dirty = false;

@@ -62,7 +62,7 @@ pub(crate) struct SmallFile {
 }
 
 impl SmallFile {
-    /// The name of the file until it is complete. A crash may leave it; then it is ignored.
+    /// The name of the file until it is complete. A file of this name that a crash leaves behind is ignored.
     pub(crate) fn new_name(&self) -> String {
         format!("{}.new", self.name)
     }
@@ -74,7 +74,7 @@ impl SmallFile {
         disk.sync_folder()
     }
 
-    /// Replaces the file, but a power failure may restore the old one.
+    /// Replaces the file, but a power failure may restore the old file.
     pub(crate) fn rename_new(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         let written = match self.write_new(disk, content) {
             Err(error) if error.is_full() && start_reserve::release(disk)? => self.write_new(disk, content),

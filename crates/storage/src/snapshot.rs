@@ -1,9 +1,9 @@
 //! Snapshot files. A snapshot contains the state at a position, in blocks with checksums, and replaces the
-//! log up to it.
+//! log up to that position.
 //!
 //! The file is written under a temporary name, synced and renamed, and the directory is synced. Only then may
-//! the log be shortened. The newest two snapshots are kept. If the newest one is damaged, an older one is
-//! never used instead, because the log between them may be gone.
+//! the log be shortened. The newest two snapshots are kept. If the newest snapshot is damaged, an older
+//! snapshot is never used instead, because the log between them may be gone.
 
 mod format;
 mod reader;
@@ -27,18 +27,18 @@ pub use receiver::SnapshotReceiver;
 pub use stream_check::StreamCheck;
 pub use writer::SnapshotWriter;
 
-/// Complete snapshots to keep. A follower may still be downloading the older one.
+/// The number of complete snapshots that are kept. A follower may still be downloading the older snapshot.
 pub const SNAPSHOTS_KEPT: usize = 2;
-/// Bytes that are written between two syncs. This keeps the last sync short, and the log never waits longer
-/// for the disk.
+/// Bytes that are written between two syncs. This keeps the last sync short, and limits how long a write of
+/// the log waits behind a sync of the snapshot.
 pub const SYNC_STEP_BYTES: u64 = 4 << 20;
 
 /// Why a snapshot could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The disk failed. If it is full, the snapshot can be abandoned, because nothing depends on it yet.
-    /// After any other failure, the caller must exit: a failed sync is reported only once, and may concern
-    /// other files.
+    /// The disk failed. If the disk is full, the snapshot can be abandoned, because nothing depends on the
+    /// snapshot yet. After any other failure, the caller must exit: a failed sync is reported only once, and
+    /// may concern other files.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The snapshot is damaged. A server must not start with it. While receiving, continue at the offset that
@@ -259,8 +259,8 @@ fn positions(disk: &dyn Disk, name_of: fn(Position) -> String) -> Result<Vec<Pos
     Ok(positions)
 }
 
-/// Opens a complete snapshot of this directory without verifying it. It belongs to the directory's cluster,
-/// or is the backup from which the directory was restored.
+/// Opens a complete snapshot of this directory without verifying it. The snapshot must belong to the
+/// directory's cluster, or be the backup from which the directory was restored.
 pub(crate) fn open_of(
     disk: &dyn Disk,
     owner: &Identity,
@@ -288,7 +288,7 @@ pub(crate) fn verify_of(
     check_origin(file, owner, file.verify(progress)?)
 }
 
-/// A snapshot of another cluster must be the backup from which the directory was restored.
+/// Checks that a snapshot of another cluster is the backup from which the directory was restored.
 fn check_origin(file: &SnapshotFile, owner: &Identity, digest: u64) -> Result<(), SnapshotError> {
     let is_own = Some(file.cluster) == owner.cluster();
     match owner.origin.filter(|origin| !is_own && origin.digest != digest) {
@@ -297,8 +297,8 @@ fn check_origin(file: &SnapshotFile, owner: &Identity, digest: u64) -> Result<()
     }
 }
 
-/// Loads the newest snapshot of the directory. Never uses an older one. Calls `progress` with the number of
-/// verified bytes.
+/// Loads the newest snapshot of the directory. Never falls back to an older snapshot. Calls `progress` with
+/// the number of verified bytes.
 pub(crate) fn newest(
     disk: &dyn Disk,
     owner: &Identity,
@@ -344,13 +344,14 @@ fn complete(
 ) -> Result<SnapshotFile, SnapshotError> {
     disk.rename(aside, &file_name(position))?;
     sync_name(&**disk)?;
-    // Opened first, because it may be the oldest one and be deleted next.
+    // Open the file first, because `remove_old` deletes it if two newer snapshots exist.
     let file = SnapshotFile::open(&**disk, cluster, position)?;
     remove_old(&**disk)?;
     Ok(file)
 }
 
-/// The log that the snapshot replaces is deleted next, so a power failure must not take back the name.
+/// Syncs the directory after the rename. The log that the snapshot replaces is deleted next, so a power
+/// failure must not take back the name.
 fn sync_name(disk: &dyn Disk) -> Result<(), DiskError> {
     sabotage!(sync_name());
     disk.sync_folder()
@@ -365,7 +366,7 @@ fn remove_old(disk: &dyn Disk) -> Result<(), DiskError> {
 }
 
 /// Deletes unfinished files when the server starts. A partly received snapshot is kept if it is newer than
-/// all complete ones.
+/// all complete snapshots.
 pub(crate) fn clean(disk: &dyn Disk) -> Result<(), DiskError> {
     remove_old(disk)?;
     for position in positions(disk, taken_name)? {

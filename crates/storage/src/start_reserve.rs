@@ -1,5 +1,5 @@
 //! Reserves a little disk space that only the small files of a data directory can use. A server whose disk is
-//! full needs this space to start: each start writes a new identity before the old one is deleted.
+//! full needs this space to start: each start writes a new identity before the old identity is deleted.
 
 use crate::disk::{Disk, DiskError};
 
@@ -8,7 +8,7 @@ const FILE: &str = "start-reserve";
 /// The size of the file: much more than all small files together.
 const BYTES: u64 = 64 << 10;
 
-/// Makes the space free. Returns whether there was any.
+/// Frees the reserved space. Returns whether any space was reserved.
 pub(crate) fn release(disk: &dyn Disk) -> Result<bool, DiskError> {
     let exists = disk.exists(FILE)?;
     if exists {
@@ -18,7 +18,7 @@ pub(crate) fn release(disk: &dyn Disk) -> Result<bool, DiskError> {
     Ok(exists)
 }
 
-/// Takes the space if it is not taken. Does nothing on a full disk.
+/// Reserves the space, unless it is already reserved. Does nothing on a full disk.
 pub(crate) fn renew(disk: &dyn Disk) -> Result<(), DiskError> {
     if disk.exists(FILE)? {
         if disk.open_to_read(FILE)?.size()? == BYTES {

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use quorate_raft::{Index, Position};
 
-/// Limits memory: records are counted in groups, at most this many for each segment.
+/// The most *runs* (groups of consecutive records) for each segment. Records are counted in runs to save
+/// memory.
 const RUNS_PER_SEGMENT: u64 = 1024;
 
 /// An earlier segment.
@@ -13,9 +14,9 @@ pub(crate) struct Older {
     pub(crate) number: u64,
     /// Size of its file.
     pub(crate) bytes: u64,
-    /// The last position that the header of the next segment names. Once a snapshot covers it, this segment
-    /// and all earlier ones can be deleted: entries above it were written later, and the header repeats the
-    /// hard state.
+    /// The last position that the header of the next segment names. Once a snapshot covers that position,
+    /// this segment and all earlier segments can be deleted: entries above that position were written later,
+    /// and the header repeats the hard state.
     pub(crate) last: Position,
 }
 
@@ -27,9 +28,9 @@ pub(crate) fn deletable(older: &VecDeque<Older>, through: Index) -> usize {
 /// Counts the bytes of the records that no snapshot covers.
 #[derive(Clone, Debug)]
 pub(crate) struct Usage {
-    /// Groups of records: the highest last index after any of them, and their size.
+    /// For each run: the highest last index of the log after any of its records, and its size in bytes.
     runs: VecDeque<(Index, u64)>,
-    /// A group grows until it reaches this size.
+    /// A run grows until it reaches this size.
     run_bytes: u64,
     bytes: u64,
 }
@@ -48,7 +49,7 @@ impl Usage {
         }
     }
 
-    /// A snapshot covers everything up to `index`.
+    /// Stops counting the records that a snapshot up to `index` covers.
     pub(crate) fn cover(&mut self, index: Index) {
         self.runs.retain(|run| run.0 > index);
         self.bytes = self.runs.iter().map(|run| run.1).sum();

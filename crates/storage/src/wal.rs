@@ -37,7 +37,7 @@ const CLOSING_BYTES: u64 = (MARKER_RECORD_BYTES + SEAL_RECORD_BYTES) as u64;
 pub const PREPARE_STEP_BYTES: u64 = 1 << 20;
 /// The size of a segment is a multiple of a disk sector.
 const SEGMENT_ALIGNMENT: u64 = 512;
-/// Memory that the buffer keeps after a sync.
+/// The most memory that the buffer keeps after a sync.
 const BUFFER_BYTES_KEPT: usize = 4 << 20;
 
 const _: () = assert!(HEADER_RECORD_BYTES as u64 + CLOSING_BYTES < SEGMENT_BYTES_MIN);
@@ -46,11 +46,11 @@ const _: () = assert!((RECORD_PAYLOAD_BYTES_MAX as u64) < SEGMENT_BYTES_DEFAULT)
 /// How to open a log.
 #[derive(Clone, Debug)]
 pub struct WalConfig {
-    /// The incarnation of the data directory. Each checksum includes it, so records of another directory are
-    /// invalid.
+    /// The incarnation of the data directory. Each checksum includes the incarnation, so records of another
+    /// directory are invalid.
     pub owner: Incarnation,
-    /// Maximum size of a segment; at least [`SEGMENT_BYTES_MIN`]. A larger record gets a segment of its own
-    /// size. The value may change between boots.
+    /// Maximum size of a segment; at least [`SEGMENT_BYTES_MIN`]. A larger record gets a segment that is
+    /// large enough for it. The value may change between boots.
     pub segment_bytes: u64,
     /// What to do if the directory has no log.
     pub if_missing: IfMissing,
@@ -369,8 +369,9 @@ impl Wal {
         self.file.sync_data()
     }
 
-    /// Writes and syncs a marker that claims the last write, unless the log already ends with one. Call this
-    /// after about 10 ms without a write. Without a marker, damage to the last write looks like a torn end.
+    /// Writes and syncs a marker that claims that the last write is synced, unless the log already ends with
+    /// a marker. Call this after about 10 ms without a write. Without a marker, damage to the last write
+    /// looks like a torn end.
     pub fn mark_synced(&mut self) -> Result<(), WriteError> {
         self.check_usable()?;
         if self.marked {

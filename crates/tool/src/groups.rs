@@ -64,7 +64,8 @@ impl Target {
     }
 }
 
-/// Does the work for each of these groups, even if it fails for some. The error names all failures.
+/// Does the work for each of these groups, even if the work fails for some groups. The error names all
+/// failures.
 pub fn for_each(
     groups: impl IntoIterator<Item = u8>,
     mut work: impl FnMut(u8) -> Result<(), Failed>,

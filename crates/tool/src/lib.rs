@@ -168,7 +168,7 @@ pub fn parse_server(text: &str) -> Result<Address, BadAddress> {
     if has_port { text.parse() } else { format!("{text}:{PORT}").parse() }
 }
 
-/// The user of this process; unset if it does not log in.
+/// The user and password with which this process logs in; unset if the process does not log in.
 pub static LOGIN: OnceLock<Login> = OnceLock::new();
 
 /// How this process encrypts its connections; unset if it does not. A command has only one [`Target`].
@@ -289,7 +289,7 @@ impl<E: Into<anyhow::Error>> From<E> for Failed {
     }
 }
 
-/// Ends a command: prints its failure, flushes the log, and returns the exit code.
+/// Ends a command: prints its failure, flushes its log output, and returns the exit code.
 pub fn exit(result: Result<(), Failed>) -> ExitCode {
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -314,7 +314,7 @@ pub fn print(text: impl AsRef<[u8]>) -> io::Result<()> {
     out.flush()
 }
 
-/// Columns as wide as their widest cell, with two spaces between them.
+/// Formats rows as a table. Each column is as wide as its widest cell, with two spaces between columns.
 pub fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);

@@ -148,8 +148,8 @@ pub struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Connects to a server of the cluster, logs in, and checks that it belongs to the group that the command
-    /// expects there.
+    /// Connects to a server of the cluster, logs in, and checks that the server belongs to the group that the
+    /// command expects there.
     pub fn open(server: &Address, wait: Duration) -> io::Result<Self> {
         let renewed = RENEWED.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (login, tls) = renewed.unwrap_or_else(|| (LOGIN.get().cloned(), TLS.get().cloned()));
@@ -194,7 +194,8 @@ impl ServerConnection {
         }
     }
 
-    /// Accepts larger replies than those of the cluster.
+    /// Sets the limits for replies, to accept larger replies than a Quorate cluster sends. Afterwards, only
+    /// silence counts towards the timeout.
     pub fn with_limits(mut self, limits: ReplyLimits) -> Self {
         self.decoder = ReplyDecoder::new(limits);
         self.is_patient = true;
@@ -268,8 +269,8 @@ impl ServerConnection {
     }
 }
 
-/// The `AUTH` command for this login. It has no user name if the name is empty, because older servers know
-/// only a password.
+/// The `AUTH` command for this login. The command has no user name if the name is empty, because older
+/// servers know only a password.
 pub fn login_command(login: &Login) -> Vec<&str> {
     let Login { user, password } = login;
     if user.is_empty() { vec!["AUTH", password] } else { vec!["AUTH", user, password] }

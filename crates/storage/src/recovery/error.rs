@@ -70,7 +70,7 @@ pub enum LogError {
         /// The incarnation of this directory.
         expected: Incarnation,
     },
-    /// A valid record contradicts earlier ones: a bug of the binary that wrote it.
+    /// A valid record contradicts earlier records: a bug of the binary that wrote it.
     #[error("the log makes no sense at {at}: {what}. {}", lost(*.index))]
     Senseless {
         /// The location of the record.
@@ -82,7 +82,7 @@ pub enum LogError {
     },
 }
 
-/// The consequence of every loss.
+/// The sentence about the consequences that ends each error message about lost data.
 fn lost(index: Index) -> String {
     format!(
         "Entries from index {index} on may be lost, and votes with them, so no server may start on this \
@@ -90,7 +90,8 @@ fn lost(index: Index) -> String {
     )
 }
 
-/// How to continue without the snapshot. Unlike the log, a snapshot is equal on all servers.
+/// The advice that ends each error message about a lost snapshot. Unlike the log, a snapshot is equal on all
+/// servers.
 pub(crate) fn snapshot_lost() -> &'static str {
     "No server may start on this directory as it is: keep a copy of it. An intact snapshot of the same \
      cluster with the same or a higher index, from another server or from a copy of this directory, may be \

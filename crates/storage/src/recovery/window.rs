@@ -76,7 +76,7 @@ impl<'a> Window<'a> {
         Ok(true)
     }
 
-    /// Drops the bytes before `offset`, unless more bytes than that would have to be moved.
+    /// Drops the bytes before `offset`, unless that would move more bytes than it drops.
     fn leave(&mut self, offset: u64) {
         let unneeded = self.place(offset.max(self.begin)).min(self.filled);
         let left = self.filled - unneeded;
@@ -110,7 +110,7 @@ impl<'a> Window<'a> {
 
 /// The number of zeros at the start of `bytes`.
 pub(crate) fn zeros(bytes: &[u8]) -> usize {
-    // In blocks, because comparing single bytes would take as long as reading the file.
+    // Compare in blocks, because comparing single bytes would take as long as reading the file.
     let is_blank = |block: &&[u8]| block.iter().fold(0, |all, byte| all | byte) == 0;
     let blank = bytes.chunks(BLANK_BYTES).take_while(is_blank).count() * BLANK_BYTES;
     let rest = bytes.get(blank..).unwrap_or_default();

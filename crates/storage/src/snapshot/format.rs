@@ -2,8 +2,9 @@
 //! only on bytes: it knows no disk, and does not interpret the content of the blocks.
 //!
 //! All numbers are little-endian. A file consists of a header, blocks and a trailer, with nothing between or
-//! after them. A checksum covers every byte. The file contains nothing that is specific to one server, so a
-//! snapshot is sent to other servers unchanged. The header:
+//! after them. The header, each block and the trailer are called *parts*. A checksum covers every byte. The
+//! file contains nothing that is specific to one server, so a snapshot is sent to other servers unchanged.
+//! The header:
 //!
 //! | at | bytes | field |
 //! |---|---|---|
@@ -85,7 +86,7 @@ pub(crate) struct Walk {
     checksum: u32,
     blocks: u64,
     content_bytes: u64,
-    /// Known after the trailer.
+    /// The digest of the state, known after the trailer.
     digest: Option<u64>,
 }
 
@@ -179,7 +180,8 @@ impl Walk {
         crc32c::crc32c_append(sum, &part[8..])
     }
 
-    /// The size of the next part; or, if `start` is too short to tell, the number of bytes needed to tell.
+    /// The size of the next part, whose first bytes are `start`. If `start` is too short to contain the size,
+    /// returns the number of bytes that are needed to read the size.
     pub(crate) fn part_bytes(&self, start: &[u8]) -> Result<usize, Fault> {
         if self.at == 0 {
             return Ok(HEADER_BYTES);

@@ -81,7 +81,7 @@ pub struct SnapshotCheck {
 }
 
 impl SnapshotCheck {
-    /// Starts with the first block.
+    /// Starts a check at the beginning of the file.
     pub fn new(file: SnapshotFile) -> Self {
         let walk = Walk::new(file.cluster, file.position);
         Self { file, walk, part: Vec::new() }
@@ -122,7 +122,8 @@ fn next_block(file: &SnapshotFile, walk: &mut Walk, part: &mut Vec<u8>) -> Resul
     Ok(false)
 }
 
-/// Reads the next part; returns false if the file ends within it. [`Walk::take`] rejects an invalid length.
+/// Reads the next part (the header, a block or the trailer); returns false if the file ends within it.
+/// [`Walk::take`] rejects an invalid length.
 pub(super) fn read_part(file: &SnapshotFile, walk: &Walk, part: &mut Vec<u8>) -> Result<bool, SnapshotError> {
     part.clear();
     loop {

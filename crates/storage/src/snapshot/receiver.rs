@@ -11,7 +11,8 @@ use super::{Fault, SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, posit
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
 
-/// A snapshot that is being received. If it is dropped, the file stays, and the next process continues it.
+/// A snapshot that is being received. If the receiver is dropped, the file stays, and the next process
+/// continues the transfer.
 pub struct SnapshotReceiver {
     disk: Arc<dyn Disk>,
     file: Box<dyn DiskFile>,
@@ -19,15 +20,15 @@ pub struct SnapshotReceiver {
     walk: Walk,
     /// The file is synced up to here.
     synced: u64,
-    /// The start of the next part.
+    /// The bytes that have arrived of the next part (the header, a block or the trailer).
     buffer: Vec<u8>,
     /// The place at which a part was last rejected.
     refused_at: Option<u64>,
 }
 
 impl SnapshotReceiver {
-    /// Starts to receive a snapshot, or continues a partly received one of the same position. Deletes those
-    /// of other positions.
+    /// Starts to receive a snapshot, or continues a partly received snapshot of the same position. Deletes
+    /// partly received snapshots of other positions.
     ///
     /// # Panics
     /// If the position is before the log.
@@ -88,7 +89,7 @@ impl SnapshotReceiver {
     }
 
     /// Takes the bytes at `offset` and returns the offset of the next missing byte. Ignores bytes that are
-    /// already known or too early.
+    /// already known, or that would leave a gap.
     ///
     /// After [`SnapshotError::Damaged`], the verified blocks stay, and [`SnapshotReceiver::received`] says
     /// where to continue. If the same place is rejected twice, everything is dropped, because the blocks may
@@ -139,7 +140,7 @@ impl SnapshotReceiver {
         self.buffer.clear();
         let at = self.walk.at();
         if self.refused_at.replace(at) == Some(at) {
-            // The file is overwritten from its start. Leftover bytes at the end are detected when it is
+            // The file is overwritten from its start. Leftover bytes at the end are detected when the file is
             // verified.
             self.walk = Walk::new(self.walk.cluster(), self.walk.position());
             self.synced = 0;

@@ -11,7 +11,7 @@ use crate::identity::ClusterId;
 pub struct StreamCheck {
     name: String,
     walk: Walk,
-    /// The start of the next part.
+    /// The bytes that have arrived of the next part (the header, a block or the trailer).
     buffer: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Writes a snapshot under a temporary name, one block at a time. Nothing may depend on it before
+//! Writes a snapshot under a temporary name, one block at a time. Nothing may depend on the snapshot before
 //! [`SnapshotWriter::finish`] returns.
 
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, taken_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
 
-/// A snapshot that is being written. If it is dropped, its file stays until the next start, or until another
-/// snapshot of this position is written; see [`SnapshotWriter::abandon`].
+/// A snapshot that is being written. If the writer is dropped, its file stays until the next start, or until
+/// another snapshot of this position is written; see [`SnapshotWriter::abandon`].
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     file: Box<dyn DiskFile>,
@@ -67,7 +67,7 @@ impl SnapshotWriter {
         self.walk.at()
     }
 
-    /// Completes the snapshot, and deletes old ones. The result is durable on return.
+    /// Completes the snapshot, and deletes old snapshots. The result is durable on return.
     pub fn finish(mut self, digest: u64) -> Result<SnapshotFile, SnapshotError> {
         self.walk.write_trailer(&mut self.buffer, digest);
         if let Err(error) = self.write().and_then(|()| self.sync_content()) {

@@ -13,8 +13,9 @@ impl Wal {
     /// Deletes the segments that are no longer needed after this snapshot, the oldest first, and returns
     /// their number. Entries above `through` stay, so that a leader can send them to slow followers.
     ///
-    /// The current segment is never deleted. But if it is covered too and half full, the log continues in the
-    /// next one, so that it can be deleted.
+    /// The current segment is never deleted. But if the snapshot covers the current segment too, and that
+    /// segment is half full, the log first continues in the next segment. The covered segment can then be
+    /// deleted.
     ///
     /// # Panics
     /// If `through` is above the snapshot, because entries would be lost.
@@ -23,7 +24,7 @@ impl Wal {
         assert!(through <= snapshot.index, "a log is compacted beyond its snapshot");
         self.usage.cover(snapshot.index);
         // The snapshot may be ahead of the log. Then entries that are still to be written may be at or below
-        // it.
+        // the snapshot's index.
         self.floor = self.floor.max(snapshot.index.min(self.last.index));
         let count = self.delete_up_to(through)?;
         if self.last.index > through || !self.is_worth_leaving() {
@@ -31,7 +32,7 @@ impl Wal {
         }
         match self.rotate(0) {
             Ok(()) => Ok(count + self.delete_up_to(through)?),
-            // The segment stays until there is space for the next one.
+            // The segment stays until there is space for the next segment.
             Err(WriteError::Full { .. }) => Ok(count),
             Err(error) => Err(error),
         }
@@ -43,8 +44,8 @@ impl Wal {
         Ok(count)
     }
 
-    /// Drops all entries and restarts the log at `position`, that of a durable snapshot. Keeps the hard
-    /// state. The result is durable on return.
+    /// Drops all entries and restarts the log at `position`, the position of a durable snapshot. Keeps the
+    /// hard state. The result is durable on return.
     ///
     /// # Panics
     /// If the log was already restarted at this position or later, or the snapshot has a later term than the
@@ -110,7 +111,8 @@ impl Wal {
         self.end().offset >= self.size / 2 && (is_cheap || self.next_segment_bytes() <= PREPARE_STEP_BYTES)
     }
 
-    /// The header may be in memory only. It contains the vote of the segments that are deleted next.
+    /// Syncs the header of the current segment, which may be only in memory. The header repeats the vote from
+    /// the segments that are deleted next.
     fn sync_header(&mut self) -> Result<(), WriteError> {
         sabotage!(sync_header());
         if self.written == 0 { self.sync() } else { Ok(()) }

@@ -1,12 +1,13 @@
-//! Prepares the next segment while the current one is in use, and continues in it when the current one is
-//! full.
+//! Prepares the next segment of the log while the current segment is in use, and switches to the next segment
+//! when the current segment is full. A record may *claim* that the log is synced up to some offset; recovery
+//! uses these claims to tell damage from a torn write.
 
 use super::{CLOSING_BYTES, PREPARE_STEP_BYTES, SEGMENT_ALIGNMENT, SEGMENT_BYTES_MIN, Wal, WriteError};
 use crate::record::{HEADER_RECORD_BYTES, LogOffset};
 use crate::segment::NextSegment;
 use crate::usage::Older;
 
-/// The first segment of a log has this part of the configured size.
+/// The size of a log's first segment is the configured size divided by this number.
 const FIRST_SEGMENT_PART: u64 = 16;
 
 impl Wal {
@@ -42,7 +43,7 @@ impl Wal {
             self.took_record();
             self.sealed = true;
         }
-        // The header of the next segment claims this whole segment.
+        // The header of the next segment claims that this whole segment is synced.
         self.sync()?;
         let next = self.next.take().expect("prepared above");
         self.older.push_back(Older { number: self.segment, bytes: self.size, last: self.last });
@@ -71,7 +72,7 @@ impl Wal {
             next.grow(if self.sealed { 0 } else { size });
             return Ok(());
         }
-        // The existence of a segment claims the header of the previous one.
+        // The existence of a segment claims that the header of the previous segment is synced.
         self.sync()?;
         match NextSegment::begin(&*self.disk, self.segment + 1, size) {
             Ok(next) => {

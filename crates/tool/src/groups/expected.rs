@@ -1,6 +1,7 @@
 //! Checks on each connection that the server belongs to the expected group. A tool finds a group by adding an
-//! offset to the ports of `--servers`. If those are already the ports of a group, or if the number of groups
-//! is wrong, another group answers. Its data would then be saved or changed under the wrong name.
+//! offset to the ports of `--servers`. If those ports are already the ports of a group, or if the number of
+//! groups is wrong, another group answers. That group's data would then be saved or changed under the wrong
+//! name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
