@@ -13,7 +13,7 @@ use crate::membership::Membership;
 pub struct Term(pub u64);
 
 impl Term {
-    /// Before the first election. No entry has this term.
+    /// The term before the first election. No entry has this term.
     pub const ZERO: Self = Self(0);
 
     /// The next term; `None` after the highest number, which only a broken peer can send.
@@ -76,7 +76,7 @@ impl Position {
 pub struct NodeId(NonZeroU64);
 
 impl NodeId {
-    /// `None` for 0.
+    /// Creates an id. `None` for 0.
     pub fn new(id: u64) -> Option<Self> {
         NonZeroU64::new(id).map(Self)
     }
@@ -87,8 +87,9 @@ impl NodeId {
     }
 }
 
-/// The number of a write to disk. Each process counts from 1, and writes complete in this order. Promises
-/// wait for such a number and never for a position, because a position can be written twice.
+/// The number of a write to disk. Each process counts from 1, and writes complete in this order. A message
+/// that promises durability waits for such a number and never for a position, because a position can be
+/// written twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
@@ -141,7 +142,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// The size in bytes, without the fixed part.
+    /// The size in bytes, without the fixed part of an entry.
     pub fn len(&self) -> usize {
         match self {
             Self::Noop => 0,

@@ -6,15 +6,15 @@ use std::fmt;
 /// Whether a message was accepted.
 pub(crate) type Verdict = Result<(), DropReason>;
 
-/// Why a message was dropped. Some reasons are normal, such as an old term after an election. Others mean
-/// that a peer is broken.
+/// Why a message was dropped. Some reasons are normal, such as an old term after an election. Other reasons
+/// mean that a peer is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DropReason {
     /// An answer from a server that is not a member, or a message from this node itself.
     UnknownSender,
     /// The message is from an earlier term.
     StaleTerm,
-    /// A candidate, while this node still hears from its leader (thesis §4.2.3).
+    /// A request of a candidate, while this node still hears from its leader (thesis §4.2.3).
     LeaderIsAlive,
     /// An answer that this node, in its current role, did not ask for.
     NotAsked,

@@ -31,7 +31,7 @@ struct Pending {
 }
 
 impl Writes {
-    /// The restored log up to `durable` is on disk, and no write is pending.
+    /// The state after a start: the restored log up to `durable` is on disk, and no write is pending.
     pub(crate) fn new(durable: Index) -> Self {
         let none = WriteId::ZERO;
         Self { issued: none, synced: none, hard_state: none, durable, pending: VecDeque::new() }
@@ -47,12 +47,12 @@ impl Writes {
         self.issued
     }
 
-    /// Whether the current term and vote are on disk, as far as they were written.
+    /// Whether the last write that contains term and vote is synced.
     pub(crate) fn is_hard_state_durable(&self) -> bool {
         self.hard_state <= self.synced
     }
 
-    /// The entries from `first` on are replaced, so earlier writes no longer make them durable.
+    /// Records that the entries from `first` on are replaced, so earlier writes no longer make them durable.
     pub(crate) fn rewrite_from(&mut self, first: Index) {
         let kept = first.previous();
         self.durable = self.durable.min(kept);
@@ -86,7 +86,7 @@ impl Writes {
         }
     }
 
-    /// This write and all earlier ones are synced. Returns false if that was already known.
+    /// Records that this write and all earlier writes are synced. Returns false if that was already known.
     pub(crate) fn complete(&mut self, write: WriteId) -> bool {
         assert!(write <= self.issued, "write {write} completed, but the last one issued is {}", self.issued);
         if write <= self.synced {

@@ -154,7 +154,7 @@ mod mark {
     pub(super) const DEADLINE: u8 = 253;
     pub(super) const DATABASE: u8 = 254;
     pub(super) const END: u8 = 255;
-    /// Only Redis Enterprise writes these two.
+    /// Only Redis Enterprise writes these two opcodes.
     pub(super) const ENTERPRISE: [u8; 2] = [107, 121];
 }
 
@@ -163,7 +163,8 @@ const VERSION_OF_CHECKSUM: u16 = 5;
 /// Metadata fields that are 1 in the preamble of an append-only file: the first in Redis 7, the second in
 /// Redis 4 to 6.
 const PREAMBLE_NOTES: [&[u8]; 2] = [b"aof-base", b"aof-preamble"];
-/// `redis-cli --rdb -` ends with a random text of hexadecimal digits, which is no part of the file.
+/// The length of the random hexadecimal text at the end of the output of `redis-cli --rdb -`. That text is
+/// not part of the file.
 const MARK_BYTES: usize = 40;
 
 impl<R: Read> Reader<R> {

@@ -6,9 +6,10 @@ use quorate_keyspace::dump::checksum_after;
 
 use crate::RdbError;
 
-/// Bytes to read from the file at once.
+/// The most bytes to read from the file at once.
 const READ_BYTES: usize = 256 << 10;
-/// Larger values are read, but not kept. No cluster can hold them.
+/// The most bytes of a value that is kept. A larger value is read and dropped, because no cluster can hold
+/// it.
 pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 
 /// The encoding, in place of a length, of a string that is compressed with LZF.
@@ -23,7 +24,8 @@ pub(crate) struct Source<R> {
     /// Bytes of the file before the buffer, and their checksum.
     before: u64,
     sum: u64,
-    /// All bytes since [`Self::begin_value`]. If there are too many, only `value_bytes` counts them.
+    /// All bytes since [`Self::begin_value`]. Above `VALUE_BYTES_MAX`, the bytes are dropped, and only
+    /// `value_bytes` counts them.
     value: Vec<u8>,
     value_bytes: u64,
 }
@@ -48,7 +50,7 @@ impl<R: Read> Source<R> {
         RdbError::Damaged { at: self.position(), why }
     }
 
-    /// Begins a value of this type. Everything that is read afterwards is collected as a part of it.
+    /// Begins a value of this type. Everything that is read afterwards is collected as a part of the value.
     pub(crate) fn begin_value(&mut self, kind: u8) {
         self.value = vec![kind];
         self.value_bytes = 1;
@@ -98,7 +100,7 @@ impl<R: Read> Source<R> {
         }
     }
 
-    /// The next bytes; fewer than `most` at the end of the file.
+    /// Reads the next `most` bytes, or fewer at the end of the file.
     pub(crate) fn rest(&mut self, most: usize) -> Result<Vec<u8>, RdbError> {
         let mut rest = Vec::new();
         while rest.len() < most {

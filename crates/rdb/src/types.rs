@@ -1,4 +1,4 @@
-//! The types of values, and the parts of which each consists.
+//! The types of values, and the parts (numbers, strings and lists) that encode each type.
 
 use std::io::Read;
 
@@ -35,24 +35,25 @@ use Part::{Array, Bytes, Each, Number, OldScore, Text};
 
 /// A stream: its entries, its length, and its last id.
 const STREAM: &[Part] = &[Each(&[Text, Text]), Number, Number, Number];
-/// The first id, the last deleted one, and the number of all entries.
+/// A stream's first id, its last deleted id, and the number of all its entries.
 const COUNTS: &[Part] = &[Number, Number, Number, Number, Number];
 /// Pending entries: id, delivery time, delivery count.
 const PENDING: Part = Each(&[Bytes(16), Bytes(8), Number]);
 /// The ids of pending entries.
 const IDS: Part = Each(&[Bytes(16)]);
-/// Consumers with one or two times.
+/// The consumers of a stream, each with one timestamp here, and with two in `CONSUMERS`.
 const OLD_CONSUMERS: Part = Each(&[Text, Bytes(8), IDS]);
 const CONSUMERS: Part = Each(&[Text, Bytes(16), IDS]);
-/// Groups: name, last id, number of read entries.
+/// The consumer groups of a stream: name, last id, number of read entries.
 const OLD_GROUPS: &[Part] = &[Each(&[Text, Number, Number, PENDING, OLD_CONSUMERS])];
 const COUNTED_GROUPS: &[Part] = &[Each(&[Text, Number, Number, Number, PENDING, OLD_CONSUMERS])];
 const GROUPS: &[Part] = &[Each(&[Text, Number, Number, Number, PENDING, CONSUMERS])];
 const GROUPS_WITH_REFUSALS: &[Part] = &[Each(&[Text, Number, Number, Number, PENDING, CONSUMERS, IDS])];
-/// For how long and how many ids of producers are remembered, these ids, and two counts.
+/// The producers of a stream: how long their ids are remembered, how many ids are remembered, those ids, and
+/// two counts.
 const PRODUCERS: &[Part] = &[Number, Number, Each(&[Text, Each(&[Text, Number, Number])]), Number, Number];
 
-/// The parts of a value of this type, and what it is if no cluster can hold it.
+/// The parts of a value of this type, and a description of the type if no cluster can hold it.
 fn layout(
     kind: u8,
     is_valkey: bool,
@@ -111,7 +112,7 @@ pub fn is_empty(payload: &[u8]) -> bool {
         // Lists with several parts.
         14 => has_only(&[ziplist], 12),
         18 => has_only(&[2, listpack], 9),
-        // After the first deadline of a field.
+        // These hashes begin with 8 bytes for the first deadline of a field.
         24 => content.len() == 9 && content[8] == 0,
         25 => content.len() == 16 && content[8] == listpack,
         _ => false,

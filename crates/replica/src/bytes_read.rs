@@ -6,7 +6,7 @@ use quorate_keyspace::Command;
 /// The bytes are too short or violate the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed(
-    /// The problem, for a log message.
+    /// The problem, for the server's log output.
     pub &'static str,
 );
 

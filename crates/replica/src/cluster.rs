@@ -1,5 +1,5 @@
-//! The decisions of one server about the others: founding a cluster, changing its members, comparing the
-//! servers' states, choosing a format level, and recovering after the loss of a majority.
+//! The decisions of one server about the other servers: founding a cluster, changing its members, comparing
+//! the servers' states, choosing a format level, and recovering after the loss of a majority.
 
 pub mod checks;
 pub mod force_recover;

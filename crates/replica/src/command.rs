@@ -19,7 +19,7 @@ use crate::transfer::backup::{BACKUP_IDLE_MS, BackupCall};
 /// the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId {
-    /// The cluster it belongs to.
+    /// The cluster to which the session belongs.
     pub cluster: ClusterId,
     /// The place in the log at which the session was opened.
     pub key: SessionKey,
@@ -28,7 +28,7 @@ pub struct SessionId {
 /// A session within its cluster: (index, ordinal), in the order of opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionKey {
-    /// The index of the entry that opened it.
+    /// The index of the entry that opened the session.
     pub index: u64,
     /// The session's ordinal among the sessions that this entry opened, from 0.
     pub ordinal: u32,
@@ -41,7 +41,7 @@ pub struct Seq(pub u64);
 /// What a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Goes through the log.
+    /// A write, which goes through the log.
     Write(LoggedWrite),
     /// A write in a client's session, with the cluster that opened the session. Other clusters do not know
     /// the session.
@@ -64,7 +64,7 @@ impl Operation {
         }
     }
 
-    /// Whether it goes through the log.
+    /// Whether the operation goes through the log.
     pub fn is_write(&self) -> bool {
         matches!(self, Self::Write(_) | Self::InSession(..))
     }
@@ -79,7 +79,7 @@ pub enum Reply {
     Session(SessionId),
     /// The list of members, or the progress of a change to it.
     Members(Box<MembersReply>),
-    /// Refused, or the outcome is not known.
+    /// The request was refused, or its outcome is not known.
     Error(ReplyError),
 }
 
@@ -94,7 +94,7 @@ impl Reply {
         Self::Data(quorate_keyspace::Reply::Integer(number))
     }
 
-    /// Bytes of all values in it.
+    /// Bytes of all values in the reply.
     pub(crate) fn value_bytes(&self) -> usize {
         if let Self::Data(data) = self { data.value_bytes() } else { 0 }
     }
@@ -120,7 +120,7 @@ pub enum ReplyError {
     ClusterDown,
     /// Not executed: this server does not serve (yet); the text says why.
     NotServing(String),
-    /// Not executed: this server has started and reads its data; the text says how far it is.
+    /// Not executed: this server has started and reads its data; the text gives the progress.
     Loading(String),
     /// Not executed: the sequence number is too far above the last one that the client has acknowledged.
     WindowFull {
@@ -164,7 +164,7 @@ pub enum ReplyError {
     },
     /// Not executed: this change of the members is not allowed in the current situation; the text says why.
     MembersRefused(String),
-    /// May or may not take effect, now or later.
+    /// The command may or may not take effect, now or later.
     InDoubt,
     /// This attempt was not executed, because the session is gone. Whether an earlier attempt ran is no
     /// longer known.

@@ -20,14 +20,14 @@ use crate::write_marks::{NoMarks, WriteMarks};
 pub struct Config {
     /// The id of this server.
     pub id: NodeId,
-    /// All founding members, including this one. Ignored if `joins` is set.
+    /// All founding members, including this server. Ignored if `joins` is set.
     pub members: BTreeSet<NodeId>,
     /// With a new data directory, the server does not found a cluster, but waits until an existing cluster
     /// adds it.
     pub joins: bool,
     /// Advice for the operator: the settings that a data directory needs after a restore from a backup.
     pub restore_advice: Box<str>,
-    /// The address under which the other servers reach this one; empty if unknown.
+    /// The address under which the other servers reach this server; empty if unknown.
     pub address: Box<str>,
     /// The address for clients, which suggested commands contain; empty if unknown.
     pub client_address: Box<str>,
@@ -44,8 +44,8 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// Timeouts and limits of Raft.
     pub raft: quorate_raft::Limits,
-    /// Bytes of committed entries in one apply slice. An expensive command also counts for its work,
-    /// converted to the bytes of small commands that take as long.
+    /// Bytes of committed entries after which an apply slice ends. An expensive command also counts for its
+    /// work, converted to the bytes of small commands that take as long.
     pub apply_bytes_max: u64,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,
@@ -56,20 +56,20 @@ pub struct Config {
     pub level_max: u16,
     /// Limits the state's memory ([`crate::Memory`]) while this server leads; 0 for no limit.
     pub memory_bytes_max: u64,
-    /// Which keys are removed when this limit is reached.
+    /// Which keys are removed when `memory_bytes_max` is reached.
     pub eviction: EvictionPolicy,
     /// Bytes of the disk that must stay free. If less is free, writes that add data are refused.
     pub disk_reserve_bytes: u64,
     /// The path of the data directory, for error messages about a full disk.
     pub folder: Box<str>,
-    /// A read that needs more work than this runs on another thread ([`crate::long_read`]).
+    /// A read that needs more work than this limit runs on another thread ([`crate::long_read`]).
     pub quick_read_work_max: u64,
     /// Bytes of log entries after which a snapshot is taken.
     pub log_bytes_max: u64,
     /// A snapshot is also taken when applying the log again would need this work, in the units of
     /// [`WORK_MAX`].
     pub replay_work_max: u64,
-    /// Bytes of recent changes that are kept for clients that follow changes; 0 for none.
+    /// The most bytes of recent changes that are kept for clients that follow changes; 0 for none.
     pub history_bytes_max: usize,
     /// Bytes of log entries that are kept before a snapshot, for followers that are slightly behind.
     pub log_tail_bytes: u64,
@@ -92,8 +92,8 @@ pub struct Config {
     pub held: QuarantinedWrites,
 }
 
-/// Default for [`Config::apply_bytes_max`]. Small commands of this size take about 0.5 ms, and 50 ms if each
-/// of them copies a part of a large database because a snapshot is being taken.
+/// Default for [`Config::apply_bytes_max`]. Applying this amount of small commands takes about 0.5 ms, or 50
+/// ms if each command copies a part of a large database because a snapshot is being taken.
 pub const APPLY_BYTES_MAX: u64 = 64 << 10;
 /// Default for [`Config::log_bytes_max`].
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
@@ -108,7 +108,7 @@ pub const LOG_MEMORY_PART: u64 = 8;
 
 const _: () = assert!(LOG_TAIL_BYTES < LOG_BYTES_MAX);
 
-/// Bytes of one bundle, and therefore of most log entries. A single larger write is allowed.
+/// The most bytes of one bundle, and therefore of most log entries. A single larger write is allowed.
 pub const BUNDLE_BYTES_MAX: usize = 1 << 20;
 /// The most work of a read that runs in the main loop, in the units of [`quorate_keyspace::view::WORK_MAX`]:
 /// a few milliseconds.
@@ -117,9 +117,9 @@ pub const QUICK_READ_WORK_MAX: u64 = 20_000;
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The speed at which a snapshot is requested, in bytes per second.
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
-/// Bytes of one proposal. Large enough for one write of [`WRITE_BYTES_MAX`].
+/// The most bytes of one proposal: enough for one write of [`WRITE_BYTES_MAX`].
 const ENTRY_BYTES_MAX: usize = 12 << 20;
-/// Bytes of one encoded write: the largest command of a client, and some reserve.
+/// The most bytes of one encoded write: the largest command of a client, and some reserve.
 pub const WRITE_BYTES_MAX: usize = 10 << 20;
 
 const _: () = assert!(WRITE_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);

@@ -9,8 +9,8 @@ use quorate_storage::{Wal, WriteError};
 
 use crate::event::{Compaction, DiskWrite};
 
-/// The most messages without log entries that wait while the disk is full. The oldest are dropped, as any
-/// message may be.
+/// The most messages without log entries that wait while the disk is full. Above this limit, the oldest
+/// messages are dropped. That is safe, because any message may be lost.
 const HELD_MESSAGES_MAX: usize = 1_024;
 
 /// The disk is too full for the next segment of the log.
@@ -26,7 +26,7 @@ pub struct NoRoom {
 #[derive(Debug, Default)]
 pub struct DiskQueue {
     pub(crate) writes: VecDeque<DiskWrite>,
-    /// The size of their entries.
+    /// The bytes of the entries in `writes`.
     bytes: u64,
     /// The number of the latest write that was queued.
     last: WriteId,
@@ -73,8 +73,8 @@ impl DiskQueue {
         if self.no_room.is_some() { self.bytes } else { 0 }
     }
 
-    /// Appends the waiting writes to the log until the disk is full, and returns them. Their messages may be
-    /// sent once the log is synced.
+    /// Appends the waiting writes to the log until the disk is full, and returns the appended writes. Their
+    /// messages may be sent once the log is synced.
     ///
     /// # Errors
     /// If the disk fails. A full disk is not an error.
@@ -101,7 +101,7 @@ impl DiskQueue {
 
     /// Deletes the part of the log that is no longer needed, and returns its last index. Call this when all
     /// appended writes are synced. While the disk is full, it deletes as much as the waiting writes allow,
-    /// because the log may be what fills it.
+    /// because the log may be what fills the disk.
     ///
     /// # Errors
     /// If the disk fails. A full disk is not an error.

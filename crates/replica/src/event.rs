@@ -38,7 +38,7 @@ pub struct Now {
 pub enum Event {
     /// [`TICK_MS`] milliseconds have passed.
     Tick,
-    /// A request of a client. Do not send more of these while [`Replica::has_room`](crate::Replica::has_room)
+    /// A request of a client. Do not send more requests while [`Replica::has_room`](crate::Replica::has_room)
     /// is false.
     Request(Request),
     /// A client connection is closed. Its requests may still take effect.
@@ -51,8 +51,8 @@ pub enum Event {
     Greeted(Greeted),
     /// The connection to this server is broken. Messages to it are lost until it works again.
     LinkDown(NodeId),
-    /// This server should stop: it hands over leadership and finishes the requests of its clients. Accept no
-    /// new connections. [`Actions::left`] says when the process may end.
+    /// This server should stop: it transfers the leadership and finishes the requests of its clients. Accept
+    /// no new connections. [`Actions::left`] says when the process may end.
     Leave,
     /// The write with this number is synced, and so are all writes before it.
     Persisted(WriteId),
@@ -71,7 +71,7 @@ pub enum Event {
     LimitMemory {
         /// The limit in bytes; 0 = none.
         bytes_max: u64,
-        /// Which keys are removed when it is reached.
+        /// Which keys are removed when the limit is reached.
         policy: EvictionPolicy,
     },
     /// Bytes by which this process can grow before it risks running out of memory. Arrives several times per
@@ -101,12 +101,12 @@ pub struct PeerReport {
     pub memory_bytes_max: u64,
     /// The server's latest [`Event::MemoryLeft`].
     pub memory_left_bytes: Option<u64>,
-    /// Whether it has applied its log since its start. Until then, it should not lead.
+    /// Whether the server has applied its log since its start. Until then, it should not lead.
     pub has_caught_up: bool,
     /// Whether its disk is slow to sync.
     pub has_slow_disk: bool,
-    /// The servers that it has heard from recently and is connected to. `None` if its version does not report
-    /// this.
+    /// The servers that the reporting server has heard from recently and is connected to. `None` if its
+    /// version does not report this.
     pub reaches: Option<BTreeSet<NodeId>>,
 }
 
@@ -133,7 +133,7 @@ pub struct Actions {
     /// Messages to send to every server that can be reached; the sender fills in `to`.
     pub announce: Vec<PeerEnvelope>,
     /// The other members of the cluster with their data directories and addresses, if that has changed. The
-    /// server keeps a connection to each.
+    /// server keeps a connection to each member.
     pub routes: Option<BTreeMap<NodeId, MemberInfo>>,
     /// Writes to the log, in this order, after all earlier ones.
     pub persist: Vec<DiskWrite>,
@@ -143,12 +143,13 @@ pub struct Actions {
     pub snapshot_jobs: Vec<SnapshotJob>,
     /// Store this identity and sync it, then step [`Event::IdentityStored`].
     pub store_identity: Option<Identity>,
-    /// Store these boots of other servers and sync them, then step [`Event::BootsStored`].
+    /// Store these known boots (process starts) of other servers and sync them, then step
+    /// [`Event::BootsStored`].
     pub store_boots: Option<KnownBoots>,
     /// Store these quarantined writes and sync them, then step [`Event::HeldStored`].
     pub store_held: Option<QuarantinedWrites>,
     /// The content of the data directory is obsolete: reset the directory to this identity
-    /// ([`quorate_storage::reinit`]), and start a new process on it in place of this one.
+    /// ([`quorate_storage::reinit`]), and start a new process on it in place of this process.
     pub begin_again: Option<Identity>,
     /// Answers to clients.
     pub answers: Vec<Answer>,
@@ -159,15 +160,16 @@ pub struct Actions {
     /// The keys that this step has changed. `None` if any key may have changed, which is always the case
     /// without [`Event::Want`].
     pub changed: Option<Vec<ChangedKey>>,
-    /// The commands that the scripts of this server's clients have run, with the tags of their requests.
-    /// Filled only if [`Event::Want`] asks for it. Pass these on before `changed`.
+    /// The commands that the scripts of this server's clients have run, each with the connection and the tag
+    /// (the identifying number) of its request. Filled only if [`Event::Want`] asks for these commands. Pass
+    /// them on before `changed`.
     pub scripted: Vec<(ConnectionId, u64, Trace)>,
     /// Writes of this server's clients that have kept all servers busy: the connection, the duration, and the
     /// write's number among all writes that this server has applied.
     pub long_writes: Vec<(ConnectionId, Duration, u64)>,
     /// News about the other servers for this server's frontend.
     pub heard: Vec<Heard>,
-    /// Lines for the operator's log.
+    /// Lines for the server's log output.
     pub notices: Vec<Notice>,
     /// There is more work than fits into one step: step again soon, even without events.
     pub has_more_work: bool,
@@ -227,12 +229,12 @@ pub enum Heard {
 pub struct ChangedKey {
     /// The number of its database, and its name.
     pub key: (u8, Bytes),
-    /// The connection of this server that has changed it, and the tag of its request. The answer comes in the
-    /// same step.
+    /// The connection of this server that has changed the key, and the tag of its request. The answer comes
+    /// in the same step.
     pub by: Option<(ConnectionId, u64)>,
 }
 
-/// A line for the operator's log.
+/// A line for the server's log output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// For information.
@@ -241,7 +243,7 @@ pub enum Notice {
     Warn(String),
 }
 
-/// Collects the actions of one step, and knows the sender's part of each message.
+/// Collects the actions of one step, and adds this server's identity to each message.
 pub(crate) struct Outbox {
     pub(crate) id: NodeId,
     pub(crate) cluster: Option<ClusterId>,

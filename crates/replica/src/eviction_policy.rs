@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// Which keys are removed when memory is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EvictionPolicy {
-    /// None. Commands that may add data are refused.
+    /// No keys. Commands that may add data are refused.
     #[default]
     NoEviction,
     /// The least recently used keys.
@@ -37,7 +37,7 @@ impl EvictionPolicy {
         POLICIES.iter().find(|(policy, _)| *policy == self).map_or("", |(_, name)| name)
     }
 
-    /// Whether it removes the least recently used keys.
+    /// Whether the policy removes the least recently used keys.
     pub(crate) fn is_lru(self) -> bool {
         matches!(self, Self::AllKeysLru | Self::VolatileLru)
     }

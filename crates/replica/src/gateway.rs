@@ -8,9 +8,9 @@
 //! their order.
 //!
 //! A write gets its sequence when it is first sent. Until then it can be dropped without a trace, and is
-//! identified by a `Ticket`. From then on it stays in the window until it has run, even if no client waits
-//! for it any more, because all later sequences depend on it. If only such writes are left and they fill the
-//! window, the gateway abandons the session and opens a new one.
+//! identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes, until
+//! it has run, even if no client waits for it any more, because all later sequences depend on it. If only
+//! such writes are left and they fill the window, the gateway abandons the session and opens a new one.
 
 mod applied;
 pub mod pending;
@@ -35,15 +35,17 @@ use crate::machine::users::Caller;
 use crate::request::{Answer, ConnectionId, Ticket};
 use crate::write_marks::WriteMarks;
 
-/// Waiting writes and the reads attached to them. At this limit, the server stops reading from its clients.
+/// The most waiting commands: writes, and the reads attached to them. At this limit, the server stops reading
+/// from its clients.
 pub const WINDOW_COMMANDS_MAX: usize = 65_536;
-/// Bytes of those commands.
+/// The most bytes of waiting writes and of the reads attached to them.
 pub const WINDOW_BYTES_MAX: usize = 64 << 20;
-/// Bytes of writes that were sent to the leader and are not applied here yet. A single larger write is
-/// allowed.
+/// The most bytes of writes that were sent to the leader and are not applied here yet. A single larger write
+/// is allowed.
 pub const SENT_BYTES_MAX: usize = 16 << 20;
-/// If no write is applied for this long, a message was probably lost, and all writes are sent again. The time
-/// doubles with each attempt up to the maximum, because a slow leader looks the same.
+/// Milliseconds without an applied write after which all writes are sent again, because a message was
+/// probably lost. The time doubles with each attempt, up to `RESEND_MS_MAX`, because a slow leader looks like
+/// a lost message.
 const RESEND_MS: u64 = 500;
 const RESEND_MS_MAX: u64 = 8_000;
 /// Milliseconds after which the gateway asks for its session again.
@@ -51,7 +53,7 @@ const OPEN_AGAIN_MS: u64 = 200;
 /// An idle gateway keeps its session alive with a write after this fraction (1/n) of the session's TTL.
 const KEEP_ALIVE_PART: u64 = 10;
 
-/// A write that takes this long delays other clients noticeably.
+/// The duration from which a write delays other clients noticeably.
 const LONG_WRITE: Duration = Duration::from_millis(20);
 
 /// Why a read that was attached to a write was not answered.
@@ -71,14 +73,14 @@ pub(crate) struct AttachedRead {
 #[derive(Debug)]
 struct PendingWrite {
     ticket: Ticket,
-    /// As encoded in the log.
+    /// The write, as encoded in the log.
     write: Bytes,
     /// The client that waits for the reply; `None` after it was answered.
     waiter: Option<(ConnectionId, u64)>,
     arrived_ms: u64,
-    /// Answered from the state before this write.
+    /// Reads that are answered from the state before this write.
     before: Vec<AttachedRead>,
-    /// Answered from the state after it.
+    /// Reads that are answered from the state after this write.
     after: Vec<AttachedRead>,
 }
 
@@ -116,9 +118,9 @@ struct ReadContext {
 /// How long requests wait.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    /// Milliseconds until a leader is found.
+    /// The most milliseconds that a request waits for a leader.
     pub(crate) election_hold_ms: u64,
-    /// Milliseconds until the reply.
+    /// The most milliseconds that a request waits for its reply.
     pub(crate) request_timeout_ms: u64,
 }
 
@@ -239,7 +241,7 @@ impl Gateway {
         self.now_ms = now_ms;
     }
 
-    /// The replicated time when this server last heard it.
+    /// The replicated time when this server last heard it from the leader.
     pub(crate) fn known_clock_ms(&self) -> u64 {
         self.context.clock_ms
     }
@@ -300,8 +302,8 @@ impl Gateway {
         self.find(ticket).is_some_and(|at| self.window[at].waiter.is_some())
     }
 
-    /// The last write of a connection for which its client still waits. `last` is the latest that it has
-    /// sent.
+    /// The last write of a connection for which its client still waits. `last` is the latest write that the
+    /// connection has sent.
     pub(crate) fn last_awaited(&self, connection: ConnectionId, last: Ticket) -> Option<Ticket> {
         match self.find(last) {
             Some(at) => self.window[at].waiter.map(|_| last),
@@ -322,7 +324,8 @@ impl Gateway {
         self.find(ticket).is_some_and(|at| at >= self.ever_sent)
     }
 
-    /// The read will be answered right after this write is applied. The write must still be in the window.
+    /// Attaches a read, which is answered right after this write is applied. The write must still be in the
+    /// window.
     pub(crate) fn attach_read(&mut self, ticket: Ticket, read: AttachedRead) {
         let at = self.find(ticket).expect("a ticket in the window");
         self.load.bytes += read.bytes();
@@ -343,9 +346,9 @@ impl Gateway {
         self.opening_asked_ms = None;
     }
 
-    /// This server has replaced its state with a snapshot, so it never sees the entries in between. Writes of
-    /// this gateway that ran in them have unknown replies. `last` is the last sequence that ran, `None` if
-    /// the session has expired.
+    /// Handles a snapshot that has replaced this server's state. The server never sees the entries that it
+    /// has skipped, so the replies of this gateway's writes in those entries are unknown. `last` is the last
+    /// sequence that ran, `None` if the session has expired.
     pub(crate) fn snapshot_installed(&mut self, last: Option<Seq>) {
         if self.session.is_none() {
             // One of the skipped entries may have opened the session that was asked for. Ask for another one.
@@ -393,7 +396,7 @@ impl Gateway {
 
     /// Sends everything in the window under a new session, because the old one has expired or is given up. An
     /// expired session never comes back, and the writes that ran under it have left the window. So the
-    /// remaining ones have certainly not run.
+    /// remaining writes have certainly not run.
     pub(crate) fn abandon_session(&mut self) {
         self.session = None;
         self.opening += 1;
@@ -480,7 +483,8 @@ impl Gateway {
         }
     }
 
-    /// Drops the writes that were never sent and have waited this long. Only they are certain not to run.
+    /// Drops the writes that were never sent and have waited for `timeout_ms`. Only unsent writes are certain
+    /// not to run.
     fn refuse_unsent(&mut self, timeout_ms: u64, error: &ReplyError) {
         let is_due = |pending: &&PendingWrite| self.now_ms.saturating_sub(pending.arrived_ms) >= timeout_ms;
         let count = self.window.range(self.ever_sent..).take_while(is_due).count();
@@ -490,9 +494,9 @@ impl Gateway {
         }
     }
 
-    /// Answers the clients of writes that were sent and have waited this long. The writes may still run, so
-    /// they stay in the window, and their clients learn that the outcome is unknown. Reads have no effect and
-    /// get `read_error`.
+    /// Answers the clients of writes that were sent and have waited for `timeout_ms`. The writes may still
+    /// run, so they stay in the window, and their clients learn that the outcome is unknown. Reads have no
+    /// effect and get `read_error`.
     fn time_out_sent(&mut self, timeout_ms: u64, read_error: &ReplyError) {
         while self.timed_out < self.ever_sent {
             let error = self.timeout_error();

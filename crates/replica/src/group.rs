@@ -1,5 +1,5 @@
-//! One Raft group, as this server takes part in it. It connects consensus, the state machine, the gateway of
-//! this server's clients, and reads.
+//! One Raft group, as this server takes part in it. This module connects consensus, the state machine, the
+//! gateway of this server's clients, and reads.
 //!
 //! A write takes this path: [`Group::queue_write`] gives it to the gateway. At the end of the step,
 //! [`Group::serve`] proposes all new writes together, or forwards them to the leader. Once the entry is
@@ -172,7 +172,7 @@ impl Group {
 
     // --- events ---
 
-    /// Called at the beginning of each step.
+    /// Advances the clocks, and begins a new apply slice. Called at the beginning of each step.
     pub(crate) fn pass(&mut self, now: Now, out: &mut Outbox) {
         sabotage!(note_clock(now.wall_ms));
         self.clock.pass(now);
@@ -373,7 +373,7 @@ impl Group {
     // --- at the end of each step ---
 
     /// Applies committed entries, and reacts if the leader has changed, or if the state differs from that of
-    /// the others.
+    /// the other servers.
     pub(crate) fn catch_up(&mut self, out: &mut Outbox) {
         self.apply_more(out);
         self.check_placement(out);

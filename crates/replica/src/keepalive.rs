@@ -10,7 +10,8 @@ use crate::wire::{PeerEnvelope, PeerMessage};
 /// Raft's [`Keepalive`], with the sender's identity that turns it into messages to other servers.
 #[derive(Clone, Debug)]
 pub struct KeepaliveMessages {
-    /// Determines all messages: while this value stays equal, so do the other fields.
+    /// The node's relation to its peers, which determines all messages. The other fields do not change while
+    /// this value stays equal.
     pub of: Keepalive,
     cluster: Option<ClusterId>,
     from: NodeId,

@@ -43,18 +43,17 @@ use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
 use crate::machine::users::{Caller, Users};
 
-/// Expired sessions that one entry removes at most, so that no entry takes long.
+/// The most expired sessions that one entry removes, so that no entry takes long.
 const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
-/// Expired keys that are removed for each millisecond by which an entry advances the time. If many keys
-/// expire together, this takes a small part of each server's time. Those that remain count as missing.
+/// The most expired keys that are removed per millisecond by which an entry advances the time. So a mass
+/// expiry takes a small part of each server's time. Expired keys that remain count as missing.
 const EXPIRED_KEYS_PER_MS: u64 = 100;
-/// A longer pause between two entries counts as this long for that rate, so that no entry takes long.
+/// The longest pause between entries that counts for `EXPIRED_KEYS_PER_MS`, so that no entry takes long.
 const EXPIRY_PAUSE_MS_MAX: u64 = 50;
 /// Expired keys that are removed for each command, because a command gives at most one key a TTL.
 const EXPIRED_KEYS_PER_COMMAND: u64 = 2;
 
-/// Is told what happens to each command while an entry is applied. The gateway uses this to answer its
-/// clients.
+/// An observer of each command while an entry is applied. The gateway is the observer that answers clients.
 pub trait ApplyObserver {
     /// A gateway's session was opened. `boot_nonce` and `opening` identify the request.
     fn opened(&mut self, node: NodeId, boot_nonce: u64, opening: u64, session: SessionKey);
@@ -80,8 +79,8 @@ impl ApplyObserver for NoObserver {
     fn gap(&mut self, _: SessionKey, _: u64) {}
 }
 
-/// This version does not understand an entry. The server must stop, or its state would differ from the
-/// others'.
+/// This version does not understand an entry. The server must stop, or its state would differ from the states
+/// of the other servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CannotApply {
     /// The position of the entry.
@@ -133,10 +132,10 @@ impl Machine {
         self.cluster
     }
 
-    /// The first state of a new cluster that is restored from this one. Keys, values, users and limits stay.
-    /// Sessions do not: a command that a client sends again under an old session must be refused as expired,
-    /// not run as new. The time begins again with the clocks of the new servers, because a wrong time must
-    /// not survive.
+    /// The first state of a new cluster that is restored from this state. Keys, values, users and limits
+    /// stay. Sessions do not: a command that a client sends again under an old session must be refused as
+    /// expired, not run as new. The time begins again with the clocks of the new servers, because a wrong
+    /// time must not survive.
     #[must_use]
     pub(crate) fn into_new_cluster(mut self, cluster: ClusterId) -> Self {
         self.keyspace.forget_time();
@@ -182,7 +181,7 @@ impl Machine {
         self.level >= LEVEL_OF_MIGRATIONS
     }
 
-    /// `None` before the founding entry.
+    /// The limits of the state. `None` before the founding entry.
     pub fn limits(&self) -> Option<&StateLimits> {
         self.limits.as_ref()
     }
@@ -315,7 +314,7 @@ impl Machine {
     }
 
     /// Applies the next entry. Returns the digest of the new state if the entry asks the servers to compare
-    /// theirs.
+    /// their digests.
     ///
     /// # Errors
     /// If this version does not understand the entry. The state has not changed then.
@@ -336,7 +335,7 @@ impl Machine {
                 let payload = entry::parse(payload)
                     .map_err(|malformed| CannotApply { position: entry.position, why: malformed.0 })?;
                 match payload {
-                    // Two leaders may both have proposed it. The first one that is committed counts.
+                    // Two leaders may both have proposed a founding entry. The first one counts.
                     EntryPayload::Founding(_) if self.limits.is_some() => {}
                     EntryPayload::Founding(FoundingEntry { seed, limits, placement }) => {
                         self.keyspace.set_placement(placement);
@@ -395,7 +394,7 @@ impl Machine {
         }
     }
 
-    /// The next changes come from this log entry.
+    /// Tells the change feed that the next changes come from the log entry at `index`.
     pub(crate) fn begin_changes(&mut self, index: u64) {
         sabotage!(begin_changes(self, index));
         self.keyspace.history_mut().begin(index);
@@ -438,7 +437,7 @@ impl Machine {
         }
         self.sessions.begin_bundle(bundle.session, self.now_ms(), limits);
         let mut ran = 0;
-        // All writes after the first fresh one are fresh too.
+        // A write is fresh if it has not run yet. All writes after a fresh write are fresh too.
         let mut first_fresh = None;
         for (offset, write) in bundle.writes.iter().enumerate() {
             place.ordinal += 1;

@@ -1,9 +1,9 @@
 //! The servers compare their states, to detect corruption that no checksum finds: faulty memory, or a bug.
 //!
 //! From time to time the leader appends a check entry. Every server computes the digest of its state after
-//! that entry and sends it to all others. All servers have applied the same log to the same state, so the
-//! digests must be equal. If they differ, only a majority can say which one is right. Every server decides
-//! for itself, because the leader may be wrong:
+//! that entry and sends it to all other servers. All servers have applied the same log to the same state, so
+//! the digests must be equal. If the digests differ, only a majority can say which digest is right. Every
+//! server decides for itself, because the leader may be wrong:
 //!
 //! | digests of the voters after one check entry | conclusion of a server |
 //! |---|---|
@@ -29,7 +29,7 @@ const ASK_MS_MAX: u64 = 8_000;
 /// Milliseconds for which servers may disagree before they stop serving: enough to request the missing
 /// reports once.
 pub const DISPUTE_MS: u64 = 2_000;
-/// How many reports of each server are kept.
+/// The most reports that are kept of each server.
 const CHECKS_KEPT: usize = 4;
 
 const _: () = assert!(ASK_MS < DISPUTE_MS && DISPUTE_MS < CHECK_INTERVAL_MS);
@@ -65,7 +65,7 @@ pub enum Agreement {
     },
 }
 
-/// Why this server does not serve, for its log, `INFO` and clients.
+/// Why this server does not serve, for its log output, `INFO` and clients.
 impl fmt::Display for Agreement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -130,7 +130,7 @@ pub(crate) struct Checks {
     interval_ms: u64,
     /// The reports of this server, the latest last.
     pub(crate) own: VecDeque<Report>,
-    /// The reports of the others in the order of arrival, at most [`CHECKS_KEPT`] each.
+    /// The reports of the other servers in the order of arrival, at most [`CHECKS_KEPT`] of each server.
     others: BTreeMap<NodeId, VecDeque<Report>>,
     /// When a check was last applied or proposed.
     checked_ms: u64,
@@ -185,12 +185,12 @@ impl Checks {
             && voters.membership.voters().len() > 1
     }
 
-    /// This leader has proposed a check.
+    /// Records that this leader has proposed a check.
     pub(crate) fn proposed(&mut self, now_ms: u64) {
         self.checked_ms = now_ms;
     }
 
-    /// A check entry was applied here.
+    /// Records this server's report on a check entry that it has applied.
     pub(crate) fn applied(&mut self, report: Report, now_ms: u64) {
         self.checked_ms = now_ms;
         push(&mut self.own, report);
@@ -198,7 +198,7 @@ impl Checks {
         self.is_news = true;
     }
 
-    /// The state was replaced by a snapshot: earlier reports do not apply to it.
+    /// Forgets this server's reports, because a snapshot has replaced the state that they describe.
     pub(crate) fn installed(&mut self) {
         self.own.clear();
         self.is_untold = false;
@@ -228,9 +228,9 @@ impl Checks {
         self.own.iter().find(is_same).copied().filter(|_| asks)
     }
 
-    /// The servers that should get the latest own report now, and whether to ask for theirs: at first all of
-    /// them, later those that have not reported. Only the latest report is sent, because a server that
-    /// replays its log passes many checks.
+    /// The servers that should get this server's latest report now, and whether to ask each for its own
+    /// report. At first the report goes to all other members, and later to the voters that have not reported.
+    /// Only the latest report is sent, because a server that replays its log passes many checks.
     pub(crate) fn tell_next(&mut self, now_ms: u64, voters: Voters<'_>) -> Vec<(NodeId, Report, bool)> {
         let Some(newest) = self.own.back().copied() else { return Vec::new() };
         if self.is_untold {
@@ -248,7 +248,7 @@ impl Checks {
         silent.map(|to| (to, newest, true)).collect()
     }
 
-    /// Draws the conclusion from all reports. Returns it if it has changed.
+    /// Draws the conclusion from all reports. Returns the conclusion if it has changed.
     pub(crate) fn judge(&mut self, now_ms: u64, voters: Voters<'_>) -> Option<&Agreement> {
         let is_settled = matches!(self.agreement, Agreement::Diverged { .. });
         if is_settled || !std::mem::take(&mut self.is_news) && self.dispute.is_none() {

@@ -9,7 +9,7 @@
 //! was replaced by a newer one is never accepted again.
 //!
 //! Directories that were restored from a backup also name the backup. All members must start from the same
-//! one, or all from empty directories.
+//! backup, or all from empty directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ impl Founding {
         self.origin
     }
 
-    /// The members that this one has seen, including itself, in ascending order.
+    /// The members that this server has seen, including itself, in ascending order.
     pub(crate) fn seen(&self) -> Vec<(NodeId, Incarnation)> {
         self.seen.iter().map(|(id, incarnation)| (*id, *incarnation)).collect()
     }
@@ -80,7 +80,7 @@ impl Founding {
         ))
     }
 
-    /// Another member reports the members that it has seen.
+    /// Records another member's report of the members that it has seen.
     pub(crate) fn on_report(
         &mut self,
         (from, incarnation): (NodeId, Incarnation),

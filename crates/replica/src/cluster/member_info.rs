@@ -1,5 +1,5 @@
-//! What a membership stores for each member besides its vote: its data directory and its address. Consensus
-//! carries it as bytes that it does not interpret.
+//! What a membership stores for each member besides its vote: its data directory and its address. Raft
+//! carries this information as bytes that it does not interpret.
 //!
 //! Little-endian: version (1): 1; incarnation (8); length of the address (1), the address as text.
 
@@ -9,7 +9,7 @@ use quorate_storage::{Founder, Incarnation};
 
 use crate::bytes_read::{Malformed, Reader};
 
-/// The length limit of an address, in bytes.
+/// The most bytes of an address.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
 const VERSION: u8 = 1;
@@ -27,7 +27,7 @@ pub struct MemberInfo {
 
 impl MemberInfo {
     /// # Panics
-    /// If the address is longer than [`ADDRESS_BYTES_MAX`], which is checked when it comes in.
+    /// If the address is longer than [`ADDRESS_BYTES_MAX`], which is checked when the address is received.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(10 + self.address.len());
         out.put_u8(VERSION);

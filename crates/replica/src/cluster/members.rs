@@ -36,7 +36,7 @@ pub enum MembersAsk {
     /// to the older binary is impossible.
     FinishUpgrade {
         /// The newest format level that all members support, if their versions are known. The replica fills
-        /// it in.
+        /// in this field.
         level: Option<u16>,
     },
     /// All other subcommands.
@@ -110,7 +110,8 @@ pub struct Neighbour {
     pub client: Box<str>,
     /// The version of its binary.
     pub version: Box<str>,
-    /// The newest format level that its binary supports, from its greeting; 0 if it has sent no greeting.
+    /// The newest format level that its binary supports, from the greeting that the server sends when it
+    /// connects; 0 if it has sent no greeting.
     pub level_max: u16,
 }
 
@@ -137,7 +138,8 @@ pub enum ChangeStage {
     Done,
     /// An earlier command has begun the same change.
     UnderWay,
-    /// This command has begun the change. It is in the leader's log, but a new leader may still drop it.
+    /// This command has begun the change. The change is in the leader's log, but a new leader may still drop
+    /// it.
     Begun,
 }
 
@@ -203,17 +205,17 @@ pub struct MemberRow {
     pub id: NodeId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub is_leader: bool,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub standing: VoteStatus,
-    /// The member that it replaces once it has caught up.
+    /// The member that this member replaces after catching up.
     pub replaces: Option<NodeId>,
-    /// Whether it is alive and caught up.
+    /// Whether the member is alive and caught up.
     pub health: Health,
     /// The last index that is known to be durable on the member.
     pub matched: u64,
-    /// The number of committed entries that it lacks.
+    /// The number of committed entries that the member lacks.
     pub lag: u64,
     /// Milliseconds since its last message.
     pub seen_ms: u64,
@@ -240,7 +242,7 @@ pub struct WaitingRow {
     pub address: Box<str>,
     /// Milliseconds since its last message.
     pub seen_ms: u64,
-    /// The command that adds it.
+    /// The command that adds or rebuilds the server.
     pub command: String,
 }
 

@@ -19,13 +19,13 @@ use crate::machine::{ApplyObserver, Machine};
 /// [`PROCESS_FILE`].
 const FILE: &str = "recovery-process";
 
-/// Notes each write before it runs.
+/// Records each write in a file before the write runs.
 pub(super) struct RecoveryMarks {
     file: Box<dyn DiskFile>,
     record: ProcessRecord,
 }
 
-/// The writes that must not run.
+/// Returns the writes that must not run, and the observer that records the running write.
 pub(super) fn left_out(
     disk: &dyn Disk,
     identity: &Identity,

@@ -11,36 +11,37 @@ use std::collections::BTreeMap;
 use quorate_raft::NodeId;
 use quorate_storage::Incarnation;
 
-/// The newest format level that this binary supports. The levels that were ever in use are 1, the level of
-/// version 0.1.0 ([`LEVEL_OF_RELEASE`]), 10, 11 and 12. A new level needs a new version number of the binary,
+/// The newest format level that this binary supports. Only these format levels were ever in use: 1,
+/// [`LEVEL_OF_RELEASE`] (version 0.1.0), 10, 11 and 12. A new level needs a new version number of the binary,
 /// which a test in `tidy` enforces.
 pub const LEVEL_MAX: u16 = 12;
 /// The oldest format level that this binary supports.
 pub const LEVEL_MIN: u16 = 1;
 
-/// From this level on, `SESSION USE` works. Also, a session keeps all replies that fit, and a command that
-/// waits for an element can be retried with the same sequence number.
+/// From this format level on, `SESSION USE` works. Also, a session keeps all replies that fit, and a command
+/// that waits for an element can be retried with the same sequence number.
 pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
-/// From this level on, a session does not expire while its client waits, and a refusal is final for a command
-/// that a server has counted.
+/// From this format level on, a session does not expire while its client waits, and a refusal is final for a
+/// command that a server has numbered.
 pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 
-/// From this level on, the state records the progress of migrations.
+/// From this format level on, the state records the progress of migrations.
 pub const LEVEL_OF_MIGRATIONS: u16 = 11;
 
-/// From this level on, the state records that the cluster has an archive, and how far the archive reaches.
+/// From this format level on, the state records that the cluster has an archive, and how far the archive
+/// reaches.
 pub const LEVEL_OF_ARCHIVES: u16 = 12;
 
-/// From this level on, only the current run of a migration can write the users that it copies, and the state
-/// records their names.
+/// From this format level on, only the current run of a migration (one execution of `quorate import`) can
+/// write the users that the migration copies, and the state records their names.
 pub const LEVEL_OF_COPIED_USERS: u16 = 12;
 
-/// From this level on, a source has at most one migration. That migration stays known even after other
+/// From this format level on, a source has at most one migration. That migration stays known even after other
 /// migrations have taken over all its databases.
 pub const LEVEL_OF_UNIQUE_MIGRATIONS: u16 = 12;
 
-/// The level of a state that does not name one.
+/// The format level of a state that does not record a format level.
 pub(crate) const LEVEL_FIRST: u16 = 1;
 
 const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
@@ -61,11 +62,11 @@ pub struct Greeted {
     pub client_address: Box<str>,
     /// The version of its binary.
     pub program: Box<str>,
-    /// The protocol version used with it.
+    /// The protocol version used with the server.
     pub protocol: u16,
-    /// The oldest format level that it supports.
+    /// The oldest format level that the server supports.
     pub level_min: u16,
-    /// The newest format level that it supports.
+    /// The newest format level that the server supports.
     pub level_max: u16,
 }
 
@@ -84,7 +85,7 @@ impl Programs {
     }
 
     /// Stores the greeting of a server that has connected. Above the limit, further servers stay unknown.
-    /// That is safe, because the level then stays low.
+    /// That is safe, because the format level then stays low.
     pub(crate) fn note(&mut self, greeted: Greeted) {
         if self.by_node.len() < PROGRAMS_MAX || self.by_node.contains_key(&greeted.node) {
             self.by_node.insert(greeted.node, greeted);
@@ -100,8 +101,8 @@ impl Programs {
         self.by_node.values().cloned().collect()
     }
 
-    /// The newest format level that this server and all of `others` support. `None` if one of them has not
-    /// connected yet, or only with another data directory: it may run an older binary.
+    /// The newest format level that this server and all of `others` support. `None` if one of `others` has
+    /// not connected yet, or only with another data directory, because that server may run an older binary.
     pub(crate) fn level(
         &self,
         others: impl IntoIterator<Item = (NodeId, Option<Incarnation>)>,

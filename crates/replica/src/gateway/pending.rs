@@ -12,9 +12,9 @@ use crate::gateway::AttachedRead;
 use crate::machine::users::Caller;
 use crate::request::{ConnectionId, Ticket};
 
-/// Reads that wait at one server. At this limit, it stops reading from its clients.
+/// The most reads that wait at one server. At this limit, the server stops reading from its clients.
 pub const READS_WAITING_MAX: usize = 65_536;
-/// Bytes of those reads.
+/// The most bytes of the reads that wait at one server.
 pub const READS_BYTES_MAX: usize = 64 << 20;
 /// Milliseconds without an answer after which the server asks the leader again for a read index. Doubles with
 /// each unanswered request, because a distant leader looks like a lost message.
@@ -29,7 +29,7 @@ pub(crate) struct WaitingRead {
     pub(crate) command: Command,
     pub(crate) arrived_ms: u64,
     /// An earlier write of the same connection that was already sent and had no reply when the read came. The
-    /// read is answered after it.
+    /// read is answered after that write.
     pub(crate) after: Option<Ticket>,
 }
 
@@ -62,15 +62,15 @@ struct IndexRequest {
 /// Reads in the order of their arrival. One request for a read index covers all reads that came before it.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// `None`: answered, or attached to a write.
+    /// The waiting reads. `None` replaces a read that was answered, or attached to a write.
     waiting: VecDeque<Option<WaitingRead>>,
     /// The number of the first read in `waiting`.
     front: u64,
     asked: VecDeque<IndexRequest>,
     /// All reads before this number are covered by a request.
     asked_end: u64,
-    /// (number, index): the reads before this number may be answered when this index is applied. Both
-    /// increase.
+    /// (number, index): the reads before this number may be answered when this index is applied. Numbers and
+    /// indexes both increase along the queue.
     confirmed: VecDeque<(u64, Index)>,
     /// The last request was probably lost, so another one is due even without new reads.
     is_renewal_due: bool,
@@ -117,15 +117,15 @@ impl Reads {
         self.waiting.iter().skip(offset).any(Option::is_some)
     }
 
-    /// The request with this token covers all reads that have come so far.
+    /// Records a request with this token, which covers all reads that have come so far.
     pub(crate) fn ask(&mut self, token: ReadToken, now_ms: u64) {
         self.is_renewal_due = false;
         self.asked_end = self.end();
         self.asked.push_back(IndexRequest { token, end: self.asked_end, asked_ms: now_ms });
     }
 
-    /// The leader has confirmed a read index. It also holds for the reads of earlier requests, since they
-    /// came before.
+    /// Records a read index that the leader has confirmed. The index also holds for the reads of earlier
+    /// requests, because those reads came earlier.
     pub(crate) fn confirm(&mut self, token: ReadToken, index: Index) {
         let Some(at) = self.asked.iter().position(|ask| ask.token == token) else { return };
         let end = self.asked[at].end;
@@ -136,7 +136,7 @@ impl Reads {
         self.confirmed.push_back((end, index));
     }
 
-    /// The open requests will not be answered, so their reads need a new one.
+    /// Forgets the open requests, which will not be answered. Their reads need a new request.
     pub(crate) fn forget_requests(&mut self) {
         self.asked.clear();
         self.is_renewal_due = false;
@@ -196,11 +196,12 @@ impl Reads {
 pub(crate) struct ConnectionOrder {
     /// The connection's last write.
     pub(crate) last_write: Option<Ticket>,
-    /// The reads that came after it. Some may already be answered.
+    /// The reads that came after the last write. Some may already be answered.
     pub(crate) reads: Vec<ReadId>,
 }
 
-/// Only for lookups: its order is not deterministic.
+/// The unanswered commands by connection. Use the map only for lookups, because its order is not
+/// deterministic.
 pub(crate) type Connections = HashMap<ConnectionId, ConnectionOrder, FixedState>;
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ impl Gateway {
         changed.into_iter().map(|Changed { key, version }| ChangedKey { key, by: by(version) }).collect()
     }
 
-    /// A long read is done.
+    /// Records that a long read is done.
     pub(crate) fn long_read_done(&mut self) {
         self.long_reads_running = self.long_reads_running.saturating_sub(1);
     }

@@ -2,8 +2,8 @@
 //! if each server decided when it applies the write, servers with different disks would get different states.
 //!
 //! A forwarded write already has a sequence number, and a gateway's sequence must not have gaps. So the
-//! leader replaces the write with [`LoggedWrite::Refused`]: it uses up the number, and all servers give the
-//! same answer.
+//! leader replaces the write with [`LoggedWrite::Refused`]: the replacement uses up the number, and all
+//! servers give the same answer.
 
 use bytes::Bytes;
 use quorate_keyspace::Command;
@@ -18,7 +18,7 @@ use crate::machine::entry::{
 
 /// The smallest write that can be refused: an append to the empty key.
 const WRITE_BYTES_MIN: usize = 1 + 1 + 1 + 2 + 4 + 4 + 4;
-/// The largest size of a batch in which every write is refused. The second term covers the names of the
+/// The largest size of a batch in which every write is refused. The second summand covers the names of the
 /// users, which stay in the batch.
 const REFUSED_BATCH_BYTES_MAX: usize =
     BUNDLE_BYTES_MAX / WRITE_BYTES_MIN * REFUSED_PLAIN_BYTES_MAX + BUNDLE_BYTES_MAX;
@@ -66,7 +66,7 @@ impl Group {
         let ran = self.machine.sessions().gateway_last(bundle.session).unwrap_or_default();
         let mut seq = bundle.first;
         for UserWrite { write, .. } in &mut bundle.writes {
-            // Repeated writes are skipped when they are applied.
+            // Duplicated writes need no refusal, because they are skipped when the entry is applied.
             if seq > ran && may_add_data(write) {
                 *has_refused = true;
                 *write = write.refused(shortage.clone());

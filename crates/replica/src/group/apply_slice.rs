@@ -34,7 +34,7 @@ impl ApplySlice {
         Self { bytes_max, has_more: false, bytes: 0, rests: false }
     }
 
-    /// The next step begins.
+    /// Begins the slice of the next step.
     pub(super) fn pass(&mut self) {
         self.rests = self.is_long();
         self.bytes = 0;

@@ -6,15 +6,15 @@ use crate::machine::entry::LoggedWrite;
 use crate::machine::users::Caller;
 use crate::status::ArchiveStatus;
 
-/// A server writes the progress of the archive into the log at most once in this many milliseconds.
+/// A server writes the progress of the archive into the log at most once in this interval, in milliseconds.
 const NOTE_EVERY_MS: u64 = 1_000;
 
 /// What this process has heard from archivers. Used only while the replicated state knows of no archive:
 /// below the format level that records archives, and until an archiver has stored its first file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HeardArchiver {
-    /// The replicated time in ms until which everything is stored, or that of the first request if that is
-    /// later.
+    /// The replicated time in ms until which everything is stored, or the time of the first request if that
+    /// is later.
     stored_ms: u64,
     /// The replicated time in ms of the latest request.
     asked_ms: u64,
@@ -23,7 +23,8 @@ pub(super) struct HeardArchiver {
 }
 
 impl Group {
-    /// An archiver has asked for the log. `stored_ms` is 0 if it has stored nothing since its start.
+    /// Records that an archiver has asked for the log. `stored_ms` is 0 if the archiver has stored nothing
+    /// since its start.
     pub(super) fn hear_archiver(&mut self, stored_ms: u64) {
         let asked_ms = self.machine.now_ms();
         let first = HeardArchiver { stored_ms: asked_ms, asked_ms, next_note_ms: 0 };
@@ -49,7 +50,7 @@ impl Group {
         self.archiver.filter(|heard| heard.asked_ms > self.machine.archive().forgotten_ms)
     }
 
-    /// `None` if no archive is expected.
+    /// The progress of the archive. `None` if no archive is expected.
     pub(crate) fn archive_status(&self) -> Option<ArchiveStatus> {
         let mark = self.machine.archive();
         if mark.is_inherited {

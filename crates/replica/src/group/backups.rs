@@ -86,7 +86,7 @@ impl Group {
         Ok(())
     }
 
-    /// The request waits for a read index, like a read that is not attached to a write.
+    /// Makes the request wait for a read index, like a read that is not attached to a write.
     fn confirm_backup(&mut self, (connection, tag): (ConnectionId, u64)) {
         sabotage!(confirm_backup(&mut self.backups, (connection, tag)));
         let arrived_ms = self.uptime_ms;
@@ -127,7 +127,7 @@ impl Group {
         Some((number, self.backups.touch(number, self.uptime_ms)?))
     }
 
-    /// Called at the end of each step. Confirmed backups begin with the state that is applied now.
+    /// Begins the confirmed backups with the state that is applied now. Called at the end of each step.
     pub(super) fn begin_backups(&mut self, out: &mut Outbox) {
         let mut at = 0;
         while let Some(asked) = self.backups.asked.get(at).cloned() {

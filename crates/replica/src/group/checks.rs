@@ -11,8 +11,8 @@ use crate::machine::entry;
 use crate::wire::ServiceMessage;
 
 impl Group {
-    /// Whether a majority has another state. Then this server applies no more entries, because applying them
-    /// to a wrong state could violate any invariant. It still stores the log and votes.
+    /// Whether a majority has another state. Then this server applies no more entries, because applying
+    /// entries to a wrong state could violate any invariant. It still stores the log and votes.
     pub(super) fn has_diverged(&self) -> bool {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }

@@ -2,8 +2,8 @@
 //! leader names the keys in the log, with their versions: a key that has changed since stays.
 //!
 //! For the LRU policies, the leader compares when keys were last used. A write gives a key a new version, so
-//! only reads must be remembered. They are remembered by the hash of the key in a table that is not
-//! replicated. Followers answer reads, too, and send the leader samples of them.
+//! only reads must be remembered. Reads are remembered by the hash of the key in a table that is not
+//! replicated. Followers answer reads, too, and send the leader samples of those reads.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,40 +19,40 @@ use crate::machine::Machine;
 use crate::machine::entry;
 use crate::wire::{READS_REPORTED_MAX, ServiceMessage};
 
-/// Bytes of the items that remove keys in one entry. A single longer one is allowed.
+/// The most bytes of the items that remove keys in one entry. A single longer item is allowed.
 const ITEM_BYTES_MAX: usize = 512 << 10;
 /// The number of random keys from which the least recently used one is picked, as in Redis.
 const SAMPLES: usize = 5;
-/// Random keys that are examined for one entry, so that this takes only a few milliseconds.
+/// The most random keys that are examined for one entry, so that the search takes only a few milliseconds.
 const SAMPLES_PER_ENTRY: usize = 20_000;
-/// After this many random picks in a row that hit already chosen keys, few keys are left and the search
-/// stops.
+/// The most random picks in a row that may hit already chosen keys. At this limit the search stops, because
+/// few keys are left.
 const REPEATS_MAX: usize = 50;
 /// The largest factor by which small writes can enlarge the state, relative to their size in the log. Only
-/// commands that copy values can exceed it; they are refused until enough keys are evicted.
+/// commands that copy values can exceed this factor; such commands are refused until enough keys are evicted.
 const GROWTH_FACTOR: u64 = 5;
 /// The largest fraction (1/n) of the limit that is kept free for writes in progress.
 const GROWTH_PART: u64 = 8;
 /// Milliseconds between two messages in which a follower reports its reads to the leader.
 const REPORT_EVERY_MS: u64 = 100;
-/// Slots of the table of reads.
+/// The least and the most cells of the table of reads. These cells are unrelated to hash slots.
 const READ_SLOTS_MIN: usize = 1 << 12;
 const READ_SLOTS_MAX: usize = 1 << 27;
 
-/// When keys were last read, as the number of the last write command at that time. Keys can share a slot;
-/// then both count as read.
+/// When keys were last read, as the number of the last write command at that time. Several keys can share a
+/// cell of the table; then all of them count as read.
 #[derive(Debug, Default)]
 struct ReadTimes(Vec<u32>);
 
 impl ReadTimes {
-    /// Makes room for this many keys.
+    /// Makes room for the given number of keys.
     fn grow(&mut self, keys: u64) {
         let wanted = usize::try_from(keys).unwrap_or(usize::MAX).clamp(READ_SLOTS_MIN, READ_SLOTS_MAX);
         if self.0.is_empty() {
             self.0 = vec![0; wanted.next_power_of_two()];
         }
         while self.0.len() < wanted {
-            // In a table of twice the size, a hash maps to its old slot or to the copy of that slot in the
+            // In a table of twice the size, a hash maps to its old cell or to the copy of that cell in the
             // upper half.
             self.0.extend_from_within(..);
         }
@@ -82,7 +82,7 @@ pub(super) struct Victims {
     pub(super) items: Vec<Bytes>,
     keys: Vec<(u8, u64)>,
     item_bytes: usize,
-    /// The memory that this frees.
+    /// The memory that removing the keys frees.
     freed_bytes: u64,
     /// More keys may have to go, but the entry has no room for them.
     pub(super) is_full: bool,
@@ -98,7 +98,7 @@ pub(crate) struct Eviction {
     reported_ms: u64,
     /// Evictions in entries that are not applied yet, and the sums of their bytes.
     proposed: VecDeque<(Index, Victims)>,
-    /// The databases and hashes of these keys.
+    /// The databases and hashes of the keys in `proposed`.
     proposed_keys: BTreeSet<(u8, u64)>,
     freed_bytes: u64,
     item_bytes: usize,
@@ -120,7 +120,7 @@ impl Eviction {
         }
     }
 
-    /// Clients have read these keys.
+    /// Records that clients have read the keys of these commands.
     pub(super) fn note_reads<'a>(&mut self, machine: &Machine, commands: impl Iterator<Item = &'a Command>) {
         if !self.policy.is_lru() {
             return;
@@ -138,7 +138,7 @@ impl Eviction {
         }
     }
 
-    /// The entries up to this index are applied.
+    /// Forgets the proposed evictions up to this index, because their entries are applied.
     pub(super) fn applied(&mut self, index: Index) {
         while let Some((_, victims)) = self.proposed.pop_front_if(|(proposed, _)| *proposed <= index) {
             self.freed_bytes -= victims.freed_bytes;
@@ -149,7 +149,7 @@ impl Eviction {
         }
     }
 
-    /// Another server leads: the entries proposed here may never be committed.
+    /// Forgets all proposed evictions after a change of leader, because their entries may never be committed.
     pub(super) fn forget_proposed(&mut self) {
         self.proposed.clear();
         self.proposed_keys.clear();
@@ -162,7 +162,7 @@ impl Eviction {
         let is_by_deadline = self.policy == EvictionPolicy::VolatileTtl;
         let key_bytes = (machine.memory().total() / keyspace.keys().max(1)).max(1);
         let wanted = usize::try_from(bytes / key_bytes).unwrap_or(usize::MAX);
-        // Values differ in size.
+        // Take twice the estimated number of keys, because values differ in size.
         let next_count = wanted.saturating_mul(2).min(SAMPLES_PER_ENTRY) + 1 + self.proposed_keys.len();
         let mut next = keyspace.next_expiring_keys(if is_by_deadline { next_count } else { 0 }).into_iter();
         // If many keys must go, the choice is less exact.
@@ -238,7 +238,7 @@ impl Group {
         needed.saturating_sub(limit.saturating_add(eviction.freed_bytes))
     }
 
-    /// The entry at `index` removes these keys.
+    /// Records that the entry at `index` removes these keys.
     pub(super) fn note_evictions(&mut self, index: Index, mut victims: Victims) {
         if victims.keys.is_empty() || index <= self.machine.applied() {
             return;
@@ -263,7 +263,7 @@ impl Group {
         }
     }
 
-    /// Another server has answered reads of these keys.
+    /// Records that another server has answered reads of the keys with these hashes.
     pub(super) fn receive_reads(&mut self, hashes: &[u64]) {
         if self.eviction.policy.is_lru() {
             self.eviction.reads.grow(self.machine.keyspace().keys());

@@ -8,7 +8,7 @@ use crate::config::{Config, check_placement};
 use crate::event::Outbox;
 use crate::machine::entry::{self, FoundingEntry};
 
-/// A log with fewer entries belongs to a cluster that is just being founded.
+/// A log with fewer entries than this number belongs to a cluster that is just being founded.
 const NEW_CLUSTER_ENTRIES: u64 = 100;
 
 /// What this server proposes if it founds the cluster.
@@ -40,20 +40,21 @@ impl Group {
         }
     }
 
-    /// Makes sure that the founding entry comes before the first batch. If it is not applied yet, this leader
-    /// proposes one: a second founding entry has no effect.
+    /// Makes sure that the founding entry comes before the first batch. If no founding entry is applied yet,
+    /// this leader proposes one; a second founding entry has no effect. Returns whether batches may be
+    /// proposed.
     pub(super) fn propose_founding(&mut self, out: &mut Outbox) -> bool {
         let term = Some(self.node.term());
         if self.machine.limits().is_some() || self.founding.proposed == term {
             return true;
         }
         if self.founding.level > LEVEL_FIRST {
-            // After a restart, the founding entry may be in the log without being applied yet. Then the level
-            // must stay as it is, because the operator may be in the middle of an upgrade.
+            // After a restart, the founding entry may be in the log without being applied yet. Then the
+            // format level must stay as it is, because the operator may be in the middle of an upgrade.
             let is_new = self.node.last().index.0 < NEW_CLUSTER_ENTRIES;
             let level = if is_new { self.founding.level } else { LEVEL_FIRST };
-            // The level comes first, so that every founded cluster has its level. If this entry is lost, the
-            // next leader proposes both entries again.
+            // The format level comes first, so that every founded cluster has a format level. If this entry
+            // is lost, the next leader proposes both entries again.
             self.step(Input::Propose { payload: entry::level(level) }, out);
         }
         let payload = entry::founding(&self.founding.entry);

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 
 use quorate_raft::Index;
 
-/// The number of marks in the tail.
+/// The number of marks in the tail. A mark is an index with the size of the log up to that index.
 const TAIL_STEPS: u64 = 64;
-/// The number of marks in the longest log. Limits their memory even if the tail is very short.
+/// The number of marks in the longest log. This number limits the memory of the marks even if the tail is
+/// very short.
 const LOG_STEPS_MAX: u64 = 4_096;
 
 /// Marks along the log: (index, bytes up to there).
@@ -16,7 +17,7 @@ const LOG_STEPS_MAX: u64 = 4_096;
 #[derive(Debug)]
 pub(super) struct LogMarks {
     tail_bytes: u64,
-    /// Bytes between two marks, at least.
+    /// The least bytes between two marks.
     step_bytes: u64,
     /// Bytes of all entries so far.
     total: u64,
@@ -24,7 +25,7 @@ pub(super) struct LogMarks {
 }
 
 impl LogMarks {
-    /// For a log whose first entry follows `base`.
+    /// Creates the marks for a log whose first entry follows `base`.
     pub(super) fn new(tail_bytes: u64, log_bytes_max: u64, base: Index) -> Self {
         let step_bytes = (tail_bytes / TAIL_STEPS).max(log_bytes_max / LOG_STEPS_MAX).max(1);
         Self { tail_bytes, step_bytes, total: 0, marks: VecDeque::from([(base, 0)]) }
@@ -38,7 +39,7 @@ impl LogMarks {
         }
     }
 
-    /// The log starts again after an installed snapshot.
+    /// Starts the marks again at an installed snapshot.
     pub(super) fn restart(&mut self, snapshot: Index) {
         self.marks = VecDeque::from([(snapshot, self.total)]);
     }

@@ -10,10 +10,10 @@
 //!   forever. [`HELD_LOGS_MAX`] and [`HELD_PART`] limit this.
 //!
 //! If a follower needs an entry that has left memory, it gets a snapshot. If no snapshot covers everything
-//! that has left memory, a new one is taken at once.
+//! that has left memory, a new snapshot is taken at once.
 //!
-//! Entries leave in slices, one slice per tick. Freeing a gigabyte at once would block the main loop for as
-//! long as an election takes.
+//! Entries leave memory in slices, a limited portion in each tick. Freeing a gigabyte at once would block the
+//! main loop for as long as an election takes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,12 +30,13 @@ use crate::transfer::LogCost;
 /// While the disk is full, a snapshot is taken after this fraction (1/n) of the usual log size, to free
 /// space.
 const LOG_PART_WHEN_SHORT: u64 = 8;
-/// A snapshot is worth its cost only when applying the log needs one unit of work per this many bytes of the
-/// state. Writing the snapshot takes about a tenth of that work, so a large state is not written too often.
+/// Bytes of the state per unit of work: a snapshot is worth its cost only when applying the log needs at
+/// least this ratio of work to the size of the state. Writing the snapshot takes about a tenth of that work,
+/// so a large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
-/// The log of a leader may grow to this many times `--log-max` (plus the tail) while a follower needs it. A
-/// snapshot is taken whenever the log has grown by `--log-max`, so a follower has between one and two such
-/// intervals to catch up.
+/// The most multiples of `--log-max` (plus the tail) to which a leader's log may grow while a follower needs
+/// that log. A snapshot is taken whenever the log has grown by `--log-max`, so a follower has between one and
+/// two such intervals to catch up.
 const HELD_LOGS_MAX: u64 = 2;
 /// The leader's log may also grow to this fraction (1/n) of the accounted memory: the larger the snapshot,
 /// the more is written while a follower receives it.
@@ -49,9 +50,9 @@ const SILENT_MS: u64 = 1_000;
 /// Milliseconds of silence after which a follower that is receiving a snapshot no longer holds back entries.
 /// Long enough for a restart, after which the transfer continues.
 const FETCHING_SILENT_MS: u64 = 30_000;
-/// Entries that leave in one tick.
+/// The most entries that leave memory in one tick.
 const SLICE_ENTRIES_MAX: usize = 4_096;
-/// Bytes of the entries that leave in one tick. A single larger entry is allowed.
+/// The most bytes of entries that leave memory in one tick. A single larger entry is allowed.
 const SLICE_BYTES_MAX: usize = 8 << 20;
 
 const _: () = assert!(SILENT_MS <= FETCHING_SILENT_MS);
@@ -69,22 +70,24 @@ pub(super) struct LogRetention {
     /// The work of applying the log after which a snapshot is taken ([`Config::replay_work_max`]).
     replay_work_max: u64,
     bytes_max: u64,
-    /// The disk of this server is full, so it keeps no log for others.
+    /// The disk of this server is full, so it keeps no log for other servers.
     is_disk_short: bool,
-    /// The writes that the disk has not synced yet, with the bytes of their entries, and the sum of these.
+    /// The writes that the disk has not synced yet, with the bytes of their entries, and the sum of those
+    /// bytes.
     unsynced: VecDeque<(WriteId, u64)>,
     unsynced_bytes: u64,
     /// The applied index at the end of the last step. Entries of the current step stay in memory, so that an
     /// observer can see everything that was committed since the last step.
     pub(super) applied_before: Index,
     removal: Option<Removal>,
-    /// For each follower that needs a snapshot, the index of the one that it is receiving or was offered.
+    /// For each follower that needs a snapshot, the index of the snapshot that it is receiving or was
+    /// offered.
     fetched: BTreeMap<NodeId, Index>,
     vain: VainTransfers,
 }
 
-/// Snapshots that were of no use for a follower, because the log after them was gone before it had received
-/// them. Counted until all followers have caught up.
+/// Snapshots that were of no use for a follower, because the entries after the snapshot were gone before the
+/// follower had received it. Such snapshots are counted until all followers have caught up.
 #[derive(Debug, Default)]
 struct VainTransfers {
     count: u32,
@@ -96,7 +99,7 @@ struct VainTransfers {
 #[derive(Clone, Copy, Debug)]
 struct Removal {
     compaction: Compaction,
-    /// Up to here, the disk was told to delete them.
+    /// The index up to which the disk was told to delete entries.
     on_disk: Option<Index>,
 }
 
@@ -132,7 +135,7 @@ impl LogRetention {
         LogCost { bytes: self.log_bytes_max / part, work }
     }
 
-    /// This write is handed to the disk.
+    /// Records that this write is handed to the disk.
     pub(super) fn given(&mut self, write: WriteId, entries: &[Entry]) {
         let bytes = entries.iter().map(|entry| entry.cost() as u64).sum();
         // Writes without entries would pile up here while the disk hangs.
@@ -142,7 +145,7 @@ impl LogRetention {
         }
     }
 
-    /// This write is synced, and so are all before it.
+    /// Records that this write and all earlier writes are synced.
     pub(super) fn synced(&mut self, write: WriteId) {
         while let Some((_, bytes)) = self.unsynced.pop_front_if(|(given, _)| *given <= write) {
             self.unsynced_bytes -= bytes;
@@ -153,31 +156,32 @@ impl LogRetention {
         self.marks.add(index, bytes);
     }
 
-    /// A follower is receiving the snapshot of this index.
+    /// Records that a follower is receiving the snapshot of this index.
     pub(super) fn fetches(&mut self, follower: NodeId, snapshot: Index) {
         self.fetched.insert(follower, snapshot);
     }
 
-    /// A follower has requested this snapshot, but the log after the snapshot is already gone.
+    /// Counts a useless transfer: a follower has requested this snapshot, but the log after the snapshot is
+    /// already gone.
     pub(super) fn refused(&mut self, snapshot: Index) {
         if snapshot > self.vain.last {
             self.vain = VainTransfers { count: self.vain.count + 1, last: snapshot };
         }
     }
 
-    /// Bytes to which the log may grow for followers. `data` is the memory of the state, and `data_max` its
-    /// limit; 0 = none.
+    /// The most bytes to which the log may grow for followers. `data` is the memory of the state, and
+    /// `data_max` its limit; 0 = none.
     fn held_bytes_max(&self, data: u64, data_max: u64) -> u64 {
         let part = HELD_PART.checked_shr(self.vain.count).unwrap_or(0).max(HELD_PART_AT_LAST);
-        // A server with full memory has room only for the usual part.
+        // A server with full memory has room only for the usual fraction, `HELD_PART`.
         let room =
             if data_max == 0 { u64::MAX } else { (data_max + data_max / HELD_PART).saturating_sub(data) };
         self.bytes_max.max(data / HELD_PART).max((data / part).min(room))
     }
 
     /// The index before the first entry that this follower still needs, if it is known. A follower that needs
-    /// a snapshot needs the entries after it: after the one that it is receiving, if that is still useful, or
-    /// else after the one that it will be offered.
+    /// a snapshot needs the entries after that snapshot. The snapshot that the follower is receiving counts
+    /// if it is still useful, and otherwise the snapshot that will be offered.
     fn needed_after(
         &self,
         (id, progress): (NodeId, &Progress),
@@ -221,7 +225,8 @@ impl Group {
         self.retention.unsynced_bytes.saturating_sub(self.node.uncommitted_bytes() as u64)
     }
 
-    /// A snapshot is offered to a follower. If it is already receiving one, it finishes that first.
+    /// Records that a snapshot is offered to a follower. A follower that is already receiving a snapshot
+    /// finishes that snapshot first.
     pub(super) fn note_offer(&mut self, envelope: &Envelope) {
         let Body::InstallSnapshot { last } = &envelope.message.body else { return };
         let base = self.node.base().index;
@@ -231,7 +236,8 @@ impl Group {
         }
     }
 
-    /// A snapshot is durable. The entries it covers may leave, except for the tail and what followers need.
+    /// Begins to remove the entries that a durable snapshot covers, except for the tail and what followers
+    /// need.
     pub(super) fn compact(&mut self, snapshot: Position, out: &mut Outbox) {
         let tail = self.retention.marks.tail_start(snapshot.index);
         // On a full disk, no tail is kept. Followers that are slightly behind get a snapshot instead.

@@ -1,6 +1,6 @@
-//! The memory limit that the leader writes into each entry. It is the highest limit that a majority of the
-//! servers has, not simply the leader's own. Otherwise keys would be evicted, or writes refused, as soon as a
-//! server with a smaller limit happens to lead.
+//! The memory limit that the leader writes into each entry. That limit is the highest limit that a majority
+//! of the servers has, not simply the leader's own. Otherwise keys would be evicted, or writes refused, as
+//! soon as a server with a smaller limit happens to lead.
 //!
 //! The limit applies to the accounted memory. A process needs more than that, by an amount that no formula
 //! predicts. So each server also reports how much its process can still grow, and the leader lowers the limit
@@ -13,10 +13,11 @@ use quorate_raft::{NodeId, Term};
 use super::Group;
 use crate::eviction_policy::EvictionPolicy;
 
-/// The fraction of a server's free memory that the data may take until the server's next report. It is below
-/// 1, because data may need more memory than is accounted.
+/// The fraction of a server's free memory that the data may take until the server's next report. The fraction
+/// is below 1, because data may need more memory than is accounted.
 const LEFT_PART: (u64, u64) = (3, 4);
-/// After this many milliseconds without a report, a server no longer limits the others. It may be dead.
+/// Milliseconds without a report after which a server no longer limits the other servers, because it may be
+/// dead.
 const CEILING_LASTS_MS: u64 = 5_000;
 
 /// The highest accounted memory that one server has room for.
@@ -105,7 +106,7 @@ impl Group {
         self.memory_limit.in_log.is_some_and(is_exceeded) && !is_exceeded(self.memory_limit.current)
     }
 
-    /// A server says by how many bytes its process can grow.
+    /// Records by how many bytes a server says that its process can grow.
     pub(crate) fn note_memory_left(&mut self, node: NodeId, left_bytes: Option<u64>) {
         let (used, heard_ms) = (self.machine.memory().total(), self.uptime_ms);
         let (membership, ceilings) = (self.node.membership(), &mut self.memory_limit.ceilings);
@@ -140,8 +141,8 @@ impl Group {
         recent.map(|(node, ceiling)| (*node, ceiling.bytes(used))).min_by_key(|(_, bytes)| *bytes)
     }
 
-    /// Why the cluster must not go to this format level: at that level, the accounted memory of the same data
-    /// would exceed the limit.
+    /// Why the cluster must not go to this format level: at that format level, the accounted memory of the
+    /// same data would exceed the limit.
     pub(crate) fn memory_refuses_level(&self, level: u16) -> Option<String> {
         let [before, after] =
             [self.machine.level(), level].map(|level| self.machine.memory_at(level).total());
@@ -163,7 +164,7 @@ impl Group {
         ))
     }
 
-    /// New settings for memory.
+    /// Applies new settings for the memory limit and the eviction policy.
     pub(crate) fn limit_memory(&mut self, bytes_max: u64, policy: EvictionPolicy) {
         if bytes_max != self.memory_limit.own {
             self.memory_limit.set_in = Some(self.node.term());

@@ -13,8 +13,8 @@ use crate::event::Outbox;
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::entry::{self, Bundle, Item, LoggedWrite, UserWrite};
 
-/// The most bytes of writes that wait at the leader to be proposed. It drops further ones from followers,
-/// which send them again.
+/// The most bytes of writes that wait at the leader to be proposed. The leader drops further writes from
+/// followers, and the followers send those writes again.
 const STAGED_BYTES_MAX: usize = 128 << 20;
 
 /// The least time in milliseconds between two entries that only advance the replicated time.
@@ -24,15 +24,15 @@ const TIME_ENTRY_MS: u64 = 1_000;
 const EVICTION_ENTRIES_MAX: u32 = 4;
 
 /// The most potentially long writes in one entry, if they have always been short. A write that has been long
-/// before, or whose duration is unknown, counts as this many. So an entry has at most one such write, because
-/// no heartbeat can leave while a server applies an entry.
+/// before, or whose duration is unknown, counts as this whole limit. So an entry has at most one such write,
+/// because no heartbeat can leave while a server applies an entry.
 const LONG_WRITES_MAX: usize = 16;
 
 /// Items of a gateway that wait to be proposed.
 #[derive(Debug)]
 struct Staged {
     items: Bytes,
-    /// Compared with [`LONG_WRITES_MAX`].
+    /// The weight of the potentially long writes in `items`, which is compared with [`LONG_WRITES_MAX`].
     long_writes: usize,
 }
 
@@ -59,7 +59,7 @@ impl Proposals {
         Self { uncommitted_bytes_max, ..Self::default() }
     }
 
-    /// A client of this server has sent a write.
+    /// Notes whether a write of a client of this server is potentially long.
     pub(super) fn expect(&mut self, write: &LoggedWrite) {
         self.has_long_writes |= write.command().is_some_and(Command::can_be_long);
     }
@@ -91,7 +91,8 @@ impl Proposals {
 }
 
 impl Group {
-    /// Writes from the clients of another server. If they are dropped here, that server sends them again.
+    /// Queues writes from the clients of another server for a proposal. If the writes are dropped here, that
+    /// server sends them again.
     pub(super) fn receive_forward(&mut self, from: NodeId, items: Bytes) {
         self.note_leader();
         let is_small_enough = items.len() <= WRITE_BYTES_MAX + BUNDLE_BYTES_MAX
@@ -131,7 +132,7 @@ impl Group {
         }
     }
 
-    /// Adds the writes of this server's clients.
+    /// Queues the writes of this server's clients for a proposal.
     fn stage_own(&mut self) {
         for items in self.gateway.items_to_send() {
             if self.proposals.has_long_writes {
@@ -161,7 +162,7 @@ impl Group {
         }
     }
 
-    /// Adds items in parts that fit into an entry.
+    /// Queues items for a proposal, split so that each part has few enough long writes for one entry.
     fn stage_parts(&mut self, items: Bytes, parsed: Vec<Item>) {
         sabotage!(stage_parts(&mut self.proposals, &items));
         let long_writes = parsed.iter().map(|item| match item {
@@ -212,7 +213,7 @@ impl Group {
             let in_progress = self.node.uncommitted_bytes();
             let batch_bytes = items.iter().map(Bytes::len).sum::<usize>();
             if in_progress > 0 && in_progress + batch_bytes > self.proposals.uncommitted_bytes_max {
-                // Consensus would refuse it as busy.
+                // Raft would refuse the entry as busy.
                 return;
             }
             let victims = self.evictions(batch_bytes);
@@ -241,9 +242,9 @@ impl Group {
         }
     }
 
-    /// Advances the replicated time with an empty entry if something should expire and no other entry does
-    /// it. That takes up to a second, so that an idle cluster writes little, or one tick if clients are
-    /// reading.
+    /// Advances the replicated time with an empty entry if something should expire and no other entry
+    /// advances the time. The empty entry comes after up to a second, so that an idle cluster writes little,
+    /// or after one tick if clients are reading.
     pub(super) fn propose_time(&mut self, out: &mut Outbox) {
         if !self.is_leader() || self.machine.limits().is_none() {
             return;

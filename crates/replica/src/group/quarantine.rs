@@ -60,7 +60,8 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    /// For a server whose state is that at `applied`, and whose log begins after `base`.
+    /// Creates the quarantine of a server whose state is that at `applied`, and whose log begins after
+    /// `base`.
     pub(super) fn new(config: &Config, applied: Index, base: Index) -> Self {
         let stored = config.held.clone();
         let mut held = Self {
@@ -87,7 +88,7 @@ impl Quarantine {
         held
     }
 
-    /// Whether this server has never shown anyone an effect of this entry or of a later one. The entry must
+    /// Whether this server has never shown anyone an effect of this entry or of a later entry. The entry must
     /// not be applied yet.
     fn is_unseen(&self, index: Index) -> bool {
         self.is_current || self.seen.is_some_and(|seen| seen < index)
@@ -192,8 +193,8 @@ impl Group {
         }
         self.held.asked_ms = Some(self.uptime_ms);
         sabotage!(tick_held(self, out));
-        // A stopped server leads only because it had the longest log. It hands over to a server that has run
-        // the write.
+        // A stopped server leads only because it had the longest log. It transfers the leadership to a server
+        // that has run the write.
         let has_run = |answer: &HeldAnswer| matches!(answer, HeldAnswer::HasRun { .. });
         let better = self.held.answers.iter().find(|(_, answer)| has_run(answer)).map(|((_, id), _)| *id);
         if let (true, Some(to)) = (self.is_leader(), better) {
@@ -267,8 +268,8 @@ impl Group {
         self.judge_held(out);
     }
 
-    /// Reports the skipped writes to a server whose connection works again. That server may not know them if
-    /// the operator has decided in its absence.
+    /// Reports the skipped writes to a server whose connection works again. That server may not know the
+    /// skipped writes if the operator has decided in its absence.
     pub(super) fn tell_skipped(&mut self, to: NodeId, out: &mut Outbox) {
         if out.protocols.get(&to).is_some_and(|version| *version >= VERSION_WITH_HELD_WRITES) {
             for place in &self.held.writes.skipped {

@@ -15,15 +15,18 @@ use crate::gateway::pending::WaitingRead;
 use crate::machine::users::Caller;
 use crate::wire::ServiceMessage;
 
-/// Milliseconds by which the replicated time may be behind the deadline of a key when a client reads.
+/// The most milliseconds by which the replicated time may be behind the deadline of a key when a client
+/// reads.
 const EXPIRY_DELAY_MS: u64 = 2 * TICK_MS;
-/// Bytes of the answers to reads in one step. The server must notice in between how much memory its clients
-/// use.
+/// Bytes of answers to reads after which a step answers no more reads. Between two steps, the server must
+/// notice how much memory its clients use.
 const READ_BYTES_PER_STEP: usize = 16 << 20;
-/// Requests of other servers that wait for the replicated time. More are dropped, and the servers ask again.
+/// The most requests of other servers that wait for the replicated time. Further requests are dropped, and
+/// the servers ask again.
 const DELAYED_READS_MAX: usize = 4_096;
-/// Milliseconds that reads wait for the replicated time. If nothing can be written, for example because the
-/// disks are full, it does not advance. Then no server can remove the expired keys, and reads show them.
+/// The most milliseconds that reads wait for the replicated time. If nothing can be written, for example
+/// because the disks are full, the replicated time does not advance. Then no server can remove the expired
+/// keys, and reads show them.
 const READ_DELAY_MAX_MS: u64 = 1_000;
 
 /// A request for a read index that waits, because keys have expired that the replicated state still shows.
@@ -61,7 +64,7 @@ impl IndexRequests {
         ReadToken(self.last_token)
     }
 
-    /// The leader has changed. The servers ask the new one.
+    /// Drops the delayed requests after a change of leader. The servers ask the new leader.
     pub(super) fn forget_delayed(&mut self) {
         for read in self.delayed.drain(..) {
             self.remote.remove(&read.token);
@@ -75,7 +78,7 @@ impl Group {
         let mut read = WaitingRead { connection, tag, caller, command, arrived_ms, after: None };
         let order = self.connections.entry(connection).or_default();
         // An earlier read may still wait although the write is unsent: a change of session makes sent writes
-        // unsent again. The new read may not overtake that one.
+        // unsent again. The new read may not overtake the earlier read.
         let is_behind_read = order.reads.iter().any(|id| self.reads.holds(*id));
         order.last_write = order.last_write.and_then(|last| self.gateway.last_awaited(connection, last));
         match order.last_write {
@@ -176,7 +179,8 @@ impl Group {
         }
     }
 
-    /// Whether no key is left that had expired when this read arrived.
+    /// Whether the replicated time has passed the deadlines of all keys that had expired when this read
+    /// arrived.
     fn is_time_reached(&self, read: &DelayedRead) -> bool {
         let Some(due_ms) = self.machine.keyspace().next_expiry_ms() else { return true };
         let is_shown = |clock_ms| due_ms.saturating_add(EXPIRY_DELAY_MS) > clock_ms;
@@ -205,8 +209,8 @@ impl Group {
         }
     }
 
-    /// The leader has confirmed a read index. `start` names the process that has asked for it: replies to an
-    /// earlier process of this server do not count.
+    /// Handles a read index that the leader has confirmed. `start` names the process that has asked for the
+    /// index: replies to an earlier process of this server do not count.
     pub(super) fn receive_read_index(&mut self, start: u64, token: ReadToken, index: Index, clock_ms: u64) {
         sabotage!(receive_read_index(&mut self.reads, token, index));
         if start == self.start {

@@ -7,11 +7,11 @@ use super::Group;
 use crate::command::ReplyError;
 use crate::event::TICK_MS;
 
-/// Requests wait for a replay that ends within this many milliseconds. Otherwise, clients should use another
-/// server at once.
+/// The longest replay, in milliseconds, for which requests wait. During a longer replay, clients should use
+/// another server at once.
 const REPLAY_WAIT_MS: u64 = 500;
-/// A server has caught up when the latest entry that it has applied is at most this many milliseconds older
-/// than the latest one that it has received. Under steady load, some entries are always left.
+/// The most milliseconds by which the latest applied entry may be older than the latest received entry, for a
+/// server to count as caught up. Under steady load, some entries are always left.
 const CAUGHT_UP_MS: u64 = REPLAY_WAIT_MS;
 
 /// The replay of the log.

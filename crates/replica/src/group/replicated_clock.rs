@@ -2,8 +2,8 @@
 //!
 //! TTLs depend on how much time has *passed*. So every server measures the time since the latest entry with
 //! its monotonic clock, and a leader stamps its entries with the result. Wall clocks are used only if no
-//! server knows how much time has passed, and to slow the replicated time down. They never speed it up,
-//! because keys and sessions would then expire early.
+//! server knows how much time has passed, and to slow the replicated time down. Wall clocks never speed the
+//! replicated time up, because keys and sessions would then expire early.
 
 use quorate_raft::{ClockReading, Clocks, Entry, Payload, Term};
 
@@ -18,8 +18,8 @@ const CORRECTION_US: u64 = TICK_MS * 1_000 / 2_000;
 /// the previous entry. So a follower that applies entries slowly does not lose that time, and a follower with
 /// a fast clock still follows the leader.
 const SETBACK_PART: u64 = 16;
-/// The longest plausible downtime of all servers, in milliseconds. Wall clocks that show a longer one are
-/// wrong, for example because all machines have started in the wrong year.
+/// The longest plausible downtime of all servers, in milliseconds. Wall clocks that show a longer downtime
+/// are wrong, for example because all machines have started in the wrong year.
 const OFF_MS_MAX: u64 = 100 * 24 * 3_600 * 1_000;
 
 /// This server's estimate of the replicated time. Kept in microseconds, because corrections are small.
@@ -38,7 +38,8 @@ pub(super) struct ReplicatedClock {
 }
 
 impl ReplicatedClock {
-    /// After a start. `stamp_ms` is the time of the latest entry that this server has applied.
+    /// Creates the clock after a start. `stamp_ms` is the time of the latest entry that this server has
+    /// applied.
     pub(super) fn new(stamp_ms: u64, now: Now) -> Self {
         Self {
             time_us: stamp_ms.saturating_mul(1_000),
@@ -67,9 +68,9 @@ impl ReplicatedClock {
         ClockReading { wall: self.now.wall_ms.max(1), replicated }
     }
 
-    /// Follows the timestamp of an entry from another server. The entry was made earlier, so at least this
-    /// much time has passed. A new leader may continue with a slightly earlier time, and then all servers
-    /// adopt that time. Otherwise the next leader would let keys and sessions expire early.
+    /// Follows the timestamp of an entry from another server. The entry was made earlier, so the replicated
+    /// time is at least that timestamp. A new leader may continue with a slightly earlier time, and then all
+    /// servers adopt that time. Otherwise the next leader would let keys and sessions expire early.
     fn follow(&mut self, stamp_ms: u64, term: Term) {
         let (before_us, before) = std::mem::replace(&mut self.entry, (self.now.steady_us, term));
         let setback_us =
@@ -77,7 +78,7 @@ impl ReplicatedClock {
         self.time_us = stamp_ms.saturating_mul(1_000).max(self.time_us.saturating_sub(setback_us));
     }
 
-    /// A snapshot has replaced the state. It may have been taken long ago.
+    /// Restarts the clock at the time of an installed snapshot, which may have been taken long ago.
     pub(super) fn installed(&mut self, stamp_ms: u64, term: Term) {
         (self.time_us, self.entry) = (stamp_ms.saturating_mul(1_000), (self.now.steady_us, term));
         (self.stamp_ms, self.is_known) = (stamp_ms, false);
@@ -88,10 +89,10 @@ impl ReplicatedClock {
         self.time_us = self.time_us.max(stamp_ms.saturating_mul(1_000));
     }
 
-    /// A new leader that has just started finds out how much time has passed.
+    /// Lets a new leader that has just started find out how much time has passed.
     fn learn(&mut self, clocks: &Clocks) {
         self.is_known = true;
-        // If no server was running, only the wall clocks know for how long.
+        // If no server was running, only the wall clocks know the length of the downtime.
         let now_ms = if clocks.replicated > 0 { clocks.replicated } else { clocks.reached };
         if self.time_us == 0 || now_ms.saturating_sub(self.now_ms()) <= OFF_MS_MAX {
             self.reach(now_ms);

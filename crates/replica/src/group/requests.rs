@@ -97,7 +97,7 @@ impl Group {
         read.map(Command::Single)
     }
 
-    /// The limits of the cluster; before they are known, those that this server would propose.
+    /// The limits of the cluster; before they are known, the limits that this server would propose.
     pub(super) fn limits(&self) -> &StateLimits {
         self.machine.limits().unwrap_or(&self.founding.entry.limits)
     }

@@ -1,5 +1,5 @@
-//! When this server takes a snapshot, and what happens when a received one replaces its state. The transfer
-//! itself is in [`crate::transfer`].
+//! When this server takes a snapshot, and what happens when a received snapshot replaces its state. The
+//! transfer itself is in [`crate::transfer`].
 
 use bytes::Bytes;
 use quorate_raft::{Input, NodeId, Position};
@@ -21,16 +21,16 @@ impl Group {
     }
 
     /// Writes the current state again, because the newest snapshot is damaged, or belongs to the cluster from
-    /// which this one was restored. If nothing was applied since, the new file replaces the old one. Until it
-    /// is written, the server cannot restart from a damaged snapshot.
+    /// which this cluster was restored. If nothing was applied since, the new file replaces the old one. If
+    /// the snapshot is damaged, the server cannot restart until the new file is written.
     pub(crate) fn replace_snapshot(&mut self, out: &mut Outbox) {
         if self.transfers.may_take(self.uptime_ms) && !self.is_in_doubt() {
             self.transfers.take(self.machine.snapshot(), out);
         }
     }
 
-    /// Another server requests a piece of a snapshot. If this leader's log no longer reaches back to that
-    /// snapshot, the server is told at once, because the snapshot would be of no use.
+    /// Serves another server's request for a piece of a snapshot. If this leader's log no longer reaches back
+    /// to that snapshot, the other server is told at once, because the snapshot would be of no use.
     pub(super) fn serve_snapshot(&mut self, to: NodeId, last: Position, offset: u64, out: &mut Outbox) {
         if self.is_in_doubt() {
             return out.send(to, no_snapshot(last, offset));
@@ -110,8 +110,8 @@ impl Group {
         }
     }
 
-    /// Replaces state, sessions and applied index together. Own writes that ran in the skipped entries have
-    /// unknown replies.
+    /// Replaces state, sessions and applied index together. Writes of this server's clients that ran in the
+    /// skipped entries have unknown replies.
     pub(super) fn install(&mut self, position: Position, out: &mut Outbox) {
         let machine =
             self.transfers.loaded.take().expect("raft only installs the snapshot that it was just given");

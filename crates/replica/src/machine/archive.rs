@@ -36,7 +36,8 @@ impl ArchiveMark {
         Self { is_inherited: self.is_expected(), ..Self::default() }
     }
 
-    /// The digest is 0 without an archive, so that states of lower format levels keep their digests.
+    /// The digest of the mark. It is 0 without an archive, so that states of lower format levels keep their
+    /// digests.
     pub(super) fn digest(self) -> u64 {
         if self == Self::default() {
             return 0;
@@ -56,8 +57,8 @@ impl Machine {
         self.level >= LEVEL_OF_ARCHIVES
     }
 
-    /// Records the archiver's progress. A time in the future would hide a stopped archiver, so it counts as
-    /// the present.
+    /// Records the archiver's progress. A time in the future would hide a stopped archiver, so such a time
+    /// counts as the present.
     pub(super) fn note_archive(&mut self, stored_ms: u64) -> Reply {
         let stored_ms = stored_ms.min(self.now_ms());
         if self.remembers_archives() && self.archive.is_behind(stored_ms) {
@@ -66,7 +67,7 @@ impl Machine {
         Reply::OK
     }
 
-    /// Answers 1 if an archive was expected, and otherwise 0.
+    /// Records that no archive is expected any more. Answers 1 if an archive was expected, and otherwise 0.
     pub(super) fn forget_archive(&mut self) -> Reply {
         sabotage!(forget_archive(self));
         let was_expected = self.archive.is_expected();

@@ -16,9 +16,9 @@ pub(crate) struct Batch {
     pub(super) room: Option<u64>,
     /// The write belongs to an import.
     pub(super) is_import: bool,
-    /// Commands so far.
+    /// The number of commands of this entry that have run.
     pub(super) commands: u64,
-    /// Writes in the bundles so far, whether or not they have run.
+    /// The number of writes in the entry's bundles up to the current bundle, whether or not they have run.
     pub(super) writes: u32,
 }
 

@@ -1,5 +1,5 @@
-//! The table of clients' sessions. A snapshot shares it; a part of the table is copied only when it changes
-//! while a snapshot still uses it.
+//! The table of clients' sessions. A snapshot shares the table; a part of the table is copied only when it
+//! changes while a snapshot still uses it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,19 @@ use quorate_keyspace::mix;
 use crate::command::{Seq, SessionKey};
 use crate::machine::replies::Replies;
 
-/// The sessions are spread over this many tables. At 100,000 sessions, copying one table takes microseconds,
-/// and so does cloning the pointers to all tables.
+/// The number of tables over which the sessions are spread. At 100,000 sessions, copying one table takes
+/// microseconds, and so does cloning the pointers to all tables.
 const CLIENT_TABLES: usize = 1_024;
 
-/// The name of a user. In a type of its own, so that a pointer to it takes only 8 bytes of each session.
+/// The name of a user. The name has a type of its own, so that a pointer to the name takes only 8 bytes of
+/// each session.
 #[derive(Debug)]
 pub(crate) struct Owner(pub(crate) Box<[u8]>);
 
 /// One client's session.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// The user who opened it; `None` for the default user and the owner of the server.
+    /// The user who opened the session; `None` for the default user and the owner of the server.
     pub(crate) owner: Option<Arc<Owner>>,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline_ms: u64,
@@ -33,7 +34,8 @@ pub(crate) struct Client {
     pub(crate) replies: Replies,
 }
 
-/// Boxed, because the nodes of a B-tree are half empty if keys are inserted in order.
+/// One table of sessions. The sessions are boxed, because the nodes of a B-tree are half empty if keys are
+/// inserted in order.
 pub(crate) type ClientTable = BTreeMap<SessionKey, Box<Client>>;
 
 /// The sessions of all clients. Clones share them.

@@ -9,12 +9,12 @@ use quorate_raft::NodeId;
 
 use crate::bytes_read::{Malformed, Reader};
 
-/// The longest directory name in an error. Longer ones are cut at the front.
+/// The most bytes of a directory name in an error. Longer names are cut at the front.
 pub const FOLDER_BYTES_MAX: usize = 64;
-/// Replaces the part that was cut.
+/// The text that replaces the beginning of a name that was cut.
 const CUT: &str = "…";
 
-/// The largest encoding.
+/// The most bytes of an encoded `DiskShortage`.
 pub(crate) const SHORTAGE_BYTES_MAX: usize = 3 * 8 + 4 + FOLDER_BYTES_MAX;
 
 /// The full disk of the leader, or of a server that is needed for a majority.

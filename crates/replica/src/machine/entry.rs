@@ -67,7 +67,8 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 const FOUNDING_VERSION: u16 = 1;
-/// Used only in a sharded cluster, so that older versions can still read all other clusters.
+/// The version of the founding entry that only a sharded cluster uses, so that older versions can still read
+/// all other clusters.
 const FOUNDING_VERSION_OF_GROUPS: u16 = 2;
 
 const ITEM_RUN: u8 = 1;
@@ -96,7 +97,8 @@ pub enum EntryPayload {
     },
     /// The first entry of a cluster.
     Founding(FoundingEntry),
-    /// The cluster works at this level from here on. Ignored if it is not higher than before.
+    /// The cluster works at this format level from here on. Ignored if the format level is not higher than
+    /// before.
     Level(u16),
 }
 
@@ -123,7 +125,7 @@ impl FoundingEntry {
 pub enum Item {
     /// Commands of one gateway, of ascending sequences without a gap.
     Bundle(Bundle),
-    /// A server opens the session of its gateway; the one it had before is closed.
+    /// A server opens the session of its gateway; its previous session is closed.
     OpenGateway {
         /// The server.
         node: NodeId,
@@ -184,7 +186,7 @@ pub enum LoggedWrite {
         acknowledged: Seq,
         /// Whether a server has numbered the command (`SESSION USE`). Then a refusal for lack of memory, disk
         /// space or permission is final, whereas a client that numbers its own commands may retry. Since
-        /// level 10.
+        /// format level 10.
         is_counted: bool,
         /// The command.
         command: Command,
@@ -211,12 +213,12 @@ pub enum LoggedWrite {
         /// The session to close.
         session: SessionKey,
     },
-    /// Renews the TTL of a client's session while the client waits. Since level 10.
+    /// Renews the TTL of a client's session while the client waits. Since format level 10.
     ExtendSession {
         /// The session to extend.
         session: SessionKey,
     },
-    /// This session writes for an import. Since level 10.
+    /// Lets this session write for an import. Since format level 10.
     JoinImport {
         /// The session that joins.
         session: SessionKey,
@@ -225,21 +227,21 @@ pub enum LoggedWrite {
         /// The databases that only the import can change, one bit for each.
         databases: u16,
     },
-    /// Ends the import with this number, and its sessions. Since level 10.
+    /// Ends the import with this number, and its sessions. Since format level 10.
     EndImport {
         /// The number of the import.
         number: u64,
     },
-    /// A step of a migration, or of migrating back. Since level 11.
+    /// A step of a migration, or of migrating back. Since format level 11.
     Migration(Box<MigrationStep>),
     /// Creates, changes or deletes users.
     ChangeUsers(UserChange),
-    /// An archiver has reported its progress. Since level 12.
+    /// An archiver has reported its progress. Since format level 12.
     NoteArchive {
         /// Everything until this replicated time in ms is stored.
         stored_ms: u64,
     },
-    /// The operator has ended the archive on purpose. Since level 12.
+    /// The operator has ended the archive on purpose. Since format level 12.
     ForgetArchive,
     /// Does nothing. The gateway keeps its session alive, or gives up a sequence that it has never sent.
     KeepAlive,
@@ -252,7 +254,8 @@ pub enum LoggedWrite {
         once: Option<OnceName>,
     },
     /// Replaces a quarantined write that all servers skip ([`quorate_storage::quarantine`]). Never proposed:
-    /// the servers replace the write when they apply its entry, and before they send it to others.
+    /// the servers replace the write when they apply its entry, and before they send the entry to other
+    /// servers.
     Skipped {
         /// Set for a command of a client's session.
         once: Option<OnceName>,
@@ -281,7 +284,7 @@ pub struct OnceName {
     pub checksum: u32,
 }
 
-/// Bytes of a refused plain write, at most.
+/// The most bytes of a refused plain write.
 pub(crate) const REFUSED_PLAIN_BYTES_MAX: usize = 1 + SHORTAGE_BYTES_MAX + 1;
 
 impl LoggedWrite {
@@ -290,7 +293,7 @@ impl LoggedWrite {
         self.command().map_or(&[], Command::calls)
     }
 
-    /// The client's session to which it belongs.
+    /// The client's session to which the write belongs.
     pub(crate) fn session(&self) -> Option<SessionKey> {
         match self {
             Self::Once { session, .. }
@@ -310,7 +313,7 @@ impl LoggedWrite {
         }
     }
 
-    /// The command that it runs.
+    /// The command that the write runs.
     pub fn command(&self) -> Option<&Command> {
         match self {
             Self::Plain(command) | Self::Once { command, .. } => Some(command),
@@ -392,7 +395,7 @@ pub fn founding(FoundingEntry { seed, limits, placement }: &FoundingEntry) -> By
     out.freeze()
 }
 
-/// Encodes the payload that raises the level.
+/// Encodes the payload that raises the format level.
 pub fn level(level: u16) -> Bytes {
     let [low, high] = level.to_le_bytes();
     Bytes::copy_from_slice(&[PAYLOAD_LEVEL, low, high])
@@ -439,7 +442,7 @@ pub fn open_gateway(node: NodeId, boot_nonce: u64, opening: u64) -> Bytes {
     out.freeze()
 }
 
-/// Encodes the item that asks replicas to compare themselves.
+/// Encodes the item that asks the servers to compare their digests.
 pub fn check() -> Bytes {
     Bytes::from_static(&[ITEM_CHECK])
 }

@@ -1,4 +1,4 @@
-//! Imports below format level 11. From that level on, [`super::migrations`] replaces this module.
+//! Imports below format level 11. From that format level on, [`super::migrations`] replaces this module.
 //!
 //! The replicated state knows which sessions belong to the import. Only their commands can change the
 //! databases into which the import copies data. A new import closes the sessions of the previous import,
@@ -14,12 +14,12 @@ use super::Machine;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError, SessionKey};
 
-/// The refusal of an older `quorate import`. It does not know the phases of a migration, and would have to
-/// guess its steps.
+/// The error for a `quorate import` of an older version, which does not know the phases of a migration, and
+/// would have to guess its steps.
 pub(crate) const OLD_PROGRAM: &str = "this import could lose writes, because its program is older than the servers: use the one of their version";
-/// Sessions that can write at the same time. If there are more, the oldest one is closed.
+/// The most sessions that can write at the same time. Above this limit, the oldest session is closed.
 const WRITERS_MAX: usize = 64;
-/// The largest encoding.
+/// The most bytes of an encoded `Import`.
 pub(crate) const IMPORT_BYTES_MAX: u64 = 2 + 8 + 4 + (WRITERS_MAX as u64) * 12;
 
 /// An open import: its databases, and the sessions that may write to them.
@@ -29,7 +29,7 @@ pub(crate) const IMPORT_BYTES_MAX: u64 = 2 + 8 + 4 + (WRITERS_MAX as u64) * 12;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Import {
     databases: Imported,
-    /// Chosen by the importing process.
+    /// The number that identifies the import, chosen by the importing process.
     number: u64,
     writers: BTreeSet<SessionKey>,
 }
@@ -101,7 +101,7 @@ impl Machine {
         Reply::OK
     }
 
-    /// Ends this import. A late copy of the command must not end the next one.
+    /// Ends this import. A late duplicate of the command must not end the next import.
     pub(super) fn end_import(&mut self, number: u64) -> Reply {
         let ended = self.import.take_if(|import| import.number == number);
         if ended.is_some() {

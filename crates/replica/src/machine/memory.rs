@@ -10,15 +10,15 @@ use crate::machine::replies::REPLY_OVERHEAD_BYTES;
 /// Memory of a client's session besides its stored replies.
 pub const SESSION_OVERHEAD_BYTES: u64 = 200;
 
-/// When memory is full, the stored reply of a client's command may still need this many bytes more than the
-/// command frees. Otherwise no session could delete anything.
+/// When memory is full, the stored reply of a client's command may still exceed the memory that the command
+/// frees, by at most this number of bytes. Otherwise no session could delete anything.
 const SMALL_REPLY_BYTES: u64 = 1 << 10;
 /// When memory is full, small replies may take this fraction (1/n) of the limit.
 const SMALL_REPLIES_PART: u64 = 4;
 /// Bytes that small replies may take however low the limit is.
 const SMALL_REPLIES_BYTES_MIN: u64 = 16 << 20;
 
-/// The accounted memory of the state. The process needs more.
+/// The accounted memory of the state. The process needs more memory than this figure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     /// Bytes of keys and values.

@@ -26,14 +26,14 @@ pub(crate) use encoding::MIGRATIONS_BYTES_MAX;
 use exit::Exit;
 pub use users::UserCopy;
 
-/// A run that has written nothing for this many milliseconds counts as ended.
+/// Milliseconds without a write after which a run counts as ended.
 pub const RUN_IDLE_MS_MAX: u64 = 15_000;
 /// The key with the position of an import. It changes in the same transactions as the data, and disappears
 /// when the import ends.
 pub const RECORD: &str = quorate_keyspace::slots::IMPORT_RECORD;
 /// The most bytes of each text of a migration.
 pub const TEXT_BYTES_MAX: usize = 8 << 10;
-/// Sessions that can write at the same time. If there are more, the oldest one is closed.
+/// The most sessions that can write at the same time. Above this limit, the oldest session is closed.
 const WRITERS_MAX: usize = 64;
 /// The most migrations that stay known after other migrations have taken all their databases. Above this
 /// limit, the oldest one is forgotten.
@@ -88,10 +88,11 @@ pub enum MigrationStep {
         after: u64,
         /// The run that asks for it.
         run: u64,
-        /// Whether all databases refuse writes from now on. `None` leaves that as it is.
+        /// Whether all databases refuse writes from now on. `None` leaves the cluster as open or closed as it
+        /// is.
         closes: Option<bool>,
     },
-    /// Writes or deletes a user that is copied from the source. Since level 12.
+    /// Writes or deletes a user that is copied from the source. Since format level 12.
     User(UserCopy),
 }
 
@@ -510,7 +511,7 @@ impl Machine {
         }
     }
 
-    /// Runs a command as a run would.
+    /// Executes a command that may write into closed databases, like a command of an import.
     fn run_for_migrations(
         &mut self,
         batch: &mut Batch,

@@ -55,9 +55,9 @@ impl Machine {
         !lacks_room(reply)
     }
 
-    /// Makes a refusal final if a server has numbered the command. Such a client may already have sent
-    /// duplicates through several servers, and takes this refusal as final, so no duplicate may run. A client
-    /// that numbers its own commands may retry when there is room.
+    /// Makes a refusal final if a server has numbered the command. The client of such a command may already
+    /// have sent duplicates through several servers, and takes this refusal as final, so no duplicate may
+    /// run. A client that numbers its own commands may retry when there is room.
     fn refuse_copies(&mut self, name: &OnceName) {
         sabotage!(refuse_copies());
         // Older versions cannot read a final refusal in a snapshot.
@@ -78,8 +78,8 @@ impl Machine {
         self.run_once(name, limits, |_| (skipped, true), Ok(()))
     }
 
-    /// The leader refused this write because a disk is full. Nothing runs. But if the sequence has already
-    /// run, the client gets the stored reply.
+    /// Answers a write that the leader has refused because a disk is full. The write does not run. If its
+    /// sequence number has already run, the client gets the stored reply.
     pub(super) fn refuse(
         &mut self,
         shortage: &DiskShortage,

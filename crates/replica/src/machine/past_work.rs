@@ -1,5 +1,5 @@
-//! The most work that each potentially long command has needed on this server. The leader uses it to put
-//! several short writes into one entry. It is not part of the replicated state.
+//! The most work that each potentially long command has needed on this server. The leader uses these figures
+//! to put several short writes into one entry. The figures are not part of the replicated state.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
@@ -15,7 +15,7 @@ const NAMES_MAX: usize = 1_000;
 pub(crate) struct PastWork(BTreeMap<u64, u64>);
 
 impl PastWork {
-    /// This command has run.
+    /// Records the work of a command that has run.
     pub(super) fn note(&mut self, command: &Command, work: u64) {
         if command.can_be_long() {
             if self.0.len() >= NAMES_MAX {

@@ -50,7 +50,7 @@ impl Machine {
             }
             UserChange::Delete(names) => {
                 let deleted = Arc::make_mut(&mut self.users).delete(names);
-                // A new user with the same name must not read the replies of the old one.
+                // A new user with the same name must not read the replies of the deleted user.
                 self.sessions.close_of_users(&names.iter().map(|name| &name[..]).collect());
                 Reply::integer(deleted as i64)
             }

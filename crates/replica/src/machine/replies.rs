@@ -14,7 +14,7 @@ use crate::command::Seq;
 /// The bytes of a stored reply besides its values, as counted against the limit of a session.
 pub(crate) const REPLY_OVERHEAD_BYTES: u64 = 64;
 
-/// Bytes of values in a small reply.
+/// The most bytes of values in a reply that counts as small.
 const SMALL_BYTES: u64 = 1 << 10;
 
 /// The reply of a command that has run.
@@ -44,7 +44,7 @@ pub(crate) enum Replies {
     #[default]
     None,
     One(Seq, Recorded),
-    /// Shared with snapshots until it is changed.
+    /// Several replies, which are shared with snapshots until they change.
     Many(Arc<Many>),
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Many {
 }
 
 impl Many {
-    /// The index of a reply, or that at which it belongs.
+    /// The index of a reply, or the index at which the reply belongs.
     fn find(&self, seq: Seq) -> Result<usize, usize> {
         if self.replies.back().is_none_or(|(last, _)| *last < seq) {
             return Err(self.replies.len());

@@ -1,13 +1,13 @@
-//! Sessions: each command runs once, however often it is sent. They are part of the replicated state, so they
-//! use the replicated time, never a clock. They know nothing of keys and values.
+//! Sessions: each command runs once, however often it is sent. Sessions are part of the replicated state, so
+//! they use the replicated time, never a clock. Sessions know nothing of keys and values.
 //!
 //! There are two kinds:
 //!
-//! - A **client** numbers its own commands. They may arrive in any order within a window above the last
-//!   sequence that the client has acknowledged. Their replies are stored, so that a retry gets the same
+//! - A **client** numbers its own commands. The commands may arrive in any order within a window above the
+//!   last sequence that the client has acknowledged. Their replies are stored, so that a retry gets the same
 //!   reply.
-//! - A **gateway** numbers all writes that one server sends to the leader. They run without gaps, so the
-//!   writes of a connection keep their order even when they are sent again.
+//! - A **gateway** numbers all writes that one server sends to the leader. The writes run without gaps, so
+//!   the writes of a connection keep their order even when they are sent again.
 //!
 //! `admit_*` decides and changes nothing. `record_*` changes the table and asserts what `admit_*` decided.
 
@@ -27,7 +27,7 @@ use crate::machine::users::DEFAULT_USER;
 /// The decision about a client's command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Run it and record its reply.
+    /// Run the command and record its reply.
     Fresh,
     /// The command has already run, with this reply.
     Repeat(Reply),
@@ -38,11 +38,11 @@ pub(crate) enum Admission {
 /// The decision about a gateway's command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GatewayAdmission {
-    /// Run it.
+    /// Run the command.
     Fresh,
     /// The command has already run.
     Repeat,
-    /// An earlier sequence has not run yet. Skip it; the gateway will send everything again.
+    /// An earlier sequence has not run yet. Skip the command; the gateway will send everything again.
     Gap,
 }
 
@@ -64,7 +64,7 @@ pub struct Sessions {
 #[derive(Clone, Debug)]
 pub(crate) struct GatewaySession {
     pub(crate) node: NodeId,
-    /// The nonce of the process start that opened it.
+    /// The nonce of the process start that opened the session.
     pub(crate) boot_nonce: u64,
     /// Counts the sessions which that process asked for.
     pub(crate) opening: u64,
@@ -150,7 +150,7 @@ impl Sessions {
         !user.is_empty() && self.clients.get(key).is_some_and(|client| !belongs(client))
     }
 
-    /// Returns whether the session existed.
+    /// Closes a client's session. Returns whether the session existed.
     pub(crate) fn close_client(&mut self, key: SessionKey) -> bool {
         let Some(client) = self.clients.remove(key) else { return false };
         self.deadlines.remove(&(client.deadline_ms, key));
@@ -297,7 +297,7 @@ impl Sessions {
         gateway.is_some_and(|gateway| (gateway.boot_nonce, gateway.opening) == (boot_nonce, opening))
     }
 
-    /// Opens a gateway's session and closes the previous one of the same server.
+    /// Opens a gateway's session and closes the previous session of the same server.
     pub(crate) fn open_gateway(
         &mut self,
         key: SessionKey,
@@ -370,8 +370,8 @@ impl Sessions {
 
     // --- snapshots ---
 
-    /// What a snapshot contains; the rest can be computed from it. Cheap, because clients are shared and
-    /// gateways are few.
+    /// The sessions as a snapshot contains them; the other fields can be computed from these. The call is
+    /// cheap, because clients are shared and gateways are few.
     pub(crate) fn parts(&self) -> (Clients, BTreeMap<SessionKey, GatewaySession>) {
         (self.clients.clone(), self.gateways.clone())
     }
@@ -413,8 +413,8 @@ impl Sessions {
 
     // --- time ---
 
-    /// Removes at most `count_max` expired sessions, the oldest deadline first. Those that remain cannot be
-    /// used either, because admission checks the deadline.
+    /// Removes at most `count_max` expired sessions, the oldest deadline first. Expired sessions that remain
+    /// cannot be used either, because admission checks the deadline.
     pub(crate) fn expire(&mut self, now_ms: u64, count_max: usize) {
         for _ in 0..count_max {
             let Some((_, key)) = self.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now_ms)

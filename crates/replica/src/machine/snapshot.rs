@@ -89,7 +89,7 @@ const HAS_SCRIPTS: u8 = 16;
 const HAS_CHANGES: u8 = 32;
 const HAS_IMPORT: u8 = 64;
 const HAS_GROUP: u8 = 128;
-/// A longer membership is invalid.
+/// The most bytes of an encoded membership.
 const MEMBERSHIP_BYTES_MAX: u64 = 2 * (MEMBERS_MAX * (MEMBER_INFO_BYTES_MAX + 64)) as u64;
 
 /// Added to the number of the database of a key that expires.
@@ -128,7 +128,7 @@ impl MachineSnapshot {
         self.cluster
     }
 
-    /// The size of the snapshot will be at least this.
+    /// A lower bound for the size of the encoded snapshot, in bytes.
     pub(crate) fn bytes_min(&self) -> u64 {
         self.keyspace.data_bytes
     }

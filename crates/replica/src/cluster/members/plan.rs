@@ -60,7 +60,7 @@ pub(crate) enum Refused {
     NotNow(String),
 }
 
-/// Whether an earlier command has made the same change.
+/// Whether an earlier command has already made or begun the requested change.
 enum Already {
     No,
     UnderWay,
@@ -184,7 +184,8 @@ impl View<'_> {
         })
     }
 
-    /// Only one change can be under way, except for changes that cancel it.
+    /// Refuses a change while another change is under way, except for a request that cancels the other
+    /// change. Transfers of leadership, and address changes while a server catches up, are also allowed.
     fn check_pending(&self, change: &Change) -> Result<(), Refused> {
         if let Some(to) = self.transfer {
             let text =
@@ -296,7 +297,7 @@ impl View<'_> {
     }
 
     /// Stores the address and data directory of a new voter. The directory is that of the waiting server with
-    /// this id. If none waits, a learner keeps its directory.
+    /// this id. If no such server waits, a learner keeps its directory.
     fn info(&self, target: &mut Roster, id: NodeId, address: &str) -> Result<(), Refused> {
         let waiting = self.waiting.get(&id).map(|waiting| waiting.incarnation);
         let own = target.infos.get(&id).map(|info| info.incarnation);
@@ -367,8 +368,8 @@ impl View<'_> {
         }
     }
 
-    /// A member that is alive on its known directory needs no rebuild. One that is silent must be started
-    /// first.
+    /// A member that is alive on its known directory needs no rebuild. A member that is silent must be
+    /// started first.
     fn check_heard(&self, id: NodeId) -> Result<(), Refused> {
         match self.known.get(&id) {
             Some(Health::Up | Health::Behind) if !self.is_new => Ok(()),
@@ -414,8 +415,8 @@ impl View<'_> {
         )))
     }
 
-    /// A majority of these voters must be alive and caught up. Joining servers count if they are alive,
-    /// because they become voters only after they have caught up.
+    /// Checks that a majority of these voters is alive and caught up. Joining servers count if they are
+    /// alive, because they become voters only after they have caught up.
     fn check_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), Refused> {
         if *voters == self.roster.voters {
             return Ok(());

@@ -1,5 +1,5 @@
-//! A membership with decoded information about each member. Changes are computed on it. Does not know which
-//! members are alive.
+//! A membership with decoded information about each member. Changes of the members are computed on this form.
+//! A roster does not know which members are alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +24,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Decodes a membership. If it lacks the address of a member, the address that this server uses is taken,
-    /// and the next change stores it.
+    /// Decodes a membership. If the membership lacks the address of a member, the roster takes the address
+    /// that this server uses. The next change then stores that address.
     pub(crate) fn new(membership: &Membership, neighbours: &BTreeMap<NodeId, Neighbour>) -> Self {
         // If a voter is being rebuilt, this is its new directory.
         let settled = membership.settled();
@@ -88,7 +88,7 @@ impl Roster {
         voters
     }
 
-    /// The current change, as a sentence. It continues automatically.
+    /// The current change, as a sentence. The change continues automatically.
     pub fn under_way(&self) -> Option<String> {
         if self.is_joint() {
             return Some(format!(

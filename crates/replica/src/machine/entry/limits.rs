@@ -6,15 +6,15 @@ use crate::bytes_read::{Malformed, Reader};
 /// that two servers with different flags cannot diverge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateLimits {
-    /// Bytes of a key.
+    /// The most bytes of a key.
     pub key_bytes_max: u64,
-    /// Bytes of a value.
+    /// The most bytes of a value.
     pub value_bytes_max: u64,
     /// How far a sequence number of a client's session may be above the acknowledged one.
     pub session_window: u64,
-    /// Bytes of replies kept in a client's session.
+    /// The most bytes of replies that are kept in a client's session.
     pub session_reply_bytes_max: u64,
-    /// Client sessions in the cluster.
+    /// The most client sessions in the cluster.
     pub sessions_max: u64,
     /// The default TTL of a client's session, in milliseconds after its last write.
     pub session_ttl_ms: u64,

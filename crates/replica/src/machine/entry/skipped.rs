@@ -8,7 +8,7 @@ use quorate_storage::WritePlace;
 use super::{BundleHead, EntryPayload, Item, LoggedWrite, UserWrite, batch, bundle, parse};
 use super::{check, encode_write_of, evict, open_gateway};
 
-/// Bytes of a key in a text for the operator.
+/// The most bytes of a key in a text for the operator.
 const KEY_BYTES_MAX: usize = 64;
 
 /// The writes of an entry, in the order of their ordinals.

@@ -32,14 +32,14 @@ const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MIGRATION: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
-/// Tags of a refused or skipped write: it has no client session, the client has given it a sequence number
-/// (`ONCE`), or a server has (`SESSION USE`).
+/// The byte that says who has numbered a refused or skipped write: the write has no client session, the
+/// client has given it a sequence number (`ONCE`), or a server has (`SESSION USE`).
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
 const COUNTED: u8 = 2;
 /// The most bytes that identify the user of a write.
 const CALLER_BYTES_MAX: usize = 1 + 1 + USER_NAME_BYTES_MAX + 8 + 8;
-/// Bytes of a refused write, at most.
+/// The most bytes of a refused write.
 const REFUSED_BYTES_MAX: usize = REFUSED_PLAIN_BYTES_MAX + 12 + 8 + 8 + 4;
 
 pub(super) fn parse_session(reader: &mut Reader) -> Result<SessionKey, Malformed> {

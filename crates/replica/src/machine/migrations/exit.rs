@@ -38,7 +38,7 @@ impl Exit {
 }
 
 impl Machine {
-    /// Whether another cluster has taken the place of this one.
+    /// Whether another cluster has taken the place of this cluster.
     pub(crate) fn is_replaced(&self) -> bool {
         self.moves.exit.is_closed
     }

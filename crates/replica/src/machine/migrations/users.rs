@@ -1,4 +1,4 @@
-//! The users that an import copies. Like the keys, they can be written only by the current run of the
+//! The users that an import copies. Like the keys, these users can be written only by the current run of the
 //! migration, and only before the cutover. Otherwise, a run that was suspended could bring back old passwords
 //! and deleted users.
 //!

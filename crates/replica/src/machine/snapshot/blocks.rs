@@ -11,11 +11,11 @@
 //! | below `LEVEL_OF_MIGRATIONS` (11) | the one open import | `Import::to_bytes` | `Cursor::import` |
 //! | from `LEVEL_OF_MIGRATIONS` on | all migrations | `Migrations::to_bytes` | `Cursor::moves` |
 //!
-//! The encoder does not look at the level: it writes the import if there is one, and otherwise the
-//! migrations. That is correct only because the state never holds the kind that does not belong to its level.
-//! `Machine::begin_migrations` converts an open import when the level rises, and `Machine::join_import`
-//! refuses from then on. If that invariant breaks, the snapshot is written without an error, but cannot be
-//! loaded.
+//! The encoder does not look at the format level: it writes the import if there is one, and otherwise the
+//! migrations. That is correct only because the state never holds the kind that does not belong to its format
+//! level. `Machine::begin_migrations` converts an open import when the level rises, and
+//! `Machine::join_import` refuses from then on. If that invariant breaks, the snapshot is written without an
+//! error, but cannot be loaded.
 //!
 //! # Other fields that depend on the state
 //!
@@ -26,8 +26,8 @@
 //! | mark of the archive | level ≥ `LEVEL_OF_ARCHIVES` | only the level |
 //! | last changes | level ≥ `LEVEL_OF_RELEASE` | `HAS_CHANGES` |
 //!
-//! The level is also passed to the encoding of the scripts. All eight bits of the flag byte are taken, so a
-//! further field must depend on a new format level.
+//! The format level is also passed to the encoding of the scripts. All eight bits of the flag byte are taken,
+//! so a further field must depend on a new format level.
 
 use std::sync::Arc;
 use std::vec;
@@ -103,8 +103,8 @@ struct Walk<S> {
     current: Option<S>,
     /// How many records of the current table are encoded.
     done: usize,
-    /// Skips this many records of a table and encodes the following ones until the buffer has this many
-    /// bytes. Returns the number of encoded records.
+    /// Encodes the records of a table. The arguments are the table, the number of records to skip, the
+    /// buffer, and the size of the buffer at which to stop. Returns the number of encoded records.
     put: fn(&S, usize, &mut BytesMut, usize) -> usize,
 }
 
@@ -167,8 +167,8 @@ fn put_database(head: &DatabaseHead, skip: usize, out: &mut BytesMut, _: usize) 
     1
 }
 
-/// Whether a snapshot of this format level contains the last changes. Below it, older versions must be able
-/// to read the snapshot.
+/// Whether a snapshot of this format level contains the last changes. At lower format levels, older versions
+/// must be able to read the snapshot.
 fn has_changes(level: u16) -> bool {
     level >= LEVEL_OF_RELEASE
 }
