@@ -35,7 +35,7 @@ const GROWTH_FACTOR: u64 = 5;
 const GROWTH_PART: u64 = 8;
 /// Milliseconds between two messages in which a follower reports its reads to the leader.
 const REPORT_EVERY_MS: u64 = 100;
-/// The least and the most cells of the table of reads. These cells are unrelated to hash slots.
+/// The bounds for the number of cells in the table of reads. The cells are unrelated to hash slots.
 const READ_SLOTS_MIN: usize = 1 << 12;
 const READ_SLOTS_MAX: usize = 1 << 27;
 

@@ -17,7 +17,7 @@ const LOG_STEPS_MAX: u64 = 4_096;
 #[derive(Debug)]
 pub(super) struct LogMarks {
     tail_bytes: u64,
-    /// The least bytes between two marks.
+    /// The minimum distance between two marks, in bytes.
     step_bytes: u64,
     /// Bytes of all entries so far.
     total: u64,

@@ -30,9 +30,9 @@ use crate::transfer::LogCost;
 /// While the disk is full, a snapshot is taken after this fraction (1/n) of the usual log size, to free
 /// space.
 const LOG_PART_WHEN_SHORT: u64 = 8;
-/// Bytes of the state per unit of work: a snapshot is worth its cost only when applying the log needs at
-/// least this ratio of work to the size of the state. Writing the snapshot takes about a tenth of that work,
-/// so a large state is not written too often.
+/// A snapshot is worth its cost only when applying the log needs at least one unit of work for each
+/// `DATA_BYTES_PER_WORK` bytes of the state. Writing the snapshot takes about a tenth of that work, so a
+/// large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
 /// The most multiples of `--log-max` (plus the tail) to which a leader's log may grow while a follower needs
 /// that log. A snapshot is taken whenever the log has grown by `--log-max`, so a follower has between one and

@@ -38,14 +38,14 @@ struct DelayedRead {
     clock_ms: Option<u64>,
 }
 
-/// Another server asks this leader for a read index.
+/// The request of another server to this leader for a read index.
 struct RemoteRead {
     from: NodeId,
     start: u64,
     counter: u64,
 }
 
-/// Requests for a read index.
+/// The requests for a read index that this server is handling.
 #[derive(Default)]
 pub(super) struct IndexRequests {
     last_token: u64,
@@ -155,7 +155,7 @@ impl Group {
         }
     }
 
-    /// Another server asks this leader for a read index.
+    /// Handles the request of another server to this leader for a read index.
     pub(super) fn asked_for_index(&mut self, from: NodeId, (start, counter): (u64, u64), out: &mut Outbox) {
         let token = self.index_requests.take_token();
         self.index_requests.remote.insert(token, RemoteRead { from, start, counter });

@@ -86,7 +86,7 @@ const WRITES_EXPECTED_MAX: usize = 16;
 /// The decoded payload of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EntryPayload {
-    /// Commands.
+    /// A batch of commands.
     Batch {
         /// The replicated time, as the leader knew it.
         stamp_ms: u64,
@@ -263,7 +263,7 @@ pub enum LoggedWrite {
 }
 
 impl UserWrite {
-    /// The commands that it runs.
+    /// The commands that the write runs.
     pub(crate) fn calls(&self) -> &[Call] {
         self.write.calls()
     }
@@ -288,7 +288,7 @@ pub struct OnceName {
 pub(crate) const REFUSED_PLAIN_BYTES_MAX: usize = 1 + SHORTAGE_BYTES_MAX + 1;
 
 impl LoggedWrite {
-    /// The commands that it runs.
+    /// The commands that the write runs.
     pub(crate) fn calls(&self) -> &[Call] {
         self.command().map_or(&[], Command::calls)
     }

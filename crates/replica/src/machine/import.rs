@@ -14,8 +14,8 @@ use super::Machine;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError, SessionKey};
 
-/// The error for a `quorate import` of an older version, which does not know the phases of a migration, and
-/// would have to guess its steps.
+/// The error for a `quorate import` of an older version. Such an import does not know the phases of a
+/// migration, and would have to guess its steps.
 pub(crate) const OLD_PROGRAM: &str = "this import could lose writes, because its program is older than the servers: use the one of their version";
 /// The most sessions that can write at the same time. Above this limit, the oldest session is closed.
 const WRITERS_MAX: usize = 64;

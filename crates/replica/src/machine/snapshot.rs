@@ -44,8 +44,8 @@
 //! | changes | n length, a part of the last changes ([`quorate_keyspace::history::Chunk::encode`]) |
 //! | key | 1 number of the database, plus 16 if it expires, plus 32 times the type; n version; n deadline in ms if it expires; n length, key; n length, value |
 //!
-//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list. [`quorate_keyspace::Collection`] describes
-//! the values of the last four.
+//! The types are 0 string, 1 hash, 2 set, 3 sorted set, 4 list, 5 stream. [`quorate_keyspace::Collection`]
+//! describes the values of all types except strings.
 
 mod blocks;
 mod cursor;

@@ -11,7 +11,7 @@ use super::users::{self, Users};
 use super::{ask_infos, look_at_one};
 use crate::cli::Target;
 
-/// The status of one group.
+/// The status of one group, as this client sees it.
 struct Look {
     text: String,
     is_serving: bool,
@@ -19,6 +19,7 @@ struct Look {
     users: Option<Users>,
     /// The machine of the leader.
     leader: Option<Address>,
+    /// The node id and the machine of each follower.
     followers: Vec<(u64, Address)>,
 }
 
