@@ -1,4 +1,4 @@
-//! Keeps remote peers from flooding the log: logs at most one warning a second, and counts the omitted
+//! Keeps remote peers from flooding the log output: logs at most one warning a second, and counts the omitted
 //! warnings.
 
 use std::cell::Cell;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-/// Time between two warnings of one kind.
+/// The shortest time between two warnings of one kind.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// One kind of warning that clients or other servers can cause.

@@ -1,4 +1,5 @@
-//! One execution of a migration command, as a state machine without I/O.
+//! A *run* is one execution of a migration command. It is a state machine without I/O, which asks its caller
+//! for one action (`Act`) after another.
 
 use std::collections::VecDeque;
 
@@ -42,7 +43,7 @@ pub enum Ending {
     Incomplete,
     /// Another run has superseded this run.
     Overtaken,
-    /// The command has failed for this reason. The source accepts writes.
+    /// The command has failed for this reason. The side that was in use still accepts writes.
     Failed(String),
     /// The command has failed for this reason. Possibly neither side accepts writes until the command is
     /// repeated.
@@ -65,7 +66,7 @@ pub struct Run {
     has_waited: bool,
     /// The step to `TakenOver` was sent, so the cluster may take over at any time.
     has_sent_last: bool,
-    /// The failure because of which this run is rolling back.
+    /// The failure that has made this run roll back.
     failure: Option<String>,
     ending: Option<Ending>,
 }
@@ -334,8 +335,8 @@ impl Run {
         self.has_closed
     }
 
-    /// Whether this run may reopen the source. It must not once the step to `TakenOver` was sent, because
-    /// then both sides could accept writes.
+    /// Whether this run may reopen the source. The run must not do so after it has sent the step to
+    /// `TakenOver`, because then both sides could accept writes.
     fn may_open(&self) -> bool {
         sabotage!(may_open(self));
         self.has_closed && !self.has_sent_last

@@ -25,8 +25,8 @@ pub(crate) use math::{FIRST_RANDOM, random_from};
 /// A library function. It leaves its results on the stack, from the place of the function on, and returns
 /// their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
-/// A call is charged one cost unit for this many arguments, because many functions look at all their
-/// arguments.
+/// The number of arguments of a call that cost one cost unit. Arguments are charged because many functions
+/// look at all of them.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
 /// The message of `expect` during setup, when no script runs and so no budget applies.
 const FREE: &str = "no script runs";
@@ -66,7 +66,7 @@ pub(crate) struct Events {
     pub(crate) metatable: Text,
 }
 
-/// The fields of a table that is a reply of a certain kind.
+/// The field names that mark a Lua table as a certain kind of reply, such as `ok` in `{ok = "fine"}`.
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyNames {
     pub(crate) status: Text,
@@ -85,7 +85,8 @@ pub(crate) struct Libraries {
     functions: Vec<Function>,
     pub(crate) globals: u32,
     pub(crate) string_metatable: u32,
-    /// The name `redis`, its table, and the table that replaces it while a library is loaded.
+    /// The name `redis`, its table, and the table that replaces it while `FUNCTION LOAD` runs the code of a
+    /// library.
     pub(crate) redis: (Text, u32, u32),
     pub(crate) keys: Text,
     pub(crate) arguments: Text,
@@ -98,7 +99,7 @@ pub(crate) struct Libraries {
 }
 
 impl Default for Libraries {
-    /// Filled by [`Machine::load_libraries`].
+    /// Placeholder values, which [`Machine::load_libraries`] replaces.
     fn default() -> Self {
         let text = Text(0);
         let events = Events {
@@ -339,7 +340,7 @@ impl Machine {
         self.number_argument(arguments, number).map(to_integer)
     }
 
-    /// An argument that may be missing.
+    /// An integer argument, or `default` if the argument is missing or `nil`.
     pub(crate) fn integer_or(&mut self, arguments: Arguments, number: usize, default: i64) -> Result<i64> {
         if self.argument(arguments, number).is_nil() {
             return Ok(default);

@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// Which keys are removed when memory is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EvictionPolicy {
-    /// None. Commands that may add data are refused.
+    /// No keys. Commands that may add data are refused.
     #[default]
     NoEviction,
     /// The least recently used keys.
@@ -32,12 +32,12 @@ const POLICIES: [(EvictionPolicy, &str); 6] = [
 ];
 
 impl EvictionPolicy {
-    /// Its name in Redis.
+    /// The policy's name in Redis.
     pub fn name(self) -> &'static str {
         POLICIES.iter().find(|(policy, _)| *policy == self).map_or("", |(_, name)| name)
     }
 
-    /// Whether it removes the least recently used keys.
+    /// Whether the policy removes the least recently used keys.
     pub(crate) fn is_lru(self) -> bool {
         matches!(self, Self::AllKeysLru | Self::VolatileLru)
     }

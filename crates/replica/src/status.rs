@@ -26,13 +26,13 @@ pub struct Status {
     pub incarnation: Incarnation,
     /// The boot of the current process.
     pub boot: Boot,
-    /// Its status in the cluster.
+    /// The server's status in the cluster.
     pub standing: Standing,
-    /// Its role in consensus.
+    /// The server's role in consensus.
     pub role: Role,
-    /// Its term.
+    /// The server's term.
     pub term: Term,
-    /// The leader that it knows.
+    /// The leader that the server knows.
     pub leader: Option<NodeId>,
     /// The commit index.
     pub commit: u64,
@@ -46,9 +46,9 @@ pub struct Status {
     pub snapshots: SnapshotStatus,
     /// Whether its state agrees with that of the other servers.
     pub agreement: Agreement,
-    /// The quarantined write at which it has stopped.
+    /// The quarantined write at which the server has stopped.
     pub held: Option<WritePlace>,
-    /// The latest comparisons.
+    /// The latest comparisons of digests with the other servers.
     pub checks: CheckStatus,
     /// After a start: how much of the log is applied, in percent. `None` if it has caught up.
     pub replay_percent: Option<u64>,
@@ -66,7 +66,7 @@ pub struct Status {
     pub memory: Memory,
     /// This server's limit for the accounted memory, in bytes; 0 = no limit.
     pub memory_bytes_max: u64,
-    /// Its disk, if it is a member.
+    /// The server's disk, if it is a member.
     pub disk: Option<DiskRoom>,
     /// Bytes of log entries that wait for free space on the disk.
     pub disk_held_bytes: u64,
@@ -107,16 +107,16 @@ pub struct Status {
 pub enum ArchiveStatus {
     /// The replicated state knows the archive.
     Remembered {
-        /// Everything until then is stored.
+        /// The archive contains everything up to this time.
         stored_ms: u64,
     },
     /// The cluster was restored or recovered from one with an archive, and has none of its own yet.
     Inherited,
     /// Only this process knows that an archiver has asked for the log.
     Heard {
-        /// Everything until then is stored, unless this is the time of the first request.
+        /// The archive contains everything up to this time, unless this is the time of the first request.
         stored_ms: u64,
-        /// The latest request.
+        /// The time of the archiver's latest request.
         asked_ms: u64,
     },
 }

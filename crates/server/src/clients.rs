@@ -19,7 +19,8 @@ use quorate_frontend::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 
-/// The lowest memory limit for messages to clients. It applies however low `--client-memory-max` is.
+/// The limit for the memory of messages to clients is at least this high, however low `--client-memory-max`
+/// is.
 const MESSAGE_BYTES_MIN: usize = 16 << 20;
 /// The largest buffer for answers that is kept.
 const ANSWER_BYTES_KEPT_MAX: usize = 64 << 10;
@@ -37,9 +38,9 @@ pub(crate) struct ClientSide {
     states: RefCell<Clients>,
     /// The effects that `states` has produced, and that the server must still perform.
     pub(crate) output: RefCell<Output>,
-    /// The clients that were answered in this loop iteration. A field, so that its memory is reused.
+    /// The clients that were answered in this loop iteration. It is a field, so that its memory is reused.
     pub(crate) answered: RefCell<Vec<ConnectionId>>,
-    /// The answer to the current command. A field, so that its memory is reused.
+    /// The answer to the current command. It is a field, so that its memory is reused.
     answer: RefCell<BytesMut>,
 }
 

@@ -1,8 +1,9 @@
-//! Connections to the other servers. Any message may be lost; the protocols above recover from that.
+//! Connections to the other servers. Any message may be lost; the higher layers, such as Raft, recover from
+//! that.
 //!
-//! A server connects to each other server and sends on that connection, which is called a *link*. It receives
-//! on the connections that it has accepted. Both sides first send a greeting. Then the connecting side sends
-//! frames: a length of 4 bytes (little-endian), and that many bytes of `quorate_replica::wire`.
+//! A server connects to every other server and sends on that connection, which is called a *link*. It
+//! receives on the connections that it has accepted. Both sides first send a greeting. Then the connecting
+//! side sends frames: a length of 4 bytes (little-endian), and that many bytes of `quorate_replica::wire`.
 
 mod acceptor;
 mod callers;
@@ -68,7 +69,7 @@ pub(crate) struct Peers {
     state: RefCell<PeersState>,
 }
 
-/// Messages arrive from a server, but none can be sent to it.
+/// A one-way connection: messages arrive from a server, but no message can be sent to that server.
 pub(crate) struct OneWay {
     pub(crate) looked_for: Address,
     /// The address that the server has named in its greeting.
@@ -83,21 +84,21 @@ struct PeersState {
     is_dialling: bool,
     routes: Routes,
     links: BTreeMap<NodeId, Rc<Link>>,
-    /// Links to the addresses in `join`, while they are needed.
+    /// Links to the addresses of `--join`, while they are needed.
     joins: Vec<Rc<Link>>,
-    /// Members without a known address that were already logged.
+    /// The members without a known address that the log output has already named.
     unknown: Vec<NodeId>,
     /// The address for clients from each server's greeting.
     client_addresses: BTreeMap<NodeId, Address>,
     /// The address for servers from the greeting of each server that has connected to this one.
     told_addresses: BTreeMap<NodeId, Address>,
     callers: Callers,
-    /// Servers of `--peers` that belong to another cluster, with its id.
+    /// Servers of `--peers` that belong to another cluster, each with the id of that cluster.
     foreign: BTreeMap<NodeId, ClusterId>,
 }
 
 impl Peers {
-    /// Connects to no server before [`Peers::dial`].
+    /// Creates the state. No connection is opened before [`Peers::dial`].
     pub(crate) fn new(
         config: Rc<ServeConfig>,
         tls: Rc<Tls>,
@@ -226,7 +227,7 @@ impl Peers {
         state.routes.overridden().into_iter().map(|(id, address)| (id, address.clone())).collect()
     }
 
-    /// Waits until this server has tried to connect to each other one.
+    /// Waits until this server has tried to connect to every other server.
     pub(crate) async fn all_tried(&self) {
         while !self.state.borrow().all_tried() {
             self.tried.notified().await;
@@ -239,7 +240,7 @@ impl Peers {
         self.redial();
     }
 
-    /// The other members of the cluster have changed.
+    /// Updates the links after the other members of the cluster have changed.
     pub(crate) fn set_members(self: &Rc<Self>, members: &BTreeMap<NodeId, MemberInfo>) {
         let mut state = self.state.borrow_mut();
         let read = |(id, info): (&NodeId, &MemberInfo)| {
@@ -337,7 +338,7 @@ impl PeersState {
         if !advertised.is_unspecified() {
             return Some(advertised);
         }
-        // The server listens on all its addresses, so the one that we connect to works, too.
+        // The server listens on all its addresses, so the host of the link also works for clients.
         let host = self.links.get(&peer)?.address.host.clone();
         Some(Address { host, port: advertised.port })
     }

@@ -85,7 +85,7 @@ impl Tls {
         self.current.borrow().expiry.map(|(expires_s, _)| expires_s)
     }
 
-    /// Warns if a certificate expires soon.
+    /// The text of a warning, if a certificate expires soon or has expired.
     pub(crate) fn notice(&self) -> Option<String> {
         self.current.borrow().notice()
     }
@@ -98,7 +98,7 @@ impl Tls {
             (current.modified.clone(), current.read.elapsed() >= RENEW_EVERY)
         };
         let files = self.files.clone();
-        // Not on the main thread, because a disk can stall.
+        // The files are read on another thread, because a disk can stall.
         let read = spawn_blocking(move || {
             let modified = files.modified();
             let is_changed = modified != before;
@@ -148,7 +148,8 @@ impl Files {
 
     fn read(&self) -> anyhow::Result<Current> {
         let Self { source, client_source, config } = self;
-        // Before the files are read: a change in between is seen the next time.
+        // The modification times are taken before the files are read, so that the next check notices a change
+        // in between.
         let modified = self.modified();
         let for_peers = source.read(config).context("the certificates for connections between servers")?;
         for_peers.check(&config.peer_name)?;

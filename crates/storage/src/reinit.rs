@@ -18,7 +18,7 @@ pub const REINIT_FILE: &str = "reinit";
 const FILE: SmallFile = SmallFile { name: REINIT_FILE, kind: b"QRTIDENT" };
 
 /// Lets the next process replace the content of the directory by this identity. Only the known boots of the
-/// other servers stay. Durable when it returns.
+/// other servers stay. The result is durable on return.
 ///
 /// # Panics
 /// If the new identity belongs to a cluster: the server must not have voted with it.
@@ -27,7 +27,8 @@ pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     FILE.store(disk, &identity::encode(identity))
 }
 
-/// Executes a request. Call this before anything of the directory is read.
+/// Reinitializes the directory, if `request` has asked for that. Call this before anything of the directory
+/// is read.
 pub(crate) fn execute(disk: &Arc<dyn Disk>) -> Result<(), FolderError> {
     let Some(new) = FILE.load(&**disk, identity::decode)? else { return Ok(()) };
     let old = identity::load(&**disk)?.ok_or(FolderError::IdentityMissing)?;

@@ -28,7 +28,7 @@ pub enum FileError {
     /// The content is not what was written.
     #[error("the file {file} is damaged ({what})")]
     Damaged {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
         /// The problem.
         what: &'static str,
@@ -38,9 +38,9 @@ pub enum FileError {
         "the file {file} has format {found}, but this version reads only up to {FORMAT}: start a newer version"
     )]
     NewerFormat {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
-        /// Its format version.
+        /// The file's format version.
         found: u32,
     },
     /// A binary of commit 8ad3ecf wrote the file.
@@ -50,7 +50,7 @@ pub enum FileError {
          binary (`quorate restore --from FILE --data DIR --id 1`)"
     )]
     OlderProgram {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
     },
 }
@@ -62,19 +62,19 @@ pub(crate) struct SmallFile {
 }
 
 impl SmallFile {
-    /// The name of the file until it is complete. A crash may leave it; then it is ignored.
+    /// The name of the file until it is complete. A file of this name that a crash leaves behind is ignored.
     pub(crate) fn new_name(&self) -> String {
         format!("{}.new", self.name)
     }
 
-    /// Replaces the file. Durable when it returns. After an error or a crash, the old or the new content
-    /// exists.
+    /// Replaces the file. The result is durable on return. After an error or a crash, the old or the new
+    /// content exists.
     pub(crate) fn store(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         self.rename_new(disk, content)?;
         disk.sync_folder()
     }
 
-    /// Replaces the file, but a power failure may restore the old one.
+    /// Replaces the file, but a power failure may restore the old file.
     pub(crate) fn rename_new(&self, disk: &dyn Disk, content: &[u8]) -> Result<(), DiskError> {
         let written = match self.write_new(disk, content) {
             Err(error) if error.is_full() && start_reserve::release(disk)? => self.write_new(disk, content),
@@ -92,7 +92,7 @@ impl SmallFile {
         }
         let mut file = disk.create(&new_name)?;
         file.write_at(0, &self.encode(content))?;
-        // Before the rename, so that the final name never belongs to an incomplete file.
+        // The sync comes before the rename, so that the final name never belongs to an incomplete file.
         file.sync_data()
     }
 

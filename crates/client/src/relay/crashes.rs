@@ -1,7 +1,7 @@
 //! A command that crashes a server would crash the whole cluster if it was retried on one server after
-//! another. So the relay *stops* a command during which two servers have crashed: no third server gets it.
-//! The relay then probes the command's sequence number. If the command has run, the client gets the stored
-//! reply. If not, the probe uses up the number, so the command never runs.
+//! another. So the relay *stops* a command during which two servers have crashed: no third server gets the
+//! command. The relay then probes the command's sequence number. If the command has run, the client gets the
+//! stored reply. If not, the probe uses up the number, so the command never runs.
 
 use quorate_resp::encode_command;
 
@@ -156,7 +156,8 @@ impl Relay {
             Probe::Answer(_) => text.push(b"DISCARD"),
         }
         encode_command(&mut out.server, &text);
-        // The server counts the probe like any command, so its count no longer matches the relay's.
+        // The server counts the probe like any command, so its next sequence number no longer matches the
+        // relay's.
         (self.state, self.is_counted) = (ConnectionState::AwaitingOutcome(probe), false);
     }
 
@@ -188,7 +189,8 @@ impl Command {
         matches!(self.request.role, Role::Stopped { .. }) || self.request.is_for_relay()
     }
 
-    /// Every connection begins with the settings, so stopping a setting would not protect a server.
+    /// A setting is a command such as `SELECT` or `AUTH`. Every new connection begins with the settings, so
+    /// stopping a setting would not protect a server.
     fn is_setting(&self) -> bool {
         matches!(self.request.role, Role::Setting { .. })
     }

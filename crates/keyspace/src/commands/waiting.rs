@@ -1,5 +1,6 @@
 //! The blocking commands, such as `BLPOP`. The server makes the client wait. The functions in this file never
-//! wait: they take an element if there is one, and so do these commands in transactions and sessions.
+//! wait: they take an element if there is one. In transactions and sessions, the commands behave in that way
+//! too.
 
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};
@@ -25,7 +26,7 @@ const fn members(number: u16, name: &'static str, arity: i32, run: Write) -> Spe
     spec.group("sorted set").since("5.0.0")
 }
 
-/// In scripts, these commands do not wait either.
+/// The blocking commands. In scripts, they do not wait.
 pub(super) static COMMANDS: &[Spec] = &[
     list(217, "blpop", -3, |edit, args| pop(edit, args, End::Left))
         .about("key [key ...] timeout", "Removes the first element of a list, or waits for one."),
@@ -82,14 +83,14 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// The time to wait in milliseconds; 0 = forever.
+/// Parses a timeout in seconds, and returns it in milliseconds; 0 = forever.
 pub(crate) fn timeout_ms(argument: &[u8]) -> Result<u64, CommandError> {
     let seconds =
         number(argument).filter(|seconds| *seconds <= SECONDS_MAX).ok_or(ErrorText::InvalidTimeout)?;
     if seconds < 0.0 {
         return Err(ErrorText::TimeoutIsNegative.into());
     }
-    // Not 0, which would be forever.
+    // Round up, so that a tiny timeout does not become 0, which means forever.
     Ok((seconds * 1_000.0).ceil() as u64)
 }
 

@@ -12,9 +12,9 @@ const POWER_COST: u64 = 4;
 /// How execution continues after an instruction.
 enum Then {
     Next,
-    /// Another function runs, or this one has ended.
+    /// Another function has been entered, or the current function has returned.
     Frame,
-    /// The function that a library function has called has returned this many results.
+    /// The function with which `execute` was entered has returned. The field is the number of its results.
     Done(usize),
 }
 
@@ -245,8 +245,8 @@ impl Machine {
                     let count = frame.others;
                     self.reserve(to + count + 32)?;
                     self.charge(count as u64 / 8, 0)?;
-                    // The first edition lets surplus values overwrite the next variables, and logs depend on
-                    // that.
+                    // The first edition lets surplus values overwrite the next variables, and the replay of
+                    // existing log entries depends on that.
                     let is_short = self.edition.is_exact() && wanted != ALL;
                     let count = if is_short { count.min(wanted.into()) } else { count };
                     self.move_values(base - frame.others, to, count)?;
@@ -359,7 +359,8 @@ impl Machine {
         Ok(Then::Next)
     }
 
-    /// Replaces the running function by another one. Returns false if a library function was called instead.
+    /// Replaces the running function by another function. Returns false if a library function was called
+    /// instead.
     fn tail_call(&mut self, host: &mut dyn Host, frame: &Frame, at: usize, count: u16) -> Result<bool> {
         let given = if count == ALL { self.top - at - 1 } else { usize::from(count) };
         let mut arguments = Arguments { at, count: given };
@@ -369,7 +370,8 @@ impl Machine {
                 self.frames[running].next = self.next;
                 self.call_library_from(host, arguments, ALL)?;
             } else {
-                // In the first edition, `__call` loses an argument here, and logs depend on that.
+                // In the first edition, `__call` loses an argument here, and the replay of existing log
+                // entries depends on that.
                 self.call_from(host, at, count, ALL)?;
             }
             return Ok(false);

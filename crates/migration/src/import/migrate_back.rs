@@ -17,8 +17,8 @@ use crate::{LOGIN, TLS, complain, pause};
 const MARK: &str = "quorate:import:mark";
 /// The setting with the password that a replica sends.
 const MASTER_PASSWORD: &str = "masterauth";
-/// How far the source may lag. Writes are refused for at most this long, and then the cluster accepts them
-/// again.
+/// The longest time to wait for the source to catch up. The cluster refuses writes during this wait, and
+/// accepts them again if the wait fails.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
 /// The address from which the source replicates the cluster (`export --listen`), and the password for it.
@@ -52,7 +52,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Promotes the source to master. It still refuses writes.
+    /// Promotes the source to master. The source still refuses writes afterwards.
     pub(super) fn promote(&mut self) -> anyhow::Result<()> {
         let old = self.old()?;
         old.promote()?;
@@ -72,7 +72,7 @@ impl Executor<'_> {
         self.exchange_marks().context("the source does not follow the cluster closely enough")
     }
 
-    /// Waits until the source has all keys and function libraries. The cluster is already closed.
+    /// Waits until the source has all keys and function libraries. The cluster already refuses writes.
     pub(super) fn await_last_change(&mut self) -> anyhow::Result<()> {
         let begun = Instant::now();
         self.paused = Some(begun);

@@ -31,7 +31,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// A connection that was idle for this long is checked first. The source can close connections after one idle
 /// second (`timeout 1`).
 const IDLE_MAX: Duration = Duration::from_millis(500);
-/// A value of the source can have 512 MB, and several values are read at once.
+/// The limits for replies. A value of the source can have 512 MB, and several values are read at once.
 const REPLY_LIMITS: ReplyLimits = ReplyLimits { reply_bytes_max: 4 << 30, ..ReplyLimits::DEFAULT };
 
 /// How to connect to the source, besides its address.
@@ -223,7 +223,8 @@ pub(super) struct Questions {
 
 /// The values of keys at one instant. In a Redis Cluster, each key is read at its own instant.
 pub(super) struct Found {
-    /// The position of the stream at the last read. `now_ms` is the time of the source at that read.
+    /// The position of the replication stream at the last read. `now_ms` is the time of the source at that
+    /// read.
     pub(super) offset: u64,
     pub(super) now_ms: u64,
     /// `None` for a key that does not exist.
@@ -239,7 +240,8 @@ impl Questions {
         Ok(questions)
     }
 
-    /// Connects without checking that the source is supported. It may have only a part of the keys.
+    /// Connects without checking that the source is supported. Such a source may have only a part of the
+    /// keys.
     pub(super) fn open_to_any(source: &Source) -> anyhow::Result<Self> {
         let connect = || {
             let (login, tls) = (source.login.as_ref(), source.tls.as_ref());
@@ -403,7 +405,7 @@ impl Questions {
     pub(super) fn has_database(&mut self, database: u8) -> anyhow::Result<bool> {
         let select = ["SELECT".to_owned(), database.to_string()];
         let answer = self.try_all(&[select.to_vec()])?.pop().context("no answer")?;
-        // A Redis Cluster has one database, and others have as many as their settings say.
+        // A Redis Cluster has one database, and other sources have as many databases as their settings say.
         let is_missing = matches!(&answer, Frame::Error(text) if text.starts_with(b"ERR "));
         Ok(!is_missing && self.accepted(&select, answer).map(|_| true)?)
     }
@@ -490,7 +492,7 @@ fn master_of(range: &Frame) -> Option<String> {
     Some(format!("{}:{}", text(master.first()?), text(master.get(1)?)))
 }
 
-/// Why there is no connection to this server, and what helps.
+/// Turns a connection error into a message with the address of the source, and with a remedy if one is known.
 fn explained(source: &Source, error: io::Error) -> anyhow::Error {
     let remedy = remedy(&error);
     let error = anyhow::Error::from(error).context(source.to_string());

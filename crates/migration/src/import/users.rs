@@ -1,5 +1,7 @@
 //! Copies the users of the source, with their permissions and password hashes. [`UserScope`] decides which
 //! users are copied.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +104,7 @@ fn copied_users(writer: &Writer) -> anyhow::Result<Vec<UserVersions>> {
     (0..writer.count()).map(of_group).collect()
 }
 
-/// Returns the users that the cluster has refused.
+/// Writes the users that `scope` selects to all groups. Returns the users that the cluster has refused.
 fn write_users(
     writer: &Writer,
     old: &SourceUsers,

@@ -129,7 +129,7 @@ pub(crate) fn members(args: MembersArgs) -> Result<(), Failed> {
     change(&mut leader, &request, &goal, target.timeout)
 }
 
-/// The request for the leader, and the goal that it reaches. `None` for `members list`.
+/// The request for the leader, and the goal of that request. `None` for `members list`.
 fn request(command: &MembersCommand) -> Option<(String, Goal)> {
     Some(match command {
         MembersCommand::List { .. } => return None,
@@ -194,7 +194,7 @@ fn change(leader: &mut Leader, request: &[String], goal: &Goal, patience: Durati
         wait::await_new_folder(leader, *id, patience)?;
     }
     let begun = send(leader, request, goal, &before)?;
-    // The change goes on even if this cannot be written.
+    // The change goes on even if the output cannot be written.
     let _ = print(begun.says.iter().map(|line| format!("{line}\n")).collect::<String>());
     if begun.state == "done" {
         let _ = print("done: nothing to change\n");

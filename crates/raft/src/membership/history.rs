@@ -12,8 +12,8 @@ use crate::types::{Entry, Index, NodeId, Payload};
 ///
 /// Invariants:
 /// - Indexes ascend. The first membership is committed, so it cannot be undone.
-/// - Each one is from an entry of the log, except the first, which may be from a snapshot or the founding one
-///   at index 0.
+/// - Each membership comes from an entry of the log. Only the first may instead come from a snapshot, or be
+///   the founding membership at index 0.
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
     /// Used if neither the log nor a snapshot contains a membership.
@@ -30,7 +30,7 @@ impl Memberships {
         memberships
     }
 
-    /// The log starts again at a snapshot.
+    /// Forgets all memberships except that of the snapshot at which the log starts again.
     pub(crate) fn reset(&mut self, index: Index, snapshot: Option<Arc<Membership>>) {
         let first = match snapshot {
             Some(membership) => (index, membership),
@@ -49,20 +49,20 @@ impl Memberships {
         self.known.back().expect("there is always one").0
     }
 
-    /// All that can be current: the committed one, and later ones.
+    /// All memberships that can be current: the committed membership, and the later ones.
     pub(crate) fn possible(&self) -> impl Iterator<Item = &Membership> {
         self.known.iter().map(|(_, membership)| &**membership)
     }
 
     /// Whether `id` is a voter now, or would be again if a pending change were undone. Such a node may be the
-    /// only one that has the entry of the change, and no other could win an election then (thesis §4.2.2,
+    /// only node that has the entry of the change. Then no other node could win an election (thesis §4.2.2,
     /// figure 4.6).
     pub(crate) fn has_vote(&self, id: NodeId, info: &Bytes) -> bool {
         sabotage!(has_vote(self, id, info));
         self.known.iter().any(|(_, membership)| membership.is_voter(id) && membership.has_info(id, info))
     }
 
-    /// Entries were added to the log.
+    /// Records the memberships among entries that were added to the log.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         for entry in entries {
             if let Payload::Membership(membership) = &entry.payload
@@ -73,7 +73,7 @@ impl Memberships {
         }
     }
 
-    /// The entries from `first` on were removed from the log.
+    /// Forgets the memberships from index `first` on, because their entries were removed from the log.
     pub(crate) fn truncate_from(&mut self, first: Index) {
         while self.known.len() > 1 && self.latest_index() >= first {
             self.known.pop_back();
@@ -81,7 +81,8 @@ impl Memberships {
         assert!(self.latest_index() < first, "the membership of {} was undone", self.latest_index());
     }
 
-    /// Everything up to `commit` is committed, so older memberships cannot become current again.
+    /// Forgets the memberships that cannot become current again, because all entries up to `commit` are
+    /// committed.
     pub(crate) fn committed(&mut self, commit: Index) {
         while self.known.get(1).is_some_and(|(index, _)| *index <= commit) {
             self.known.pop_front();

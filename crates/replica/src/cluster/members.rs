@@ -36,7 +36,7 @@ pub enum MembersAsk {
     /// to the older binary is impossible.
     FinishUpgrade {
         /// The newest format level that all members support, if their versions are known. The replica fills
-        /// it in.
+        /// in this field.
         level: Option<u16>,
     },
     /// All other subcommands.
@@ -55,7 +55,7 @@ pub enum Change {
     Add {
         /// The new server.
         id: NodeId,
-        /// Its address for the other members.
+        /// The server's address for the other members.
         address: Box<str>,
     },
     /// Removes a member.
@@ -63,7 +63,7 @@ pub enum Change {
         /// The member.
         id: NodeId,
     },
-    /// Replaces a voter by a new one in a single step, once the new one has caught up.
+    /// Replaces a voter by a new server in a single step, once the new server has caught up.
     Replace {
         /// The member to remove.
         old: NodeId,
@@ -96,7 +96,7 @@ pub enum Change {
     SetAddress {
         /// The member.
         id: NodeId,
-        /// Its new address for the other members.
+        /// The member's new address for the other members.
         address: Box<str>,
     },
 }
@@ -104,13 +104,14 @@ pub enum Change {
 /// Information about a server besides the membership in the log. Unknown texts are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The address at which this server connects to it.
+    /// The address at which this server connects to that server.
     pub dialled: Box<str>,
-    /// Its address for clients.
+    /// The server's address for clients.
     pub client: Box<str>,
     /// The version of its binary.
     pub version: Box<str>,
-    /// The newest format level that its binary supports, from its greeting; 0 if it has sent no greeting.
+    /// The newest format level that its binary supports, from the greeting that the server sends when it
+    /// connects; 0 if it has sent no greeting.
     pub level_max: u16,
 }
 
@@ -137,33 +138,34 @@ pub enum ChangeStage {
     Done,
     /// An earlier command has begun the same change.
     UnderWay,
-    /// This command has begun the change. It is in the leader's log, but a new leader may still drop it.
+    /// This command has begun the change. The change is in the leader's log, but a new leader may still drop
+    /// it.
     Begun,
 }
 
 /// The health of a member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It is alive, and has all of the log except the newest entries.
+    /// The member is alive, and has all of the log except the newest entries.
     Up,
-    /// It is silent.
+    /// The member is silent.
     Down,
-    /// It is alive, but lacks much of the log.
+    /// The member is alive, but lacks much of the log.
     Behind,
-    /// It runs on another data directory than the one that the cluster knows.
+    /// The member runs on another data directory than the one that the cluster knows.
     Refused,
 }
 
 /// Whether a member votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteStatus {
-    /// It votes.
+    /// The member votes.
     Voter,
-    /// It votes until the current change is committed.
+    /// The member votes until the current change is committed.
     Outgoing,
-    /// It receives the log, and will vote once it has caught up.
+    /// The member receives the log, and will vote once it has caught up.
     Joining,
-    /// It receives the log and does not vote.
+    /// The member receives the log and does not vote.
     Learner,
 }
 
@@ -172,9 +174,9 @@ pub enum VoteStatus {
 pub struct MembersReport {
     /// The leader, which gives this reply.
     pub leader: NodeId,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
-    /// Its commit index.
+    /// The leader's commit index.
     pub commit: u64,
     /// The log index of the latest membership; 0 for the founding one.
     pub index: u64,
@@ -199,29 +201,29 @@ pub struct MembersReport {
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRow {
-    /// Its id.
+    /// The member's id.
     pub id: NodeId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub is_leader: bool,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub standing: VoteStatus,
-    /// The member that it replaces once it has caught up.
+    /// The member that this member replaces after catching up.
     pub replaces: Option<NodeId>,
-    /// Whether it is alive and caught up.
+    /// Whether the member is alive and caught up.
     pub health: Health,
-    /// The last index that is known to be durable there.
+    /// The last index that is known to be durable on the member.
     pub matched: u64,
-    /// The number of committed entries that it lacks.
+    /// The number of committed entries that the member lacks.
     pub lag: u64,
     /// Milliseconds since its last message.
     pub seen_ms: u64,
-    /// If it receives a snapshot from the leader: the bytes sent so far, and the size.
+    /// If the member is receiving a snapshot from the leader: the bytes sent so far, and the size.
     pub snapshot: Option<(u64, u64)>,
-    /// Its address for the other members.
+    /// The member's address for the other members.
     pub address: Box<str>,
-    /// Its address for clients.
+    /// The member's address for clients.
     pub client: Box<str>,
     /// The version of its binary.
     pub version: Box<str>,
@@ -232,15 +234,15 @@ pub struct MemberRow {
 /// A server that is not a member, or not with its current data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingRow {
-    /// Its id.
+    /// The server's id.
     pub id: NodeId,
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// Its address for the other members, according to itself.
+    /// The server's address for the other members, according to itself.
     pub address: Box<str>,
     /// Milliseconds since its last message.
     pub seen_ms: u64,
-    /// The command that adds it.
+    /// The command that adds or rebuilds the server.
     pub command: String,
 }
 

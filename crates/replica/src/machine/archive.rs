@@ -14,7 +14,8 @@ pub struct ArchiveMark {
     pub stored_ms: u64,
     /// The replicated time in ms of the latest `BACKUP FORGET`; 0 if there was none.
     pub forgotten_ms: u64,
-    /// This cluster was restored or recovered from one with an archive, and has none of its own yet.
+    /// This cluster was restored or recovered from a cluster with an archive, and has no archive of its own
+    /// yet.
     pub is_inherited: bool,
 }
 
@@ -35,7 +36,8 @@ impl ArchiveMark {
         Self { is_inherited: self.is_expected(), ..Self::default() }
     }
 
-    /// 0 without an archive, so that states of lower levels keep their digests.
+    /// The digest of the mark. It is 0 without an archive, so that states of lower format levels keep their
+    /// digests.
     pub(super) fn digest(self) -> u64 {
         if self == Self::default() {
             return 0;
@@ -55,8 +57,8 @@ impl Machine {
         self.level >= LEVEL_OF_ARCHIVES
     }
 
-    /// Records the archiver's progress. A time in the future would hide a stopped archiver, so it counts as
-    /// the present.
+    /// Records the archiver's progress. A time in the future would hide a stopped archiver, so such a time
+    /// counts as the present.
     pub(super) fn note_archive(&mut self, stored_ms: u64) -> Reply {
         let stored_ms = stored_ms.min(self.now_ms());
         if self.remembers_archives() && self.archive.is_behind(stored_ms) {
@@ -65,7 +67,7 @@ impl Machine {
         Reply::OK
     }
 
-    /// Answers 1 if an archive was expected, and otherwise 0.
+    /// Records that no archive is expected any more. Answers 1 if an archive was expected, and otherwise 0.
     pub(super) fn forget_archive(&mut self) -> Reply {
         sabotage!(forget_archive(self));
         let was_expected = self.archive.is_expected();
@@ -146,7 +148,7 @@ mod tests {
         write(&mut machine, 9_000, &note(8_000));
         let mut restored = through_snapshot(&machine.into_new_cluster(other));
         assert!(restored.archive().is_inherited);
-        // Its clocks may show an earlier time.
+        // The clocks of the restored cluster may show an earlier time.
         write(&mut restored, 1_000, &note(900));
         assert_eq!(restored.archive(), ArchiveMark { stored_ms: 900, ..ArchiveMark::default() });
     }

@@ -30,8 +30,8 @@ impl Machine {
         self.users.still_allow(caller, |user| user.allows(command))
     }
 
-    /// Whether the user may still do this. The server that has received the write has checked it, but perhaps
-    /// with outdated permissions.
+    /// Whether the user may still run this write. The server that received the write has already checked it,
+    /// but perhaps with outdated permissions.
     pub(super) fn is_allowed(&self, caller: &Caller, write: &LoggedWrite) -> bool {
         sabotage!(is_allowed());
         self.users.still_allow(caller, |user| user.allows_write(write))
@@ -50,7 +50,7 @@ impl Machine {
             }
             UserChange::Delete(names) => {
                 let deleted = Arc::make_mut(&mut self.users).delete(names);
-                // A new user with the same name must not read the replies of the old one.
+                // A new user with the same name must not read the replies of the deleted user.
                 self.sessions.close_of_users(&names.iter().map(|name| &name[..]).collect());
                 Reply::integer(deleted as i64)
             }

@@ -1,5 +1,6 @@
-//! Routing for a client of Redis Cluster. Such a client sends a command without keys to every node that the
-//! command concerns, and combines the answers. So each node must run the command only in its own group.
+//! Routing for a client of Redis Cluster, to which the proxy shows each group as one *node* with its own
+//! port. Such a client sends a command without keys to every node that the command concerns, and combines the
+//! answers. So each node must run the command only in its own group.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::node::{Node, is_key_event};
 use crate::subscriber_counts::{NodeCounts, SubscriberCounts};
 use crate::target::Target;
 
-/// The place of the number of keys in `EVAL`, `FCALL` and their relatives.
+/// The index of the word that gives the number of keys in `EVAL`, `FCALL` and their variants.
 const KEY_COUNT_AT: usize = 2;
 /// Commands that the proxy's plain port refuses because they concern one group. A node passes them on to its
 /// own group.

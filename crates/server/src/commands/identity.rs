@@ -37,8 +37,8 @@ pub(crate) fn is_known(server: &Server, client: &mut Client) -> bool {
     client.identity.is_valid(&server.users.current()) && (needs_no_password || client.identity.has_password())
 }
 
-/// Fails if the client may not run this command. The command in `ONCE` is checked by the replica: if that
-/// command has run before, the client must get the reply.
+/// Fails if the client may not run this command. The replica checks the command inside `ONCE`, because a
+/// client must get the stored reply if that command has run before.
 pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandError> {
     if spec.has(Flags::NO_LOGIN) {
         return Ok(());
@@ -72,8 +72,8 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         ));
         return Err(CommandError::Text(NO_PASSWORDS.to_owned()));
     }
-    // A private command shows or changes something that strangers must not see. `MEMBERS` is exempt, because
-    // the leader answers it, and the leader knows the users.
+    // A private command shows or changes something that unauthorized clients must not see. `MEMBERS` is
+    // exempt, because the leader answers that command, and the leader knows the users.
     let is_private = spec.has(Flags::ADMIN) && !spec.has(Flags::BY_LEADER);
     if is_private && !is_owner && !call.server.replica.knows_users() {
         return Err(match call.server.replica.loading() {

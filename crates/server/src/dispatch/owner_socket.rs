@@ -41,7 +41,7 @@ pub(crate) async fn accept(server: Rc<Server>) {
             }
             Err(error) => {
                 warn!("refused a connection to {}: {error}", path.display());
-                // If there are too many open files, it takes a while until one is closed.
+                // If there are too many open files, it takes a while until a file is closed.
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -56,7 +56,7 @@ fn to_client_stream(stream: UnixStream) -> io::Result<ClientStream> {
             "it came from the user with number {other}, who does not own this server"
         )));
     }
-    // A connected socket is read and written in the same way, whatever its kind.
+    // A connected Unix socket is read and written like a TCP socket, so it can be wrapped as one.
     let stream = std::net::TcpStream::from(OwnedFd::from(stream.into_std()?));
     Ok(ClientStream::new(TcpStream::from_std(stream)?, None))
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The upper limits of the buckets, in microseconds. Another bucket has no limit.
+/// The upper limits of the buckets, in microseconds. One more bucket holds all longer durations.
 pub(crate) const LIMITS_US: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
@@ -58,7 +58,7 @@ impl Latency {
     }
 }
 
-/// Commands by name.
+/// The histograms of commands, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
     /// The commands that the replica has answered.
@@ -75,7 +75,7 @@ impl Latencies {
         self.asked.borrow_mut().entry(command).or_default().note(took);
     }
 
-    /// This server has answered a command alone.
+    /// Records a command that this server has answered without the replica.
     pub(crate) fn note_own(&self, command: &'static str, took: Duration) {
         self.own.borrow_mut().entry(command).or_default().note(took);
     }
@@ -86,7 +86,7 @@ impl Latencies {
         self.own.borrow_mut().clear();
     }
 
-    /// All commands since [`Latencies::reset`].
+    /// The histograms of all commands since [`Latencies::reset`].
     pub(crate) fn latest(&self) -> BTreeMap<&'static str, Latency> {
         let (mut latest, reset) = (self.own.borrow().clone(), self.reset.borrow());
         for (name, latency) in self.asked.borrow().iter() {
@@ -101,7 +101,7 @@ impl Latencies {
         self.asked.borrow().clone()
     }
 
-    /// All commands together.
+    /// One histogram of all commands that the replica has answered.
     pub(crate) fn total(&self) -> Latency {
         let mut total = Latency::default();
         self.asked.borrow().values().for_each(|latency| total.add(latency));

@@ -45,7 +45,7 @@ pub(crate) struct ReplicaLoop<'a> {
     slow_log: SlowLog,
     /// The replica must be stepped again even if there are no events.
     has_more_work: bool,
-    /// The events of this loop iteration. A field, so that its memory is reused.
+    /// The events of this loop iteration. It is a field, so that its memory is reused.
     events: Vec<Event>,
     /// More commands of clients could run now.
     has_more_commands: bool,
@@ -59,8 +59,8 @@ impl<'a> ReplicaLoop<'a> {
         reads: &'a mut ReadThread,
     ) -> Self {
         let mut ticks = interval(Duration::from_millis(TICK_MS));
-        // Only one tick after a pause: the silence of the leader while this process slept does not mean that
-        // the leader is dead.
+        // After a pause, deliver one tick instead of all missed ticks. The silence of the leader while this
+        // process slept does not mean that the leader is dead.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server,
@@ -196,7 +196,7 @@ impl<'a> ReplicaLoop<'a> {
             self.snapshots.submit(job);
         }
         actions.long_reads.into_iter().for_each(|read| self.reads.submit(read));
-        // The routes first, because the messages below may need them.
+        // The routes are updated first, because the messages below may need them.
         if let Some(members) = &actions.routes {
             self.server.peers.set_members(members);
         }
@@ -208,7 +208,7 @@ impl<'a> ReplicaLoop<'a> {
         }
         self.server.peers.flush();
         let now = Instant::now();
-        // Subscriptions begin with an answer below, so they get no earlier messages.
+        // A subscription begins with one of the answers below, so it gets no earlier messages.
         effects::tell_answers(
             self.server,
             actions.heard,

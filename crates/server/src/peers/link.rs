@@ -1,4 +1,5 @@
-//! The link to one other server: the outgoing connection, the server that it reaches, and why it is down.
+//! A *link* is the state of the outgoing connection to one other server, across reconnects: the send queue,
+//! the server that has answered, and the reason if the connection is down.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -15,7 +16,7 @@ use tracing::warn;
 
 use super::send_queue::SendQueue;
 
-/// Time between two log lines about one link that is down.
+/// The shortest time between two lines of log output about one link that is down.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The link to one server at one address.
@@ -25,7 +26,7 @@ pub(crate) struct Link {
     /// The server that answered.
     found: Cell<Option<NodeId>>,
     pub(super) address: Address,
-    /// Keeps the connection open, and sends the queue.
+    /// The task that keeps the connection open, and sends the queued messages.
     task: RefCell<Option<AbortHandle>>,
     pub(super) line: SendQueue,
     /// Signals that the other server has connected here, so it is worth trying again at once.
@@ -77,7 +78,7 @@ impl Link {
         self.line.close();
     }
 
-    /// The connection to this server is open.
+    /// Marks the link as up, with this connection to the server `to`.
     pub(super) fn opened(&self, to: NodeId, stream: TlsStream<TcpStream>) {
         self.found.set(Some(to));
         *self.reported.borrow_mut() = None;

@@ -36,10 +36,10 @@ impl Range {
 pub(super) struct Versions {
     /// Versions of the peer protocol.
     pub(super) protocol: Range,
-    /// Format levels of log and snapshots that it can read and write
+    /// Format levels of log and snapshots that the binary can read and write
     /// ([`quorate_replica::cluster::versions`]).
     pub(super) levels: Range,
-    /// The format level of its cluster, if known.
+    /// The format level of the server's cluster, if known.
     pub(super) acts_at: Option<u16>,
     /// The version of the binary.
     pub(super) program: String,
@@ -62,10 +62,10 @@ impl Versions {
         }
     }
 
-    /// The version of the peer protocol that both use.
+    /// The version of the peer protocol that both servers use.
     ///
     /// # Errors
-    /// A message for the operator if they cannot work together. `other` names the other server.
+    /// A message for the operator if the servers cannot work together. `other` names the other server.
     pub(super) fn meet(&self, theirs: &Self, other: &str) -> Result<u16, String> {
         let (own, their) = (&self.program, &theirs.program);
         let Some(spoken) = self.protocol.common(theirs.protocol) else {
@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    /// Both must say that the same server is too old.
+    /// Asserts that both servers refuse, and agree on which server is too old.
     #[track_caller]
     fn refused(one: &Versions, two: &Versions, reason: &str, old_is_one: bool) {
         for (own, theirs, is_own) in [(one, two, old_is_one), (two, one, !old_is_one)] {

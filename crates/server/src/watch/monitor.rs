@@ -1,5 +1,5 @@
-//! Looks at this server once a second: logs when a problem begins and ends, keeps the history, and tells the
-//! other servers.
+//! Checks this server once a second. Each check (a *look*) logs problems that begin or end, updates the
+//! history, and sends a report to the other servers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::watch::own_report;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Events in the log and in the history. The names never change.
+/// Events in the log output and in the history. The names never change.
 const STARTED: &str = "started";
 const PROBLEM_BEGAN: &str = "problem-began";
 const PROBLEM_ENDED: &str = "problem-ended";

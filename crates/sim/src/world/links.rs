@@ -1,4 +1,4 @@
-//! The links between servers: what a server notices when one opens or closes.
+//! The links (connections) between servers: what a server notices when a link opens or closes.
 
 use quorate_replica::Event;
 
@@ -8,7 +8,7 @@ use crate::world::schedule::MS;
 use crate::world::{SimEvent, World};
 
 impl World {
-    /// Both ends of a working link learn that it works.
+    /// Schedules the events that tell both ends of a link that the link works.
     pub(crate) fn announce_link(&mut self, a: HostIndex, b: HostIndex) {
         for (host, peer) in [(a, b), (b, a)] {
             if self.network.is_open(host, peer) {

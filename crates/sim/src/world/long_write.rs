@@ -10,7 +10,8 @@ use crate::world::network::HostIndex;
 use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::{ProcessEvent, SimEvent, World};
 
-/// The time between two keepalives during a long write, and how long the server keeps sending them.
+/// The time between two keepalives during a long write. `KEEPALIVES_LAST` is the longest time for which the
+/// server sends keepalives.
 const KEEPALIVES_EVERY: Micros = 20 * MS;
 const KEEPALIVES_LAST: Micros = 2 * SECOND;
 
@@ -39,7 +40,7 @@ impl World {
         }
     }
 
-    /// The actions of a step with a long write.
+    /// Performs the delayed actions of a step when its long write has finished.
     pub(crate) fn finish_step(&mut self, host: HostIndex) -> Result<(), Violation> {
         let process = self.hosts[host].process.as_mut();
         match process.and_then(|process| process.lives.finished.take()) {

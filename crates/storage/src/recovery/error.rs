@@ -17,7 +17,7 @@ pub enum LogError {
     /// The file of a segment is missing, and no snapshot covers its entries.
     #[error("the file {file} of the log is missing, and no snapshot makes up for it. {}", lost(*.index))]
     MissingSegment {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The first index that may be lost.
         index: Index,
@@ -36,7 +36,7 @@ pub enum LogError {
     /// The file of a segment has the wrong size.
     #[error("{file} has {found} bytes and was made with {expected}: it is damaged. {}", lost(*.index))]
     WrongLength {
-        /// Its name.
+        /// The file's name.
         file: String,
         /// The correct size.
         expected: u64,
@@ -53,7 +53,7 @@ pub enum LogError {
     NewerFormat {
         /// The location of the record.
         at: LogOffset,
-        /// Its format version.
+        /// The log's format version.
         found: u8,
     },
     /// The file belongs to another data directory.
@@ -63,14 +63,14 @@ pub enum LogError {
          on it"
     )]
     Foreign {
-        /// Its name.
+        /// The file's name.
         file: String,
-        /// Its incarnation.
+        /// The incarnation that was found in the file.
         found: Incarnation,
         /// The incarnation of this directory.
         expected: Incarnation,
     },
-    /// A valid record contradicts earlier ones: a bug of the binary that wrote it.
+    /// A valid record contradicts earlier records: a bug of the binary that wrote it.
     #[error("the log makes no sense at {at}: {what}. {}", lost(*.index))]
     Senseless {
         /// The location of the record.
@@ -82,7 +82,7 @@ pub enum LogError {
     },
 }
 
-/// The consequence of every loss.
+/// The sentence about the consequences that ends each error message about lost data.
 fn lost(index: Index) -> String {
     format!(
         "Entries from index {index} on may be lost, and votes with them, so no server may start on this \
@@ -90,7 +90,8 @@ fn lost(index: Index) -> String {
     )
 }
 
-/// How to continue without the snapshot. Unlike the log, a snapshot is equal on all servers.
+/// The advice that ends each error message about a lost snapshot. Unlike the log, a snapshot is equal on all
+/// servers.
 pub(crate) fn snapshot_lost() -> &'static str {
     "No server may start on this directory as it is: keep a copy of it. An intact snapshot of the same \
      cluster with the same or a higher index, from another server or from a copy of this directory, may be \

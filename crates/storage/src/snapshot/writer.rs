@@ -1,4 +1,4 @@
-//! Writes a snapshot under a temporary name, one block at a time. Nothing may depend on it before
+//! Writes a snapshot under a temporary name, one block at a time. Nothing may depend on the snapshot before
 //! [`SnapshotWriter::finish`] returns.
 
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use super::{SYNC_STEP_BYTES, SnapshotError, SnapshotFile, complete, taken_name};
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::ClusterId;
 
-/// A snapshot that is being written. If it is dropped, its file stays until the next start, or until another
-/// snapshot of this position is written; see [`SnapshotWriter::abandon`].
+/// A snapshot that is being written. If the writer is dropped, its file stays until the next start, or until
+/// another snapshot of this position is written; see [`SnapshotWriter::abandon`].
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     file: Box<dyn DiskFile>,
@@ -26,7 +26,7 @@ impl SnapshotWriter {
     /// Creates the file for the state at this position.
     ///
     /// # Panics
-    /// If the position is before the log.
+    /// If no log entry can have this position.
     pub fn create(
         disk: Arc<dyn Disk>,
         cluster: ClusterId,
@@ -51,7 +51,7 @@ impl SnapshotWriter {
     /// Adds a block.
     ///
     /// # Panics
-    /// If it is empty or larger than [`super::BLOCK_BYTES_MAX`].
+    /// If the block is empty or larger than [`super::BLOCK_BYTES_MAX`].
     pub fn block(&mut self, content: &[u8]) -> Result<(), SnapshotError> {
         self.walk.write_block(&mut self.buffer, content);
         self.write()?;
@@ -67,7 +67,7 @@ impl SnapshotWriter {
         self.walk.at()
     }
 
-    /// Completes the snapshot, and deletes old ones. Durable when it returns.
+    /// Completes the snapshot, and deletes old snapshots. The result is durable on return.
     pub fn finish(mut self, digest: u64) -> Result<SnapshotFile, SnapshotError> {
         self.walk.write_trailer(&mut self.buffer, digest);
         if let Err(error) = self.write().and_then(|()| self.sync_content()) {
@@ -77,7 +77,7 @@ impl SnapshotWriter {
         complete(&self.disk, self.walk.cluster(), self.walk.position(), &self.name)
     }
 
-    /// Before the file gets its final name, so that a file with this name is always complete.
+    /// Syncs the file before it gets its final name, so that a file with this name is always complete.
     fn sync_content(&mut self) -> Result<(), DiskError> {
         sabotage!(sync_content());
         self.file.sync_data()

@@ -11,14 +11,15 @@ use super::users::{self, Users};
 use super::{ask_infos, look_at_one};
 use crate::cli::Target;
 
-/// The status of one group.
+/// The status of one group, as this client sees it.
 struct Look {
     text: String,
     is_serving: bool,
     /// Each user with its rules, if this client may see them.
     users: Option<Users>,
-    /// The machine of the leader. `followers` has the node id and the machine of each follower.
+    /// The machine of the leader.
     leader: Option<Address>,
+    /// The node id and the machine of each follower.
     followers: Vec<(u64, Address)>,
 }
 

@@ -1,4 +1,4 @@
-//! The writes of a bundle, byte for byte. The table is in `entry.rs`.
+//! Encodes and decodes the writes of a bundle. The header of `entry.rs` has a table of the format.
 
 mod migrations;
 
@@ -32,20 +32,21 @@ const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MIGRATION: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
-/// Tags of a refused write: outside a client's session, numbered by the client, or numbered by a server.
+/// The byte that says who has numbered a refused or skipped write: the write has no client session, the
+/// client has given it a sequence number (`ONCE`), or a server has (`SESSION USE`).
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
 const COUNTED: u8 = 2;
 /// The most bytes that identify the user of a write.
 const CALLER_BYTES_MAX: usize = 1 + 1 + USER_NAME_BYTES_MAX + 8 + 8;
-/// Bytes of a refused write, at most.
+/// The most bytes of a refused write.
 const REFUSED_BYTES_MAX: usize = REFUSED_PLAIN_BYTES_MAX + 12 + 8 + 8 + 4;
 
 pub(super) fn parse_session(reader: &mut Reader) -> Result<SessionKey, Malformed> {
     Ok(SessionKey { index: reader.u64()?, ordinal: reader.u32()? })
 }
 
-/// Encodes one write of [`Caller::default`].
+/// Encodes one write of the default user ([`Caller::default`]).
 pub fn encode_write(write: &LoggedWrite) -> Bytes {
     encode_write_of(&Caller::default(), write)
 }

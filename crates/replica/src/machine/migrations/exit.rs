@@ -1,5 +1,7 @@
 //! This cluster as the source of a migration to another cluster. At the cutover, a log entry stops all writes
 //! here, because pausing clients would affect only one server.
+//!
+//! A *run* is one execution of `quorate import` or `quorate export`.
 
 use bytes::{BufMut, BytesMut};
 use quorate_keyspace::Reply as Data;
@@ -36,7 +38,7 @@ impl Exit {
 }
 
 impl Machine {
-    /// Whether another cluster has taken the place of this one.
+    /// Whether another cluster has taken the place of this cluster.
     pub(crate) fn is_replaced(&self) -> bool {
         self.moves.exit.is_closed
     }

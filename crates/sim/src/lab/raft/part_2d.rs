@@ -1,4 +1,4 @@
-//! Part 2D: snapshots. Each server takes one every ten commands, so its log stays short.
+//! Part 2D: snapshots. Each server takes a snapshot every ten commands, so its log stays short.
 
 use quorate_raft::Index;
 
@@ -22,7 +22,7 @@ enum Victim {
     Crashes,
 }
 
-/// `snapcommon`: in each round a server falls behind and catches up.
+/// The course's `snapcommon`: in each round a server falls behind and catches up.
 fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
     let mut cluster = Cluster::of_snapshots(SERVERS, EVERY, seed)?;
     cluster.network.is_unreliable = is_unreliable;
@@ -44,7 +44,7 @@ fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
         }
         for _ in 0..EVERY / 2 + cluster.prng.below(EVERY as u64) as usize {
             let command = cluster.command(8);
-            // As in the course, the server need not be the leader.
+            // As in the MIT course, the server need not be the leader.
             cluster.propose(sender, &command)?;
         }
         if victims == Victim::None {
