@@ -227,7 +227,7 @@ impl DataBudget {
     /// Charges for work, in the units of [`WORK_MAX`], and for memory, before they are used. Returns whether
     /// the budget sufficed. If not, the command ends and changes nothing.
     #[inline]
-    #[allow(clippy::unused_self, reason = "only a command has a fuse")]
+    #[allow(clippy::unused_self, reason = "only a command has a budget")]
     pub(crate) fn pay(&self, work: u64, bytes: u64) -> bool {
         charge_ns(work.saturating_mul(WORK_NS)) && charge_bytes(bytes as usize)
     }
@@ -237,7 +237,7 @@ impl DataBudget {
     }
 
     /// The work that is still allowed, in the units of [`WORK_MAX`].
-    #[allow(clippy::unused_self, reason = "only a command has a fuse")]
+    #[allow(clippy::unused_self, reason = "only a command has a budget")]
     pub(crate) fn work_left(&self) -> u64 {
         left_ns() / WORK_NS
     }

@@ -84,7 +84,7 @@ impl Machine {
         let left = self.strings.data_budget.left();
         self.strings.data_budget.set(Left { data_budget: u64::MAX, ..left });
         let globals = self.libraries.globals as usize;
-        self.tables[globals].set(Value::Text(name), value, &self.strings).expect("there is fuel");
+        self.tables[globals].set(Value::Text(name), value, &self.strings).expect("there is a budget");
         self.strings.data_budget.set(left);
     }
 

@@ -28,12 +28,12 @@ pub const BUGS: [(&str, &str); 12] = [
     ("restart-of-source-unnoticed", "the source has restarted, and accepts writes"),
     ("replica-left-open", "a replica takes the place of the source, and accepts writes"),
     ("position-apart", "changes run twice, because the position is stored after them"),
-    ("emptied-first", "an source that has lost its data deletes the last copy"),
+    ("emptied-first", "a source that has lost its data deletes the last copy"),
     (
         "counted-by-wait",
         "a write is confirmed because the import has it, and a replica without it takes over",
     ),
-    ("link-suffices", "an source that does not follow takes over without the last writes"),
+    ("link-suffices", "a source that does not follow takes over without the last writes"),
     ("replica-behind", "the source takes over, and then a replica that lacks the last changes"),
     ("unpaused-first", "writes that have waited since the cutover run in the source"),
 ];
