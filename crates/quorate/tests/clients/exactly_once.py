@@ -71,7 +71,7 @@ def lose_session_while_watching(db):
 
 
 def lose_session_in_a_pipeline(db):
-    """What has run before must not run again in the next session."""
+    """A command that has run before must not run again in the next session."""
     with db.pipeline() as pipeline:
         pipeline.watch("before")
         session = pipeline.connection.state().partition(":")[0]
