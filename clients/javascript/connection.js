@@ -354,7 +354,8 @@ class Connection extends Duplex {
   }
 
   async check() {
-    const rest = this.heardAt + SILENCE_MS - performance.now();
+    const began = performance.now();
+    const rest = this.heardAt + SILENCE_MS - began;
     if (this.isWatched && rest <= 0) {
       await this.lookAfterTheServer();
     } else if (!this.isWatched) {
@@ -362,7 +363,9 @@ class Connection extends Duplex {
       this.health = undefined;
     }
     this.silenceTimer = undefined;
-    if (this.isWatched && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), rest > 0 ? rest : SILENCE_MS);
+    // After slow checks, the next ones begin at once, so that they fit into the time limit.
+    const pause = rest > 0 ? rest : Math.max(0, began + SILENCE_MS - performance.now());
+    if (this.isWatched && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), pause);
   }
 
   /** Checks a silent server, and moves to another server only if its condition is better. */

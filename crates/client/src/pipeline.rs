@@ -349,10 +349,12 @@ impl Driver {
                     self.conversation.send(&mut output);
                 }
                 () = sleep_until(heard_at + SILENCE), if is_waiting && question.is_none() => {
+                    // After slow checks, the next ones begin at once, so that they fit into the time limit.
+                    heard_at = now();
                     question = Some(Box::pin(async { Finding::Condition(upstream.condition(server).await) }));
                 }
                 finding = answer_to(&mut question) => match self.on_finding(finding, upstream, server) {
-                    Ok(next) => (heard_at, question) = (now(), next),
+                    Ok(next) => question = next,
                     Err(ended) => return ended,
                 },
             }

@@ -34,3 +34,10 @@ fn a_subscriber_does_not_hang_if_its_group_fails_between_two_subscriptions() {
 fn an_error_from_an_earlier_outage_answers_no_later_command() {
     run(912_002_391).unwrap();
 }
+
+/// A client library waits at a frozen proxy, and its health check of the other proxy fails because an
+/// unrelated group has just frozen. The second round of checks began too late for the time limit.
+#[test]
+fn a_second_round_of_health_checks_fits_into_the_time_limit() {
+    run(1_226_400_906).unwrap();
+}

@@ -415,7 +415,7 @@ class Channel:
 
     def _look_after_the_server(self) -> None:
         """Checks a silent server, and moves to another server only if its condition is better."""
-        attempts = self._attempts
+        attempts, began = self._attempts, time.monotonic()
         condition = self._check(attempts.at)
         attempts.checked(condition, self.relay)
         for place in [] if condition is Condition.WELL else attempts.others():
@@ -429,7 +429,8 @@ class Channel:
         # their invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
-        self._silent_since = time.monotonic()
+        # After slow checks, the next ones begin at once, so that they fit into the time limit.
+        self._silent_since = began
 
     def _check(self, place: int) -> Condition:
         """Runs a health check on a second connection."""

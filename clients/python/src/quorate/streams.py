@@ -322,7 +322,7 @@ class Channel:
 
     async def _look_after_the_server(self) -> None:
         """Checks a silent server, and moves to another server only if its condition is better."""
-        attempts = self._attempts
+        attempts, began = self._attempts, self._loop.time()
         condition = await self._check(attempts.at)
         if not self._is_silent or self.connection is None:
             return
@@ -339,7 +339,8 @@ class Channel:
         # their invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
-        self._silent_since = self._loop.time()
+        # After slow checks, the next ones begin at once, so that they fit into the time limit.
+        self._silent_since = began
 
     async def _check(self, place: int) -> Condition:
         """Runs a health check on a second connection."""

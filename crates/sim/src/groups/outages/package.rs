@@ -15,7 +15,8 @@ pub(super) struct Package {
     uplink: Uplink,
     /// The proxies, or the servers of the only group. The first peer is in use.
     peers: Vec<Process>,
-    /// Since when the peer in use has owed an answer and has sent nothing.
+    /// Since when the peer in use has owed an answer and has sent nothing, or when its last health check
+    /// began.
     silent_since: Micros,
     /// The health checks in progress: first the check of the silent peer, then the checks of the other peers.
     probes: Vec<Probe>,
@@ -106,7 +107,7 @@ impl Package {
         let now = network.now();
         if self.probes.is_empty() {
             if self.uplink.relay.is_waiting() && now >= self.silent_since + SILENCE {
-                self.probes = self.ask(&self.peers[..1], network);
+                (self.silent_since, self.probes) = (now, self.ask(&self.peers[..1], network));
             }
             return;
         }
@@ -122,7 +123,8 @@ impl Package {
             Some(_) if self.uplink.limit.is_over(now / MS) && !is_on("package-waits-for-frozen-servers") => {
                 self.leave(End::Left, network);
             }
-            Some(_) => self.end_silence(network),
+            // After slow checks, the next ones begin at once.
+            Some(_) => self.condition = None,
         }
     }
 
