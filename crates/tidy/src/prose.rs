@@ -36,14 +36,29 @@ const RETIRED: &[(&str, &str)] = &[
     ),
 ];
 
-/// The prose in this line of a source file, if it has any. `is_in_docstring` is the state of a Python file.
-fn comment_in<'a>(line: &'a str, extension: &str, is_in_docstring: &mut bool) -> Option<&'a str> {
+/// The kind of text in triple quotes that a line of Python continues.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quoted {
+    Nothing,
+    Docstring,
+    Data,
+}
+
+/// The prose in this line of a source file, if it has any.
+fn comment_in<'a>(line: &'a str, extension: &str, quoted: &mut Quoted) -> Option<&'a str> {
     if extension != "py" {
         let is_block = extension != "rs" && (line.starts_with("/*") || line.starts_with('*'));
         return (line.starts_with("//") || is_block).then(|| line.trim_start_matches(['/', '!', '*']));
     }
-    let is_prose = *is_in_docstring || line.starts_with("\"\"\"") || line.starts_with('#');
-    *is_in_docstring ^= is_prose && line.matches("\"\"\"").count() == 1;
+    let begins_prose = *quoted == Quoted::Nothing && (line.starts_with("\"\"\"") || line.starts_with('#'));
+    let is_prose = begins_prose || *quoted == Quoted::Docstring;
+    if line.matches("\"\"\"").count() == 1 {
+        *quoted = match *quoted {
+            Quoted::Nothing if begins_prose => Quoted::Docstring,
+            Quoted::Nothing => Quoted::Data,
+            Quoted::Docstring | Quoted::Data => Quoted::Nothing,
+        };
+    }
     is_prose.then(|| line.trim_start_matches(['"', '#']))
 }
 
@@ -51,11 +66,11 @@ fn comment_in<'a>(line: &'a str, extension: &str, is_in_docstring: &mut bool) ->
 fn paragraphs(file: &TextFile) -> Vec<(usize, String)> {
     let extension = file.path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let (mut paragraphs, mut continues) = (Vec::<(usize, String)>::new(), false);
-    let (mut is_in_fence, mut is_in_docstring) = (false, false);
+    let (mut is_in_fence, mut quoted) = (false, Quoted::Nothing);
     for (number, line) in (1..).zip(file.text.lines().map(str::trim)) {
         let text = match extension {
             "md" => Some(line),
-            "rs" | "js" | "cjs" | "ts" | "py" => comment_in(line, extension, &mut is_in_docstring),
+            "rs" | "js" | "cjs" | "ts" | "py" => comment_in(line, extension, &mut quoted),
             _ => None,
         };
         let text = text.unwrap_or_default().trim();
@@ -110,6 +125,7 @@ fn a_retired_phrase_is_found_in_prose_and_not_in_code() {
     assert_eq!(count("a.md", "`fuel` and [a link](fuse.md)\n```text\nold server\n```"), 0);
     assert_eq!(count("a.rs", "/// See the module.\nlet fuel = \"old server\";\n// The same for reads."), 2);
     assert_eq!(count("a.py", "\"\"\"A\nsign of life.\n\"\"\"\nfuel = 1\n# The lifetime."), 2);
+    assert_eq!(count("a.py", "script = \"\"\"\nreturn 1\n\"\"\"\nfuel = 1"), 0);
     assert_eq!(count("a.js", "/** The steady clock. */\nconst fuel = 1;"), 1);
 }
 
@@ -119,7 +135,7 @@ fn comments_are_wrapped_like_the_code() {
     for file in text_files().iter().filter(|file| file.path.extension().is_some_and(|end| end == "rs")) {
         let mut is_in_fence = false;
         for (number, line) in (1..).zip(file.text.lines()) {
-            let text = comment_in(line.trim(), "rs", &mut false).unwrap_or_default().trim();
+            let text = comment_in(line.trim(), "rs", &mut Quoted::Nothing).unwrap_or_default().trim();
             is_in_fence ^= text.starts_with("```");
             let can_wrap = !is_in_fence && !text.is_empty() && !text.starts_with('|');
             if can_wrap && line.chars().count() > COMMENT_COLUMNS_MAX {

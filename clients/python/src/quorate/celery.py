@@ -246,12 +246,12 @@ class Transport(virtual.Transport):
 
     def _keep(self, queue: str) -> None:
         """Renews the TTL of a temporary queue and its bindings."""
-        TTL = int(1000 * self.timeout)
+        ttl_ms = int(1000 * self.timeout)
         with self.db.pipeline() as pipeline:
-            pipeline.pexpire(self.key(queue), TTL)
+            pipeline.pexpire(self.key(queue), ttl_ms)
             for exchange, names in self.bindings[queue]:
                 pipeline.hset(exchange, names, "")
-                pipeline.execute_command("HPEXPIRE", exchange, TTL, "FIELDS", 1, names)
+                pipeline.execute_command("HPEXPIRE", exchange, ttl_ms, "FIELDS", 1, names)
             pipeline.execute()
         self._renew_from_now_on()
 
