@@ -159,8 +159,8 @@ def tables(results):
             rows.append([test, *(f"{short(time)} ms" for time in times)])
         elections = sum(results.values("large", "elections", step=3))
         note = (
-            "One server of each, and the longest wait of another client meanwhile. With three servers on the same machine, the "
-            f"leader changed {elections} times."
+            "The time of each command on one Quorate server and on one Redis server, and the longest time that another client "
+            f"waited meanwhile. With three Quorate servers on one machine, these commands caused {elections} failovers."
         )
         yield Table("Large commands", note, rows)
 
@@ -171,7 +171,7 @@ def tables(results):
             times = [results.median("expiry", f, step=keys, system=name, test=moment) for moment, f in cells]
             rows.append([NAMES[name], *(f"{short(time)} ms" for time in times)])
         note = "Latency of 2,000 `SET` per second in the seconds before the keys expire, and while they do."
-        yield Table(f"{keys:,} keys expire at the same moment", note, rows)
+        yield Table(f"{keys:,} keys expire at the same time", note, rows)
 
     for keys in results.steps("memory"):
         rows = [["", "memory", "bytes per key"]]

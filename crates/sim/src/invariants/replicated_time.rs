@@ -120,8 +120,8 @@ impl ReplicatedTime {
         let is_lost = |knows: &[bool], membership: &Membership| {
             membership.reached(|id| knows.get(host_of(id)).is_none_or(|knows| !knows))
         };
-        // A membership that is not committed may apply after a crash, but a leader must not lose the elapsed
-        // time by writing such a membership.
+        // A membership that is not committed may take effect after a crash. But if writing such a membership
+        // alone makes the elapsed time unknown, that is no excuse for a jump.
         let latest = members.written().last();
         let latest = latest.filter(|latest| self.is_unknown || !is_lost(&self.knows, latest));
         self.knows[host] = knows;
@@ -236,7 +236,7 @@ impl ReplicatedTime {
             .iter()
             .map(|members| members.reached(|id| self.latest_shown(host_of(id), made)));
         let reached_ms = reached.max().unwrap_or_default();
-        // A leader that has stopped before a write asks the wall clocks long before its next entry. Its
+        // A leader that waits at a quarantined write reads the wall clocks long before its next entry. Its
         // monotonic clock may have been fast since then, and the clocks of the majority slow.
         let drifted_ms = made.saturating_sub(began.at) * 2 * self.drift_ppm / 1_000_000 / MS;
         if stamp_ms > continued_ms.max(reached_ms + COMPARED_MS + drifted_ms) {

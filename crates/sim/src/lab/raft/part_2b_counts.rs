@@ -50,8 +50,8 @@ pub(crate) fn count(seed: u64) -> Verdict {
         let idle = cluster.traffic.requests - before_idle;
         let list = vec![
             // Our limit allows eight messages for two pre-votes, two votes, two appends of the no-op and two
-            // messages about its commit. It allows twelve for heartbeats (two every 50 ms until the MIT
-            // course checks, after up to 550 ms), and four for a second candidate.
+            // messages about its commit. It allows twelve for heartbeats (two every 50 ms, from the election
+            // until the MIT course checks, at most 550 ms after the start), and four for a second candidate.
             Figure::new("messages of the first election", election, 30, 24).at_least(1),
             // Twelve appends to two followers, because the commands are proposed one by one. Then one message
             // to each about the commit, and perhaps one heartbeat to each.
