@@ -392,3 +392,9 @@ fn a_transaction_that_was_settled_keeps_its_database() {
 fn a_server_that_restarts_for_a_snapshot_catches_up() {
     passes([1_226_100_015]);
 }
+
+/// The check of the order of waiting clients counted a client that the frontend had found disconnected.
+#[test]
+fn a_disconnected_client_loses_its_place_among_those_that_wait() {
+    passes([1_226_201_214]);
+}

@@ -220,7 +220,8 @@ impl World {
             turn.is_asking = false;
         }
         side.clients.step(input, &mut output);
-        for done in &output.answered {
+        // With a socket thread, the frontend can notice a closed connection before it hears of the close.
+        for done in output.answered.iter().chain(output.closed.iter().map(|(connection, _)| connection)) {
             side.turns.remove(done);
         }
         side.check_order(host, &output.requests)?;
