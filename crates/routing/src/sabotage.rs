@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_raft::sabotage::is_on;
 
 use crate::round::Merge;
+use crate::session::is_unsent;
 use crate::settings::Setting;
 
 /// A command goes to another group before the previous group has answered.
@@ -67,7 +68,8 @@ pub(crate) fn for_session(answer: &Bytes) -> Option<Bytes> {
 
 /// The retry of a command that has run gets the error of a group that refuses the login.
 pub(crate) fn for_retry(refusal: &Bytes) -> Option<Bytes> {
-    is_on("retry-called-refused").then(|| refusal.clone())
+    let is_left = is_on("repeat-called-unsent") && is_unsent(refusal);
+    (is_on("retry-called-refused") || is_left).then(|| refusal.clone())
 }
 
 /// Only the group that runs a script gets its text.
