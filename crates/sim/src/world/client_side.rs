@@ -57,8 +57,12 @@ impl ClientSide {
     }
 
     /// Checks that the frontend's requests to the replica serve the waiting clients in order.
-    fn check_order(&mut self, host: HostIndex, requests: &[Request]) -> Result<(), Violation> {
-        for Request { connection, operation, .. } in requests {
+    fn check_order(&mut self, host: HostIndex, output: &Output) -> Result<(), Violation> {
+        // With a socket thread, the frontend can notice a closed connection before it hears of the close.
+        for (connection, _) in &output.closed {
+            self.turns.remove(connection);
+        }
+        for Request { connection, operation, .. } in &output.requests {
             let Some(turn) = self.turns.get(connection) else { continue };
             let is_over = turn.is_over || matches!(operation, Operation::Read(_));
             if !is_over {
@@ -220,11 +224,10 @@ impl World {
             turn.is_asking = false;
         }
         side.clients.step(input, &mut output);
-        // With a socket thread, the frontend can notice a closed connection before it hears of the close.
-        for done in output.answered.iter().chain(output.closed.iter().map(|(connection, _)| connection)) {
+        for done in &output.answered {
             side.turns.remove(done);
         }
-        side.check_order(host, &output.requests)?;
+        side.check_order(host, &output)?;
         self.carry_out(host, output);
         self.run_commands(host)
     }
@@ -288,7 +291,7 @@ impl World {
         let look = Look { keyspace, sessions, changed, now, is_leaving: process.is_leaving, is_connected };
         side.clients.step(Input::Look(look), &mut output);
         check_gone(host, &idle, &output.requests)?;
-        side.check_order(host, &output.requests)?;
+        side.check_order(host, &output)?;
         self.carry_out(host, output);
         self.run_commands(host)
     }
