@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
       - alert: QuorateNoLeader
-        # Only the metrics of several groups have this label. A group whose servers are all down has had it during the last day.
+        # Only the metrics of a sharded cluster have this label. A group whose servers are all down has had it during the last day.
         expr: >-
           (max by (group) (quorate_leader{job="quorate"}) or 0 * max by (group) (max_over_time(quorate_leader{job="quorate"}[1d]))
           or on () vector(0)) == 0

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_replica::{Loader, Machine};
 use quorate_storage::{SnapshotError, SnapshotFile, SnapshotWriter};
 
@@ -102,10 +103,10 @@ pub fn describe(machine: &Machine) -> String {
     let group =
         Some(machine.keyspace().placement()).filter(|it| !it.is_alone()).map(|it| format!(" of {it}"));
     format!(
-        "state{} at {}: {} keys, digest {:016x}, data digest {:016x}",
+        "state{} at {}: {}, digest {:016x}, data digest {:016x}",
         group.unwrap_or_default(),
         machine.applied_position(),
-        machine.keyspace().keys(),
+        plural(machine.keyspace().keys(), "key"),
         machine.digest(),
         machine.keyspace().data_digest(),
     )

@@ -23,6 +23,11 @@ pub fn servers(ids: impl IntoIterator<Item = u64>) -> String {
     }
 }
 
+/// A number with its noun: `1 key`, or `2 keys`.
+pub fn plural(count: u64, word: &str) -> String {
+    format!("{count} {word}{}", if count == 1 { "" } else { "s" })
+}
+
 /// A path as a word of a shell command: quoted if it needs to be.
 pub fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();

@@ -19,6 +19,7 @@ use clap::{Args, ValueEnum};
 use quorate_basis::address::Address;
 use quorate_basis::log_output;
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_keyspace::dump::Dialect;
 use quorate_keyspace::{DATABASES, Keyspace, REDIS_VERSION, Record, dump};
 use quorate_rdb::Writer;
@@ -160,7 +161,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     } else {
         ""
     };
-    Ok(print(format!("{}: {} keys; {loads}{left_out}\n", out.display(), keyspace.keys()))?)
+    Ok(print(format!("{}: {}; {loads}{left_out}\n", out.display(), plural(keyspace.keys(), "key")))?)
 }
 
 /// Migrates back. With `listen`, this process also serves the data that the source replicates first.

@@ -52,6 +52,7 @@ use bytes::Bytes;
 use clap::Args;
 use quorate_basis::log_output;
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_cutover::Command;
 use quorate_rdb::{Item, Reader};
 
@@ -333,8 +334,9 @@ fn refuse_data(groups: &[Target]) -> Result<(), Failed> {
     match keys.sum::<anyhow::Result<u64>>()? {
         0 => Ok(()),
         keys => Err(Failed::not_executed(format!(
-            "the cluster has {keys} keys already. With --replace, keys with the same names are replaced, and \
-             the other keys stay"
+            "the cluster has {} already. With --replace, keys with the same names are replaced, and the \
+             other keys stay",
+            plural(keys, "key")
         ))),
     }
 }

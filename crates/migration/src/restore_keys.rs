@@ -7,6 +7,7 @@ use std::io::{BufWriter, Seek as _};
 
 use anyhow::Context as _;
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_keyspace::{DATABASES, Keyspace, Record, dump, matches};
 use quorate_rdb::Writer;
 use quorate_replica::Machine;
@@ -57,13 +58,14 @@ impl RestoreKeys<'_> {
         let found = self.compare(then.keyspace())?;
         let Differences { missing, changed, newer, shrunk } = &found;
         let newer_text =
-            if self.deletes { "did not exist then, and are deleted" } else { "did not exist then, and stay" };
+            if self.deletes { "created since then, to be deleted" } else { "created since then, to be kept" };
         let changed_text =
-            if self.replaces { "have changed since then" } else { "have changed since then, and stay" };
-        let kinds = [(missing, "are missing now"), (changed, changed_text), (newer, newer_text)];
+            if self.replaces { "changed since then" } else { "changed since then, to be kept" };
+        let kinds = [(missing, "missing now"), (changed, changed_text), (newer, newer_text)];
+        let keys = |count: usize| plural(count as u64, "key");
         let text: String = kinds
             .iter()
-            .map(|(names, what)| format!("{} keys {what}{}\n", names.len(), listed(names, written)))
+            .map(|(names, what)| format!("{} {what}{}\n", keys(names.len()), listed(names, written)))
             .collect();
         print(text)?;
         if !self.replaces && !shrunk.is_empty() {
@@ -87,10 +89,7 @@ impl RestoreKeys<'_> {
             import::delete(newer, self.target, then.keyspace().placement().is_alone())?;
         }
         let deleted = if self.deletes { newer.len() } else { 0 };
-        Ok(print(format!(
-            "{} keys are as they were then, {deleted} were deleted\n",
-            missing.len() + replaced.len()
-        ))?)
+        Ok(print(format!("{} restored, {deleted} deleted\n", keys(missing.len() + replaced.len())))?)
     }
 
     /// Compares `then` with a fresh backup of the cluster, so that both sides are consistent states.

@@ -233,7 +233,7 @@ impl fmt::Display for ReplyError {
             Self::TooSlow { limit_ms } => {
                 write!(
                     f,
-                    "TRYAGAIN overloaded: no turn within --request-timeout of {limit_ms} ms; not executed"
+                    "TRYAGAIN overloaded: not started within --request-timeout of {limit_ms} ms; not executed"
                 )
             }
             Self::DiskFull(shortage) => shortage.fmt(f),

@@ -141,7 +141,8 @@ pub fn check_placement(wanted: Placement, found: Placement) -> Result<(), String
         false => format!("with --group {} --groups {}", found.group(), found.groups()),
     };
     Err(format!(
-        "its data is that of {found}, and its settings say {wanted}: start it {flags}, or with the right data folder"
+        "its data is that of {found}, and its settings say {wanted}: start it {flags}, or with the right \
+         data directory"
     ))
 }
 

@@ -336,8 +336,8 @@ impl Group {
         }
         if self.machine.level() > self.level_max {
             out.actions.halt = Some(format!(
-                "the cluster uses the formats of level {}, and this program supports at most {}: start the version that the \
-                 other servers run",
+                "the cluster uses format level {}, and this binary supports at most {}: start the version \
+                 that the other servers run",
                 self.machine.level(),
                 self.level_max
             ));

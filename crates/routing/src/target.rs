@@ -25,8 +25,8 @@ pub(crate) const WRAPPED_AT: usize = 4;
 const OF_ONE_GROUP: &str = "ERR this command concerns one group: connect to the port of that group, or give `quorate` the flag --group or --groups";
 const OWN_CHANGES: &str =
     "ERR each group has its own changes of database 0: read them at the ports of the groups";
-const ONCE_WITH_KEY: &str = "ERR with several groups, ONCE wraps only single commands that have a key";
-const ONCE_NO_EXISTS: &str = "ERR with several groups, ONCE does not wrap EXISTS with this key";
+const ONCE_WITH_KEY: &str = "ERR with sharding, ONCE wraps only single commands that have a key";
+const ONCE_NO_EXISTS: &str = "ERR with sharding, ONCE does not wrap EXISTS with this key";
 const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER are for proxies";
 /// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or
 /// `quorate` if the command has no second word. The words in this list may belong to a command for all
@@ -35,7 +35,7 @@ const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER ar
 const WORDS_OF_ROUNDS: [&str; 9] =
     ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
-const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with several groups: use RESP3";
+const NO_REDIRECT: &str = "ERR CLIENT TRACKING with REDIRECT does not work with sharding: use RESP3";
 
 /// Whether the router sends this command to whichever group serves, because it has no rule for the command.
 #[must_use]

@@ -317,7 +317,7 @@ function overview() {
 function actions() {
   // Anything else could be a command of its own.
   const isAddress = ({ report }) => /^[\w.:[\]-]+$/.test(report?.address ?? "");
-  // With several groups, the commands take the ports of the settings, and add the offset of each group themselves.
+  // With sharding, the commands take the ports of the settings, and add the offset of each group themselves.
   const { placement } = cluster;
   const ofMachine = ({ report }) => report.address.replace(/\d+$/, (port) => port - (placement?.port_offset ?? 0));
   const servers = `--servers ${cluster.servers.filter(isAddress).map(ofMachine).join(",")}`;

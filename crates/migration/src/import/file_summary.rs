@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
+use quorate_basis::wording::plural;
 
 /// The most key names that are shown for each reason.
 const NAMES_SHOWN: usize = 3;
@@ -56,10 +57,6 @@ impl Found {
             _ => {}
         }
     }
-}
-
-pub(super) fn plural(count: u64, word: &str) -> String {
-    format!("{count} {word}{}", if count == 1 { "" } else { "s" })
 }
 
 impl fmt::Display for Found {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use quorate_basis::address::Address;
-use quorate_basis::wording::utc;
+use quorate_basis::wording::{plural, utc};
 use quorate_cutover::{Command, Ending, Migration, Phase, Run};
 
 use super::compare::Comparison;
@@ -248,7 +248,9 @@ impl LiveMigration<'_> {
                 0 => {}
                 _ if self.groups.len() == 1 => return Ok(false),
                 keys => bail!(
-                    "database {database} of the cluster has {keys} keys already. With --replace, they are deleted first"
+                    "database {database} of the cluster has {} already. With --replace, the database is \
+                     emptied first",
+                    plural(keys, "key")
                 ),
             }
         }

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
-use quorate_basis::wording::Bytes;
+use quorate_basis::wording::{Bytes, plural};
 use quorate_keyspace::view::{Context, Limits, STRING_VALUES};
 use quorate_keyspace::{Command, DATABASES, Keyspace, Reply};
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
 
 use super::events::PROBE;
-use super::file_summary::{Found, plural};
+use super::file_summary::Found;
 use super::live_migration::{LiveMigration, sizes};
 use super::source::{Questions, text, time_ms};
 use super::source_control::counted_as_replica;

@@ -153,7 +153,7 @@ impl Keepalive {
         let (writer, has_ended) =
             (Writer::open(groups, groups[0].timeout)?, Arc::new(AtomicBool::new(false)));
         let ended = Arc::clone(&has_ended);
-        let thread = thread::Builder::new().name("signs of life".to_owned()).spawn(move || {
+        let thread = thread::Builder::new().name("keepalive".to_owned()).spawn(move || {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             while !ended.load(Ordering::Relaxed) {
                 // If the cluster does not answer, the run notices that itself.

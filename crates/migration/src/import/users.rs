@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
+use quorate_basis::wording::plural;
 use quorate_cutover::{UserScope, UserStep, UserVersions};
 use quorate_keyspace::mix;
 use quorate_replica::cluster::versions::LEVEL_OF_COPIED_USERS;
 use quorate_resp::Frame;
 
-use super::file_summary::plural;
 use super::live_migration::LiveMigration;
 use super::source::{Questions, Source, text};
 use super::transaction::OVERTAKEN;

@@ -12,6 +12,7 @@ use quorate_basis::address::parse_id;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::groups::{file_of, folder_of};
 use quorate_basis::progress::Progress;
+use quorate_basis::wording::plural;
 use quorate_raft::NodeId;
 use quorate_replica::Machine;
 use quorate_storage::restore::{self as storage, RestoreFolderError};
@@ -171,7 +172,8 @@ fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     let (now_ms, reached_ms) = (u64::try_from(Timestamp::now().as_millisecond())?, replay.machine.now_ms());
     let machine = replay.finish(now_ms)?;
     part.check(&machine)?;
-    let mut text = format!("{place} at {}: {} keys\n", time_of(reached_ms), machine.keyspace().keys());
+    let keys = plural(machine.keyspace().keys(), "key");
+    let mut text = format!("{place} at {}: {keys}\n", time_of(reached_ms));
     if let Some(write) = latest.describe() {
         text.push_str(&format!("last command: {write}\n"));
     }

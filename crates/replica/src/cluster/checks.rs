@@ -80,9 +80,9 @@ impl fmt::Display for Agreement {
             }
             Self::Diverged { position, own, majority } => write!(
                 f,
-                "this server's state is wrong: at {position} its digest is {own:016x}, and that of a majority is \
-                 {majority:016x}. It stops serving and leading; the others go on. Copy its data folder for examination, then \
-                 restart the server"
+                "this server's state is wrong: at {position} its digest is {own:016x}, and that of a \
+                 majority is {majority:016x}. It stops serving and leading; the others go on. Copy its data \
+                 directory for examination, then restart the server"
             ),
         }
     }

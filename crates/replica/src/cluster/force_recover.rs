@@ -20,8 +20,8 @@ pub enum RecoverError {
     Folder(#[from] ForceRecoverError),
     /// The log contains an entry that this version does not understand.
     #[error(
-        "the log entry at {} cannot be applied ({}). It may come from a newer version of this program: \
-         use that version",
+        "the log entry at {} cannot be applied ({}). It may come from a newer version of Quorate: use that \
+         version",
         .0.position, .0.why
     )]
     Entry(CannotApply),

@@ -67,12 +67,12 @@ impl Founding {
     pub(crate) fn conflict(&self) -> Option<String> {
         let (other, theirs) = self.origins.iter().find(|(id, _)| !self.has_same_origin(**id))?;
         let describe = |origin: &Option<Origin>| match origin {
-            None => "started with an empty folder".to_owned(),
+            None => "started with an empty data directory".to_owned(),
             Some(origin) => format!("was restored from {origin}"),
         };
         Some(format!(
-            "server {} {}, but server {} {}. Restore all members of a new cluster from the same backup, each into an empty \
-             folder, or none",
+            "server {} {}, but server {} {}. Restore all members of a new cluster from the same backup, each \
+             into an empty data directory, or none",
             other.get(),
             describe(theirs),
             self.id.get(),

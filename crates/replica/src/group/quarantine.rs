@@ -343,7 +343,7 @@ impl Group {
         let has_run = others.iter().copied().find(|id| matches!(told(id), Some(HeldAnswer::HasRun { .. })));
         if let Some(id) = has_run {
             let next = format!("server {} has run it, so this one waits for its snapshot", id.get());
-            return Some(format!("{write} has ended this server. {next}"));
+            return Some(format!("{write} has crashed this server. {next}"));
         }
         let next = if !self.has_known_members(place) {
             "the members have changed since, so the servers cannot decide to skip it".to_owned()
@@ -354,8 +354,8 @@ impl Group {
         };
         let data = &self.held.folder;
         Some(format!(
-            "{write} has ended or blocked servers, so this one does not run it. Now {next}. If that is not possible, decide with \
-             `quorate skip --data {data}`"
+            "{write} has crashed or blocked servers, so this server does not run it. Now {next}. If that is \
+             not possible, decide with `quorate skip --data {data}`"
         ))
     }
 

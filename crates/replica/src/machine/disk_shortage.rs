@@ -66,9 +66,9 @@ pub(crate) fn put_room(out: &mut BytesMut, free: u64, reserve: u64, folder: &str
 pub(crate) fn parse_room(reader: &mut Reader) -> Result<(u64, u64, Box<str>), Malformed> {
     let (free, reserve, folder) = (reader.u64()?, reader.u64()?, reader.bytes()?);
     if folder.len() > FOLDER_BYTES_MAX {
-        return Err(Malformed("a folder's name is too long"));
+        return Err(Malformed("a directory's name is too long"));
     }
-    let folder = str::from_utf8(&folder).map_err(|_| Malformed("a folder's name is not text"))?;
+    let folder = str::from_utf8(&folder).map_err(|_| Malformed("a directory's name is not text"))?;
     Ok((free, reserve, folder.into()))
 }
 

@@ -202,7 +202,7 @@ impl Migrations {
 /// Decodes a text of a migration. The run that sent the text has already checked it.
 pub(crate) fn text(bytes: Bytes) -> Result<String, Malformed> {
     let text = String::from_utf8(bytes.into()).ok().filter(|text| text.len() <= TEXT_BYTES_MAX);
-    text.ok_or(Malformed("a text of a move is too long, or no text"))
+    text.ok_or(Malformed("a text of a migration is too long, or not UTF-8"))
 }
 
 impl Machine {

@@ -62,8 +62,8 @@ impl Disks {
     pub(super) fn left_behind(&self) -> Option<ReplyError> {
         (self.held_bytes > 0).then(|| {
             ReplyError::NotServing(format!(
-                "the disk of the folder {} is full, so this server falls behind: free some space there, or ask another \
-                 server; not executed",
+                "the disk of the directory {} is full, so this server falls behind: free some space there, \
+                 or ask another server; not executed",
                 self.own.folder
             ))
         })

@@ -57,7 +57,7 @@ fn problem(own: Term, level_max: u16, message: &PeerMessage) -> Option<&'static 
             Err(_) => Some("an invalid log entry"),
             Ok(EntryPayload::Batch { stamp_ms, .. }) => is_impossible(stamp_ms).then_some(TIME),
             Ok(EntryPayload::Founding(_)) => None,
-            Ok(EntryPayload::Level(level)) => (level > level_max).then_some("log entries of a newer program"),
+            Ok(EntryPayload::Level(level)) => (level > level_max).then_some("log entries of a newer binary"),
         },
     })
 }

@@ -40,19 +40,20 @@ impl Member {
             // Two binaries with different format levels both have the version number 0.2.0.
             if their_level != 0 && their_level != self.group.level_max {
                 return Err(ReplyError::MembersRefused(format!(
-                    "server {id} and the leader both run quorate {own}, but their programs support the levels {their_level} and {}: \
-                     upgrade all servers first, see `quorate upgrade next{servers}`",
+                    "server {id} and the leader both run quorate {own}, but their binaries support the \
+                     format levels {their_level} and {}: upgrade all servers first, see `quorate upgrade \
+                     next{servers}`",
                     self.group.level_max
                 )));
             }
         }
         let Some(level) = level else {
-            let why = "the leader does not know the programs of all servers yet: try again in a moment";
+            let why = "the leader does not know the versions of all servers yet: try again in a moment";
             return Err(ReplyError::NotServing(why.to_owned()));
         };
         let now = self.group.machine.level();
         let (stage, says) = if level <= now {
-            (ChangeStage::Done, format!("the servers use the formats of level {now}"))
+            (ChangeStage::Done, format!("the servers use format level {now}"))
         } else if let Some(why) = self.group.memory_refuses_level(level) {
             return Err(ReplyError::MembersRefused(why));
         } else {
@@ -61,7 +62,7 @@ impl Member {
             };
             (
                 ChangeStage::Begun,
-                format!("the servers change from the formats of level {now} to level {level}"),
+                format!("the servers change from format level {now} to format level {level}"),
             )
         };
         Ok(MembersReply::Change { stage, index: self.group.node().membership_index().0, says: vec![says] })

@@ -67,23 +67,26 @@ impl fmt::Display for Exclusion {
             ),
             Cause::OtherFolder { known, own } => write!(
                 f,
-                "the cluster knows server {id} with another data folder (incarnation {known}; this new folder has {own}). \
-                 With this one the server has forgotten its votes, so it must not take part. Start it with its old folder; \
-                 if that is lost, run `{command}`, and it joins automatically"
+                "the cluster knows server {id} with another data directory (incarnation {known}; this new \
+                 directory has {own}). With the new directory, the server has forgotten its votes, so it \
+                 must not take part. Start it with its old directory; if that is lost, run `{command}`, and \
+                 it joins automatically"
             ),
             Cause::Accepted => f.write_str("the cluster has accepted this server, which joins in a moment"),
             Cause::OldCopy { known_by, known, own } => write!(
                 f,
-                "the data folder of server {id} is an older copy: server {} knows boot {known} of it, and this is boot \
-                 {own}. The copy lacks later votes and writes, so the server must not take part. Start it with its latest \
-                 folder; if that is lost, run `{command}`, and it joins automatically, without data. The old files \
-                 stay in the folder, with names that begin with 'before-'",
+                "the data directory of server {id} is an older copy: server {} knows boot {known} of it, and \
+                 this is boot {own}. The copy lacks later votes and writes, so the server must not take \
+                 part. Start it with its latest directory; if that is lost, run `{command}`, and it joins \
+                 automatically, without data. The old files stay in the directory, with names that begin \
+                 with 'before-'",
                 known_by.get()
             ),
             Cause::Restored { advice } => write!(
                 f,
-                "the data folder of server {id} was restored from a backup, so it can only start a new cluster: {advice}. \
-                 To join a cluster that exists, start the server with an empty folder instead"
+                "the data directory of server {id} was restored from a backup, so it can only start a new \
+                 cluster: {advice}. To join a cluster that exists, start the server with an empty directory \
+                 instead"
             ),
             Cause::Removed => write!(
                 f,

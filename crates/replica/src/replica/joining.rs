@@ -403,7 +403,7 @@ impl Replica {
     pub fn advice_for_founding(&self) -> Option<String> {
         let advice = &self.config.restore_advice;
         self.identity.origin.map(|_| {
-            format!(". The data folder was restored from a backup: start the missing servers, or {advice}")
+            format!(". The data directory was restored from a backup: start the missing servers, or {advice}")
         })
     }
 }

@@ -184,7 +184,7 @@ impl IdentityMessage {
             INTRODUCTION => {
                 let count = reader.u32()? as usize;
                 if count > NONCES_MAX {
-                    return Err(Malformed("more boots than a folder remembers"));
+                    return Err(Malformed("more boots than a data directory remembers"));
                 }
                 let earlier: Result<Vec<u64>, Malformed> = (0..count).map(|_| reader.u64()).collect();
                 Self::Introduction { earlier: earlier? }

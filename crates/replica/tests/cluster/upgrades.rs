@@ -119,7 +119,7 @@ fn an_upgrade_is_not_finished_if_the_new_count_exceeds_the_memory_limit() {
 fn an_upgrade_is_not_finished_while_programs_of_one_version_have_different_levels() {
     let mut fleet = Fleet::found(10);
     (1..=2).for_each(|node| fleet.install(node, LEVEL_OF_REAL_MEMORY));
-    fleet.refuses("but their programs support the levels 1");
+    fleet.refuses("but their binaries support the format levels 1");
     fleet.install(3, LEVEL_OF_REAL_MEMORY);
     fleet.accepts(ChangeStage::Begun);
 }
@@ -162,7 +162,7 @@ fn the_level_rises_when_the_operator_finishes_the_upgrade() {
 }
 
 #[test]
-#[should_panic(expected = "this program supports at most 1: start the version that the other servers run")]
+#[should_panic(expected = "this binary supports at most 1: start the version that the other servers run")]
 fn afterwards_the_older_program_stops() {
     Fleet::found(2).install(3, 1);
 }

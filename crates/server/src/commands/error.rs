@@ -74,7 +74,7 @@ impl CommandError {
 
     /// The error while the data directory is being loaded.
     pub(super) fn loading(percent: u64) -> Self {
-        Self::Reply(ReplyError::Loading(format!("this server reads its data folder, {percent} %")))
+        Self::Reply(ReplyError::Loading(format!("this server reads its data directory, {percent} %")))
     }
 
     pub(super) fn unknown_command(arguments: &[Bytes]) -> Self {

@@ -36,7 +36,7 @@ pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
         if is_text {
             Ok(word.clone())
         } else {
-            Err(CommandError::err("a text of a move is too long, or no text"))
+            Err(CommandError::err("a text of a migration is too long, or not UTF-8"))
         }
     };
     let run = |words: &[Bytes]| {

@@ -35,8 +35,8 @@ pub(super) fn replace(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let (old, new, address) = (id(call, 2)?, id(call, 3)?, address(call, 4)?);
     if old == new {
         let text = format!(
-            "server {id} cannot replace itself: to give it a new folder under the same id, run `quorate members rebuild {id} \
-             --servers {client}`",
+            "server {id} cannot replace itself: to give it a new data directory under the same id, run \
+             `quorate members rebuild {id} --servers {client}`",
             id = old.get(),
             client = call.server.config.client_address(),
         );

@@ -4,7 +4,7 @@
 
 use super::CommandError;
 
-const ALL_KEYS: &str = "every server has all keys; see MEMBERS LIST";
+const ALL_KEYS: &str = "clients need no map of the slots; see MEMBERS LIST";
 const ALL_EQUAL: &str = "every server answers reads and writes";
 const REPLICATES: &str = "the servers replicate by themselves; to copy data elsewhere, follow the changes with XREAD, or take a backup";
 const NO_MODULES: &str = "there are no modules; scripts and functions run on all servers";

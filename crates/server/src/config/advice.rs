@@ -54,8 +54,8 @@ impl ServeConfig {
         let own = Address { host: own.host.clone(), port: own.port.saturating_sub(step) };
         let join = if self.join.is_empty() { "" } else { "remove --join, and " };
         self.notes.locate(&format!(
-            "{join}let --peers name exactly the servers whose folders were restored from this backup. If this is the only one, write \
-             peers = \"{}={own}\"",
+            "{join}let --peers name exactly the servers whose data directories were restored from this \
+             backup. If this is the only one, write peers = \"{}={own}\"",
             self.id.get()
         ))
     }

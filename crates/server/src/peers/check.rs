@@ -108,8 +108,8 @@ impl Peers {
             ));
         }
         Err(format!(
-            "node {} belongs to cluster {other}, but the data folder {} to cluster {own}: one of the two servers was \
-             started with the data of another cluster",
+            "node {} belongs to cluster {other}, but the data directory {} to cluster {own}: one of the two \
+             servers was started with the data of another cluster",
             greeting.from.get(),
             self.config.data.display()
         ))

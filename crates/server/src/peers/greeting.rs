@@ -71,8 +71,8 @@ pub(super) enum NoGreeting {
     Garbage,
     /// A server with a version that was never released.
     #[error(
-        "it speaks version {0} of the protocol between servers, which is too old for this server: start it with the program \
-         that the others run"
+        "it speaks version {0} of the protocol between servers, which is too old for this server: start it \
+         with the binary that the others run"
     )]
     Ancient(u16),
     /// A server, but the greeting has an invalid field.

@@ -92,15 +92,15 @@ impl Versions {
                 format!("{other}, quorate {their},")
             };
             return Err(format!(
-                "the cluster acts at level {level} of the formats, and {subject} knows {range}: {}",
+                "the cluster uses format level {level}, and {subject} supports {range}: {}",
                 advice(&who, other)
             ));
         }
         if self.levels.common(theirs.levels).is_none() {
             let who = too_old(self.levels, theirs.levels.oldest);
             return Err(format!(
-                "{other} runs quorate {their} and knows level {} of the formats of log and snapshots; this server runs \
-                 quorate {own} and knows {}: {}",
+                "{other} runs quorate {their} and supports format level {}; this server runs quorate {own} \
+                 and supports {}: {}",
                 theirs.levels,
                 self.levels,
                 advice(&who, other)
@@ -117,12 +117,12 @@ fn too_old(own: Range, their_oldest: u16) -> TooOld {
 fn advice(who: &TooOld, other: &str) -> String {
     match who {
         TooOld::This => {
-            "this server is too old for it: stop it, and start it with the program that the others run"
+            "this server is too old for it: stop it, and start it with the binary that the others run"
                 .to_owned()
         }
         TooOld::Other => format!(
-            "{other} is too old for this server: stop it, and start it with the program that the others run, or, if most of \
-             them run the older one, this server with that one"
+            "{other} is too old for this server: stop it, and start it with the binary that the others run. \
+             If most servers run the older binary, start this server with that binary instead"
         ),
     }
 }
@@ -165,16 +165,16 @@ mod tests {
         let one = versions((3, 5), (1, 2), 0);
         refused(&one, &versions((6, 8), (1, 2), 0), "protocol between servers", true);
         refused(&one, &versions((1, 2), (1, 2), 0), "protocol between servers", false);
-        refused(&one, &versions((3, 6), (3, 4), 0), "of the formats of log and snapshots", true);
+        refused(&one, &versions((3, 6), (3, 4), 0), "and supports format level", true);
     }
 
     #[test]
     fn a_server_that_does_not_support_the_level_of_the_cluster_is_refused() {
         let older = versions((3, 3), (1, 2), 0);
         assert_eq!(older.meet(&versions((3, 4), (1, 3), 2), "node 9"), Ok(3), "it acts as if it were older");
-        refused(&older, &versions((3, 4), (1, 3), 3), "acts at level 3 of the formats", true);
+        refused(&older, &versions((3, 4), (1, 3), 3), "uses format level 3", true);
         // This binary is so new that it no longer supports the format level of the cluster.
         let cluster = versions((3, 4), (1, 3), 1);
-        refused(&cluster, &versions((4, 5), (2, 4), 0), "acts at level 1 of the formats", true);
+        refused(&cluster, &versions((4, 5), (2, 4), 0), "uses format level 1", true);
     }
 }

@@ -60,7 +60,7 @@ impl KeepaliveSlot {
                 }
             }
         };
-        std::thread::Builder::new().name("signs of life".to_owned()).spawn(speak).map(drop)
+        std::thread::Builder::new().name("keepalive".to_owned()).spawn(speak).map(drop)
     }
 
     /// Updates the messages after a step of the replica. `known` is the state from which they were last

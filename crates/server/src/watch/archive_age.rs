@@ -17,7 +17,7 @@ pub(super) fn archive_late(server: &Server, status: &Status) -> Option<Problem> 
     let cause = match archive {
         ArchiveStatus::Inherited => {
             "this cluster was restored or recovered from one with an archive, and has none of its own. Run \
-            `quorate backup --continuous --to ARCHIVE` with a new folder"
+             `quorate backup --continuous --to ARCHIVE` with a new directory"
                 .to_owned()
         }
         ArchiveStatus::Remembered { .. } | ArchiveStatus::Heard { .. } => format!(

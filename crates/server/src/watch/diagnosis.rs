@@ -72,7 +72,7 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
     let problem = |kind, text: String| vec![Problem { kind, text }];
     match &status.standing {
         Standing::Founding { .. } if let Some(loading) = server.replica.loading() => {
-            problem(Kind::Loading, format!("reading the data folder, {} %", loading.percent()))
+            problem(Kind::Loading, format!("reading the data directory, {} %", loading.percent()))
         }
         Standing::Founding { conflict: Some(why), .. } => problem(Kind::NotFounded, one_line(why)),
         Standing::Founding { missing, conflict: None } => {
@@ -347,8 +347,9 @@ fn sessions_full(server: &Server, status: &Status) -> Option<Problem> {
         None => return None,
     };
     let text = format!(
-        "{who} have opened {count} of {limit} possible sessions, and then new clients fail. Let programs close their clients before \
-         they end, or use fewer and longer ones: a session that was not closed ends after an hour"
+        "{who} have opened {count} of {limit} possible sessions, and then new clients fail. Let applications \
+         close their clients before they exit, or use fewer clients that live longer: a session that was not \
+         closed expires after an hour"
     );
     Some(Problem { kind: Kind::SessionsFull, text })
 }
@@ -389,7 +390,8 @@ fn closed_by(it: &Migration, now_ms: u64) -> String {
              or `--abort`"
         ),
         Phase::Switching => format!(
-            "the switch from {source} is not complete, and perhaps neither side accepts writes for database {databases}. Repeat the last command"
+            "the cutover from {source} is not complete, and perhaps neither side accepts writes for database \
+             {databases}. Repeat the last command"
         ),
         Phase::Returning | Phase::GivenBack | Phase::TakenOver => format!(
             "{source} has taken over again, and applications cannot change its databases here ({databases}). To delete them, run `quorate import SOURCE \

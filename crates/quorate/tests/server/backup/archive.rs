@@ -279,16 +279,16 @@ fn some_keys_come_back_into_the_cluster_that_runs() {
     };
     let shown = restore(&[]);
     for line in [
-        "1 keys are missing now: user:1",
-        "1 keys have changed since then: user:2",
-        "1 keys did not exist then, and stay: user:4",
+        "1 key missing now: user:1",
+        "1 key changed since then: user:2",
+        "1 key created since then, to be kept: user:4",
         "nothing was changed: add --yes",
     ] {
         assert!(shown.contains(line), "{shown}");
     }
     assert_eq!(call("EXISTS user:1"), Frame::Integer(0));
     let shown = restore(&["--yes", "--missing"]);
-    assert!(shown.contains("1 keys have changed since then, and stay: user:2"), "{shown}");
+    assert!(shown.contains("1 key changed since then, to be kept: user:2"), "{shown}");
     assert_eq!(call("GET user:1"), crate::support::bulk("one"));
     assert_eq!(call("LLEN user:2"), Frame::Integer(3));
     assert!(restore(&["--missing"]).contains("nothing is to be done"));

@@ -64,7 +64,7 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
             Greeting { levels: (level, level), ..usual.clone() },
             [
                 format!(
-                    "acts at level {LEVEL_MAX} of the formats, and node 2, quorate {}, knows {level}: this",
+                    "uses format level {LEVEL_MAX}, and node 2, quorate {}, supports {level}: this",
                     usual.program
                 ),
                 "this server is too old".to_owned(),
@@ -72,7 +72,7 @@ fn a_server_that_is_too_new_or_too_old_is_refused_and_told() {
         ),
         (
             Greeting { acts_at: level, ..usual.clone() },
-            [format!("the cluster acts at level {level}"), "this server is too old".to_owned()],
+            [format!("the cluster uses format level {level}"), "this server is too old".to_owned()],
         ),
         (
             Greeting { protocol: (2, 2), ..usual.clone() },
@@ -157,7 +157,7 @@ fn a_server_that_connects_to_a_newer_one_reports_that_it_is_too_old() {
     let newer = (PROTOCOL_VERSION + 1, PROTOCOL_VERSION + 1);
     stream.write_all(&Greeting { protocol: newer, ..Greeting::new(2, 1, 0) }.encode()).unwrap();
     server.has_logged(
-        "this server is too old for it: stop it, and start it with the program that the others run",
+        "this server is too old for it: stop it, and start it with the binary that the others run",
     );
     server.ready(1);
     assert!(refused(&server) >= 1);

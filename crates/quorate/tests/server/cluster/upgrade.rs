@@ -88,7 +88,7 @@ fn an_upgrade_server_by_server_and_back() {
     let (status, out, err) = run(&["upgrade", "next", "--to", new, "--servers", &servers], b"");
     assert!(status == 0 && out.starts_with(&format!("All servers run quorate {new}")), "{out}{err}");
     let (status, out, err) = run(&finish, b"");
-    assert!(status == 0 && out.starts_with("done: the servers use the formats of level "), "{out}{err}");
+    assert!(status == 0 && out.starts_with("done: the servers use format level "), "{out}{err}");
     assert_eq!(cluster.server(0).client().call(&["SET", "k", "v"]), ok());
     cluster.take(first).kill();
     let (status, _, err) = run(&["upgrade", "next", "--to", OLD, "--servers", &servers], b"");

@@ -70,7 +70,7 @@ fn ask_all(client: &mut Client, new_key: &str) -> (bool, Vec<Frame>) {
 fn percent(frame: &Frame) -> u64 {
     let text = text(frame);
     let percent = text
-        .strip_prefix("LOADING this server reads its data folder, ")
+        .strip_prefix("LOADING this server reads its data directory, ")
         .and_then(|rest| rest.strip_suffix(" %; not executed"));
     percent.unwrap_or_else(|| panic!("{text}")).parse().unwrap()
 }

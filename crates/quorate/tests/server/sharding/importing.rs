@@ -137,7 +137,7 @@ fn databases_that_are_emptied_or_exchanged_arrive_and_keys_in_use_stay() {
     theirs.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     answers(&mut theirs, &[("set a 1", "+OK"), ("set b 1", "+OK")]);
     answers(&mut ours, &[("set a mine", "+OK")]);
-    assert!(machines.run(&["import", &source]).1.contains("has 1 keys already"));
+    assert!(machines.run(&["import", &source]).1.contains("has 1 key already"));
     answers(&mut ours, &[("set b mine", "+OK")]);
 
     let import = Import::start(&[&source, "--replace", "--servers", &machines.addresses(), "--groups", "2"]);

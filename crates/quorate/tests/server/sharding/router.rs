@@ -105,7 +105,7 @@ fn a_relay_finds_out_whether_a_number_is_free_in_all_groups() {
         (&once(1, "exists b"), "-ERR sequence 1"), (&once(1, "discard"), "+OK"),
         (&once(2, "exists a"), "-ERR sequence 2"), (&once(2, "discard"), ":2"),
         (&once(5, "exists a"), ":1"), (&once(5, "incr a"), "-ERR sequence 5"), (&once(5, "incr b"), "-ERR sequence 5"),
-        (&once(6, "exists quorate"), "-ERR with several groups"),
+        (&once(6, "exists quorate"), "-ERR with sharding"),
         ("select 1", "+OK"), (&once(4, "exists n"), "-ERR sequence 4"), (&once(4, "discard"), ":1"), (&once(7, "exists n"), ":1"),
     ]);
 }

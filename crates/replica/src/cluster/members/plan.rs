@@ -106,7 +106,8 @@ fn describe(change: &Change) -> String {
             format!("server {} at {address} replaces server {}, once it has caught up", new.get(), old.get())
         }
         Change::Rebuild { id } => format!(
-            "server {} continues with its new folder: it receives all data again, and votes once it has caught up",
+            "server {} continues with its new data directory: it receives all data again, and votes once it \
+             has caught up",
             id.get()
         ),
         Change::Promote { id } => format!("server {} becomes a voter, once it has caught up", id.get()),
@@ -307,8 +308,9 @@ impl View<'_> {
             let is_local = host == "localhost" || host.parse().is_ok_and(|host: IpAddr| host.is_loopback());
             let key = if is_local { "" } else { " --cluster-key cluster.key" };
             return Err(self.unheard(format!(
-                "no server {id} waits to be added. Start it on its own machine with an empty folder, then run this command \
-                 again: `quorate serve --id {id} --data quorate-{id} --listen {host}:6379 --peer-listen {address} --join {join}{key}`",
+                "no server {id} waits to be added. Start it on its own machine with an empty data directory, \
+                 then run this command again: `quorate serve --id {id} --data quorate-{id} --listen \
+                 {host}:6379 --peer-listen {address} --join {join}{key}`",
                 id = id.get(),
                 join = self.join_addresses(),
             )));
@@ -333,7 +335,8 @@ impl View<'_> {
         match self.other_folder(id) {
             None => Ok(()),
             Some(_) => Err(Refused::Never(format!(
-                "server {id} is a member, but now runs with another folder: run `quorate members rebuild {id}{servers}`",
+                "server {id} is a member, but now runs with another data directory: run `quorate members \
+                 rebuild {id}{servers}`",
                 id = id.get(),
                 servers = self.servers
             ))),
@@ -360,8 +363,8 @@ impl View<'_> {
         match others.find(|(_, info)| &*info.address == address) {
             None => Ok(()),
             Some((other, _)) => Err(Refused::Never(format!(
-                "{address} is the address of server {id}. If it starts there with an empty folder, it can keep its \
-                     number: run `quorate members rebuild {id}{servers}`",
+                "{address} is the address of server {id}. If it starts there with an empty data directory, \
+                 it can keep its number: run `quorate members rebuild {id}{servers}`",
                 id = other.get(),
                 servers = self.servers
             ))),
@@ -374,8 +377,8 @@ impl View<'_> {
         match self.known.get(&id) {
             Some(Health::Up | Health::Behind) if !self.is_new => Ok(()),
             Some(_) | None => Err(self.unheard(format!(
-                "server {id} does not answer, and no server {id} waits to be rebuilt. Start it as before, but with an empty \
-                 folder, then run this command again",
+                "server {id} does not answer, and no server {id} waits to be rebuilt. Start it as before, \
+                 but with an empty data directory, then run this command again",
                 id = id.get(),
             ))),
         }

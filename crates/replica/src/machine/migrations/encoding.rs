@@ -70,7 +70,7 @@ impl Migrations {
             let [number, since_ms, run, heard_ms] =
                 [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
             let databases = reader.u16()?;
-            let phase = Phase::numbered(reader.u8()?).ok_or(Malformed("a move has an unknown phase"))?;
+            let phase = Phase::numbered(reader.u8()?).ok_or(Malformed("a migration has an unknown phase"))?;
             let (home, was_complete) = (reader.u8()?, reader.u8()? != 0);
             let [by, source, note] = [text(reader.bytes()?)?, text(reader.bytes()?)?, text(reader.bytes()?)?];
             let mut writers = BTreeSet::new();

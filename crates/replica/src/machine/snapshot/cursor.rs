@@ -121,7 +121,7 @@ impl<'a> Cursor<'a> {
             let step = self.number()?;
             let key_table = last.map_or(Some(step), |last: u64| last.checked_add(step).filter(|_| step > 0));
             let key_table = key_table.filter(|key_table| *key_table < KEY_TABLES as u64);
-            let key_table = key_table.ok_or(Stop::Wrong("the shards of a database are not in order"))?;
+            let key_table = key_table.ok_or(Stop::Wrong("the key tables of a database are not in order"))?;
             last = Some(key_table);
             removed.push((key_table as u16, self.number()?));
         }
@@ -225,7 +225,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn moves(&mut self) -> Result<Migrations, Stop> {
-        let bytes = self.bytes(MIGRATIONS_BYTES_MAX, "the moves are too large")?;
+        let bytes = self.bytes(MIGRATIONS_BYTES_MAX, "the migrations are too large")?;
         Migrations::parse(bytes).map_err(|malformed| Stop::Wrong(malformed.0))
     }
 

@@ -22,8 +22,8 @@ pub enum LoadError {
     },
     /// A newer version wrote the snapshot.
     #[error(
-        "the state in the snapshot has format {found}, but this program reads only format {MACHINE_SNAPSHOT_FORMAT}: \
-         use a newer version"
+        "the state in the snapshot has format {found}, but this binary reads only format \
+         {MACHINE_SNAPSHOT_FORMAT}: use a newer version"
     )]
     NewerFormat {
         /// The format version in the snapshot.

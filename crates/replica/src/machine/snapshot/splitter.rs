@@ -359,7 +359,7 @@ impl Splitter {
         let mut level = LEVEL_FIRST;
         if contents & HAS_LEVEL != 0 {
             let higher = u16::try_from(cursor.number()?).ok().filter(|level| *level > LEVEL_FIRST);
-            level = higher.ok_or(Stop::Wrong("there is no such level"))?;
+            level = higher.ok_or(Stop::Wrong("there is no such format level"))?;
         }
         let mut scripts = Arc::default();
         if contents & HAS_SCRIPTS != 0 {

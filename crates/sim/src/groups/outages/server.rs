@@ -187,7 +187,7 @@ impl Server {
         }
         if actions.begin_again.is_some() || !actions.snapshot_jobs.is_empty() {
             return Err(format!(
-                "server {} wants a new folder or a snapshot, although its log is short and intact",
+                "server {} wants a new data directory or a snapshot, although its log is short and intact",
                 self.place
             ));
         }

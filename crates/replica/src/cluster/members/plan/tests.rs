@@ -155,9 +155,9 @@ fn a_new_server_is_a_learner_first_and_has_the_folder_that_waits() {
 fn a_server_that_does_not_wait_cannot_be_added() {
     assert_eq!(
         Case::of(&[1, 2, 3]).but(3, Health::Down).refused("add 4 h4:7"),
-        "no server 4 waits to be added. Start it on its own machine with an empty folder, then run this command again: \
-         `quorate serve --id 4 --data quorate-4 --listen h4:6379 --peer-listen h4:7 --join h1:7,h2:7 \
-         --cluster-key cluster.key`"
+        "no server 4 waits to be added. Start it on its own machine with an empty data directory, then run \
+         this command again: `quorate serve --id 4 --data quorate-4 --listen h4:6379 --peer-listen h4:7 \
+         --join h1:7,h2:7 --cluster-key cluster.key`"
     );
     assert!(
         Case::of(&[1, 2, 3])
@@ -288,7 +288,8 @@ fn a_rebuild_takes_a_server_that_waits() {
     let other = Case::of(&[1, 2, 3]).but(3, Health::Refused).waits(3, 33);
     assert_eq!(
         other.refused("add 3 h3:7"),
-        "server 3 is a member, but now runs with another folder: run `quorate members rebuild 3 --servers h1:6`"
+        "server 3 is a member, but now runs with another data directory: run `quorate members rebuild 3 \
+         --servers h1:6`"
     );
 }
 

@@ -119,7 +119,7 @@ pub(super) fn parse(reader: &mut Reader) -> Result<MigrationStep, Malformed> {
             let content = if reader.u8()? == 0 { None } else { Some((reader.u32()?, parse_texts(reader)?)) };
             MigrationStep::User(UserCopy { number, run, phase, name, content })
         }
-        _ => return Err(Malformed("an unknown step of a move")),
+        _ => return Err(Malformed("an unknown step of a migration")),
     })
 }
 
