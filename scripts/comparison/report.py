@@ -101,7 +101,7 @@ def tables(results):
     systems, tests = results.systems("table"), [test for test in TESTS if results.values("table", "test", test=test)]
     if systems:
         rows = throughput(results, "table", tests)
-        note = "×64 means 64 clients, each of which waits for its answer. The ratios are medians, with their range."
+        note = "×64 means 64 clients, each of which waits for its answer. Each ratio is the median of all runs, with the range in brackets."
         yield Table("Commands per second", note, rows, "throughput.svg")
 
         shown = [test for test in SCALING_TESTS if test in tests]
@@ -159,7 +159,7 @@ def tables(results):
             rows.append([test, *(f"{short(time)} ms" for time in times)])
         elections = sum(results.values("large", "elections", step=3))
         note = (
-            "The time of each command on one Quorate server and on one Redis server, and the longest time that another client "
+            "The table shows the time of each command on one Quorate server and on one Redis server, and the longest time that another client "
             f"waited meanwhile. With three Quorate servers on one machine, these commands caused {elections} failovers."
         )
         yield Table("Large commands", note, rows)

@@ -130,7 +130,7 @@ pub struct Exec {
     pub own: Vec<Bytes>,
 }
 
-/// The action to take when the replica answers. It is stored in the command's slot among the client's
+/// The action to take when the replica answers. It is stored in the command's place among the client's
 /// answers.
 #[derive(Debug, Default)]
 pub enum Then {

@@ -21,7 +21,7 @@ use crate::keys::{self, Name, Scan};
 use crate::server_connection::{Info, ask};
 use crate::{Failed, complain, print};
 
-/// The types that a cluster has.
+/// The data types that Quorate supports.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// Commands that come from replicas and from the import itself, not from applications.
 const OF_REPLICAS: [&str; 4] = ["psync", "replconf", "sync", "config|rewrite"];
@@ -58,7 +58,7 @@ const OF_STREAMS: [&str; 2] = ["REPLCONF", "CONFIG"];
 /// The flags of `notify-keyspace-events` for all kinds of changes. The flag `A` includes them all.
 const EVENTS: &str = "g$lshzt";
 
-/// What a cluster knows about the commands of Redis. Their names are in lower case.
+/// What Quorate knows about the commands of Redis. Their names are in lower case.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownCommands {
     /// Whether the cluster has this command.
@@ -253,7 +253,7 @@ fn databases(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(if below.is_empty() { "none has keys".to_owned() } else { list(&below) })
 }
 
-/// Compares what the applications have used with what a cluster has.
+/// Checks that Quorate has the commands that the applications have sent to the source.
 fn commands(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let (mut missing, mut different, mut count) = (Vec::new(), BTreeMap::new(), 0);
     for (name, statistics) in it.info.fields_after("cmdstat_") {

@@ -26,7 +26,7 @@ pub(super) struct CheckReport<'a> {
 }
 
 impl<'a> CheckReport<'a> {
-    /// Begins with the values of the settings.
+    /// Begins the report with the line `settings`: "ok", or a warning for each doubtful value.
     pub(super) fn begin(notes: &'a Notes) -> io::Result<Self> {
         let mut report = Self { notes, failures: 0, warnings: 0 };
         if notes.doubts.is_empty() {

@@ -18,6 +18,7 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
     /// The directory in which to write the manual pages
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 

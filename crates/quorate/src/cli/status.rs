@@ -57,7 +57,7 @@ const COLUMNS: [(&str, &str); 12] = [
 /// The arguments of `quorate status`.
 #[derive(Args, Debug)]
 #[command(mut_arg("servers", |servers| servers.help("Client addresses of the servers to show")))]
-#[command(mut_arg("timeout", |timeout| timeout.help("How long each server may take to answer, at most 2s")))]
+#[command(mut_arg("timeout", |timeout| timeout.help("How long to wait for each server. Capped at 2s")))]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     target: Target,

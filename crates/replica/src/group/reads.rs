@@ -15,8 +15,8 @@ use crate::gateway::pending::WaitingRead;
 use crate::machine::users::Caller;
 use crate::wire::ServiceMessage;
 
-/// For how many milliseconds after its deadline a read may still show a key. After that, reads wait until the
-/// replicated time has passed the deadline.
+/// For how many milliseconds after the deadline of a key a read may still show that key. After that, reads
+/// wait until the replicated time has passed the deadline.
 const EXPIRY_DELAY_MS: u64 = 2 * TICK_MS;
 /// Bytes of answers to reads after which a step answers no more reads. Between two steps, the server must
 /// notice how much memory its clients use.

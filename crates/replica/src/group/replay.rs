@@ -49,7 +49,7 @@ impl Group {
     }
 
     /// How much of the log is applied, in percent; `None` if this server has caught up since its start, does
-    /// not know yet what is committed, or has applied what it has and waits for a leader.
+    /// not know yet what is committed, or has nothing left to apply and waits for a leader.
     pub(crate) fn replay_percent(&self) -> Option<u64> {
         let can_go_on = self.apply_slice.has_more || self.node.leader().is_some();
         self.replay.since_ms.filter(|_| !self.replay.is_over && can_go_on)?;

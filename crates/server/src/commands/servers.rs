@@ -152,7 +152,8 @@ pub(super) fn servers(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     answer(call, &view)
 }
 
-/// `HISTORY [last]`: everything after the number `last` of an earlier answer.
+/// `HISTORY [last]`: the recent samples and events. With the number `last` from an earlier answer, only the
+/// samples and events that are newer.
 pub(super) fn history(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let after = match &call.arguments[1..] {
         [] => 0,

@@ -82,7 +82,7 @@ pub(crate) fn rpc(seed: u64) -> Verdict {
     service.check(vec![Figure::ms("served by the lagging server after, ms", served, 10_000, 1_500)])
 }
 
-/// Two hundred times two puts and two gets of one key: neither log nor snapshot may grow.
+/// Runs 200 rounds of two puts and two gets on one key. Neither the log nor the snapshot may grow.
 pub(crate) fn size(seed: u64) -> Verdict {
     const SNAPSHOT_BYTES_MAX: u64 = 500;
     let mut service = Service::of_logs(3, false, Some(logs(4_000)), seed)?;
