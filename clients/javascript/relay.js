@@ -249,8 +249,8 @@ class Relay {
   /** The state from which another process can continue, at the first unanswered command. */
   savedState() {
     if (!this.session) return "";
-    // Sends `SESSION USE` early, so that the server forgets no reply to the next commands before the next
-    // state is saved.
+    // `SESSION USE` lets the server forget earlier replies. Send it now, and not among the next commands: a
+    // restarted process needs their replies until the next state is saved.
     if (2 * this.kept >= this.keptMax) this.kept = this.keptMax;
     const first = this.commands.at(0)?.number || this.latest + 1;
     this.saved = first - 1;

@@ -67,7 +67,7 @@ pub(crate) fn levels() -> (Targets, Option<String>) {
     if parts.is_empty() {
         return (usual, None);
     }
-    // The parser takes any other word, such as `verbose`, for the only module that may log.
+    // The parser would take an unknown word, such as `verbose`, as a module name, and log only that module.
     let is_valid = |part: &&str| {
         part.contains('=') || part.starts_with("quorate") || part.parse::<LevelFilter>().is_ok()
     };

@@ -34,7 +34,7 @@
 //! |---|---|
 //! | [`blocking::Clerk`] | programs without an async runtime |
 //! | [`tcp::Clerk`] | programs on tokio |
-//! | [`Clerk`], a pure state machine | *drivers*: the two above, and the simulator |
+//! | [`Clerk`], a pure state machine | *drivers*: `blocking::Clerk`, `tcp::Clerk` and the simulator |
 //!
 //! The pure Clerk takes [`Event`]s, each with the current time, and returns [`Actions`]. It uses no clock,
 //! entropy or sockets, so the simulator tests the same code that runs in production.
@@ -66,8 +66,8 @@
 //! # Order
 //!
 //! Calls that you make one after the other take effect in that order. Up to 1,024 writes may overlap; they
-//! may take effect in any order. A write in doubt runs before the next write or never, if no other write was
-//! in flight.
+//! may take effect in any order. Suppose that a write ends in doubt while no other write is in flight. That
+//! write then runs either before your next write, or never.
 //!
 //! # Map
 //!

@@ -2,12 +2,12 @@
 
 use crate::number;
 
-/// The compiler treats keywords and signs alike, as `Token::Word`.
+/// The compiler treats keywords, operators and punctuation alike, as `Token::Word`.
 const KEYWORDS: [&str; 21] = [
     "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
     "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
-/// Longer signs come first, so that the longest match wins.
+/// The operators and punctuation. Longer ones come first, so that the longest match wins.
 const SIGNS: [&str; 25] = [
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(", ")", "{",
     "}", "[", "]", ";", ":", ",",

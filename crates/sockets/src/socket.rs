@@ -18,8 +18,8 @@ use crate::stream::ClientStream;
 /// The most bytes written in one poll. A client that reads fast must not delay other clients or the main
 /// loop.
 const WRITE_BYTES_PER_TURN: usize = 512 << 10;
-/// How long a client may take to read a protocol error before its connection is closed. A socket that is
-/// closed while unread bytes arrive discards what it has sent.
+/// How long a client may take to read a protocol error before its connection is closed. Closing a socket
+/// with unread input resets the connection, and the client could then lose the error.
 const LINGER: Duration = Duration::from_secs(1);
 /// How long a client may take to read its last answers when the server shuts down.
 const SHUTDOWN_LINGER: Duration = Duration::from_millis(100);

@@ -199,8 +199,8 @@ class Relay(RelayState):
         if self.session is None:
             return ""
         if 2 * self.kept >= self.kept_max:
-            # Sends `SESSION USE` early, so that the server forgets no reply to the next commands
-            # before the next state is saved.
+            # `SESSION USE` lets the server forget earlier replies. Send it now, and not among the
+            # next commands: a restarted process needs their replies until the next state is saved.
             self.kept = self.kept_max
         return f"{self.session.decode()}:{self._next_number()}"
 

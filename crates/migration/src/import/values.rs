@@ -1,5 +1,5 @@
-//! Decides whether two `DUMP` payloads contain the same value. Each server has its own encodings and its own
-//! order of elements.
+//! Decides whether two `DUMP` payloads contain the same value. The bytes cannot be compared, because the
+//! source and the cluster differ in their encodings and in the order of elements.
 
 use std::collections::BTreeSet;
 

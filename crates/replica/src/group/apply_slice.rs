@@ -19,7 +19,7 @@ const LONG_WORK: u64 = 16;
 /// Measures how much the current step has applied.
 #[derive(Debug)]
 pub(super) struct ApplySlice {
-    /// [`Config::apply_bytes_max`](crate::Config).
+    /// The bytes after which a slice ends ([`Config::apply_bytes_max`](crate::Config)).
     bytes_max: u64,
     /// There are committed entries that are not applied yet: after a start, perhaps the whole log.
     pub(super) has_more: bool,

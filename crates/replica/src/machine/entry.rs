@@ -1,4 +1,4 @@
-//! The content of a log entry, byte for byte. Knows nothing of who proposes or applies it.
+//! The encoding of a log entry's content. This module neither proposes nor applies entries.
 //!
 //! All numbers are little-endian. The payload of an entry is one of
 //!

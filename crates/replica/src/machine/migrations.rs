@@ -59,7 +59,7 @@ pub enum MigrationStep {
     Join {
         /// The session that writes for the run.
         session: SessionKey,
-        /// [`Migration::number`].
+        /// Identifies the migration ([`Migration::number`]).
         number: u64,
         /// The run that is replaced.
         after: u64,
@@ -68,7 +68,7 @@ pub enum MigrationStep {
     },
     /// Goes on to another phase.
     Change {
-        /// [`Migration::number`].
+        /// Identifies the migration ([`Migration::number`]).
         number: u64,
         /// The run that asks for it.
         run: u64,
@@ -101,9 +101,9 @@ pub enum MigrationStep {
 pub struct RunName {
     /// A random number.
     pub number: u64,
-    /// [`Migration::by`].
+    /// The command, process id and host name of the run ([`Migration::by`]).
     pub by: Bytes,
-    /// [`Migration::source`].
+    /// The names that identify the source ([`Migration::source`]).
     pub source: Bytes,
 }
 

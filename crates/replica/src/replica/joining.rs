@@ -84,8 +84,9 @@ impl Replica {
         if self.identity.cluster().is_some() {
             self.become_member();
         } else if self.config.joins || self.peer_boots.has_any() {
-            // Only members store boots, so this directory was reset. If all founders were reset and founded a
-            // cluster, that would be a different cluster with the same node ids.
+            // Only members store the boots of other servers, so a directory that has them was reset. It must
+            // not found a cluster: if all founders were reset, they would found a second cluster with the
+            // same node ids.
             self.join(Cause::NoAnswer);
         } else {
             self.finish_founding();

@@ -78,7 +78,7 @@ impl History {
         self.last.get()
     }
 
-    /// Everything after this number.
+    /// The samples and events whose numbers are above `last`.
     pub(crate) fn after(&self, last: u64) -> Page {
         fn later<T: Clone>(all: &RefCell<VecDeque<(u64, T)>>, last: u64) -> Vec<T> {
             all.borrow().iter().filter(|(number, _)| *number > last).map(|(_, item)| item.clone()).collect()

@@ -3,7 +3,7 @@
 
 use quorate_raft::sabotage::is_on;
 
-/// For how long writes wait in a server that can refuse them.
+/// For how long a closed server pauses writes. After the pause, its setting refuses them.
 const PAUSE_MS: u64 = 20_000;
 
 /// Names a connection over which a run changes a server.

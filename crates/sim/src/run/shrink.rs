@@ -254,7 +254,7 @@ fn smaller(path: &str, options: &Options) -> Vec<Value> {
         }
         Value::String(text) if overrides::can_be_off(path, options) => {
             let every = duration::read(text).unwrap_or_default();
-            // A fault that is rarer than once per run is off, which was tried before.
+            // Skip intervals that are longer than the run: they equal "off", which was tried before.
             let rarer = [every.saturating_mul(4), every.saturating_mul(2)];
             let rarer = rarer.into_iter().filter(|rarer| *rarer < options.faults_last);
             rarer.map(|rarer| Value::from(duration::written(rarer))).collect()

@@ -1,4 +1,5 @@
-//! All deliberate bugs. If another database has had a bug, its description names that database in brackets.
+//! All deliberate bugs. If a bug has occurred in another database, the description of the bug names that
+//! database in brackets.
 
 use quorate_storage::DiskBug;
 

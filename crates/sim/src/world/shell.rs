@@ -1,6 +1,6 @@
 //! Runs a replica on a simulated server: starts it, gives it all waiting events in one step, and executes the
-//! actions that it returns. A crash can happen between any two actions. The real server does the same in
-//! `quorate`.
+//! actions that it returns. A crash can happen between any two actions. In the real server, this is the work
+//! of the main loop (crate `server`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The migrations in a snapshot, byte for byte. All numbers are little-endian, and a text has 4 bytes for its
-//! length.
+//! The encoding of the migrations in a snapshot. All numbers are little-endian, and a text has 4 bytes for
+//! its length.
 //!
 //! | part | fields |
 //! |---|---|

@@ -18,7 +18,7 @@ pub(super) const COPIED_USERS_MAX: usize = 65_536;
 /// A step that writes or deletes one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserCopy {
-    /// [`Migration::number`].
+    /// Identifies the migration ([`Migration::number`]).
     pub number: u64,
     /// The run that asks for it.
     pub run: u64,

@@ -20,8 +20,8 @@ const ELECTION: Micros = SECOND;
 /// The number of calls that a Clerk gets in advance, which is more than the Clerk can make in a round.
 const CALLS_AHEAD: usize = 4_000;
 
-/// Our limit for open calls to end after the repair. A Clerk without a reply asks the next server after 1 s,
-/// then after 2 s; an election with a split vote takes another second.
+/// Our limit for the time from the end of the faults until all open calls have ended. A Clerk without a reply
+/// asks the next server after 1 s, then after 2 s; an election with a split vote takes another second.
 const ENDS_WITHIN_MS: u64 = 4_000;
 
 /// Our limit if a fifth of all calls and a tenth of all messages are still lost. Then a Clerk may wait a

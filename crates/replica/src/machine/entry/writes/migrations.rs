@@ -1,4 +1,5 @@
-//! The steps of migrations, byte for byte. A text has 4 bytes for its length.
+//! The encoding of the steps of migrations. Numbers in brackets are sizes in bytes. A text begins with its
+//! length (4).
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 //!
@@ -6,9 +7,9 @@
 //! |---|---|
 //! | 1, look | |
 //! | 2, begin | session, run, databases (2), whether it replaces keys (1) |
-//! | 3, join | session, number of the migration (8), the run before (8), run |
+//! | 3, join | session, number of the migration (8), the previous run (8), run |
 //! | 4, change | number of the migration, run (8 each), phase, next phase or 0 (1 each), databases (2), whether a note follows (1), the note |
-//! | 5, exit | the run before, run (8 each), 0 = as it is, 1 = open, 2 = closed (1) |
+//! | 5, exit | the previous run, run (8 each), 0 = as it is, 1 = open, 2 = closed (1) |
 //! | 6, user; since format level 12 | number of the migration, run (8 each), phase (1), name, 0 = delete or 1 = write (1); to write: version (4), number of rules (4), the rules |
 //!
 //! In steps 2 and 3, a run is its number (8) and two texts: who runs it, and what identifies the source.
