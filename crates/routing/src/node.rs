@@ -26,8 +26,8 @@ pub struct Node {
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
     /// Whether the group has the format level for
-    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that format level, scripts can
-    /// see the whole group without that word.
+    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that format level, a script sees
+    /// all keys of its group without asking for them with `WHOLE_GROUP`.
     pub accepts_whole_group: bool,
 }
 
@@ -109,10 +109,12 @@ impl Node {
     /// Answers `PUBSUB subcommand …`. The server's reply counts all subscribers, and this node answers with
     /// its share.
     ///
-    /// If the nodes belong to several proxies, each node counts its own clients, as in Redis Cluster. The sum
-    /// then stays right for a client that has missed a change of masters. A proxy whose map names only itself
-    /// can be one of many proxies, each beside its application. The nodes of such a proxy divide all
-    /// subscribers among themselves, by the slots of the channels.
+    /// Clients add up the answers of the nodes, so each subscriber must be counted by one node:
+    /// - If the map names several proxies, each node counts its own clients, as in Redis Cluster. The sum is
+    ///   then right even for a client that has missed a change of masters.
+    /// - If the map names only this proxy, subscribers may also use proxies that the client does not know,
+    ///   such as those beside other applications. So the node whose group has the slot of a channel reports
+    ///   all subscribers of that channel.
     fn pubsub(&self, subcommand: &[u8], all: Frame, counts: Option<&NodeCounts>, reply: &mut Encoder<'_>) {
         let counts = counts.filter(|_| self.map.has_replicas());
         let kind = if subcommand.starts_with(b"shard") { Kind::Shard } else { Kind::Channel };

@@ -1,4 +1,4 @@
-//! The summary of an RDB file or a copy that the user reads: what was found, and what was left out.
+//! Tells the user what an import has found in an RDB file or a source, and which keys it has left out.
 
 use std::collections::BTreeMap;
 use std::fmt;

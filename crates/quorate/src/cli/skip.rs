@@ -1,5 +1,5 @@
-//! `quorate skip`: the operator decides that the group skips a quarantined write, although not all members
-//! have promised that they have shown no effect of it.
+//! `quorate skip`: the operator decides that the group skips a quarantined write, although some members
+//! have not confirmed that they have not applied the write.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;

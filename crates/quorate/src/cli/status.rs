@@ -115,7 +115,7 @@ fn ask_all(
         if !infos.iter().any(Result::is_ok) {
             return (infos, Err(Failed::not_executed("")));
         }
-        // Ask the servers that have answered first. A silent server would use up the time for all servers.
+        // Begin with the servers that have answered `INFO`. A silent server would use up the time for all.
         let mut order: Vec<(&Address, &Result<Info, String>)> = servers.iter().zip(&infos).collect();
         order.sort_by_key(|(_, info)| info.is_err());
         let serving = read(Leader::new(order.into_iter().map(|(server, _)| server.clone()).collect(), wait));

@@ -14,7 +14,7 @@ use crate::server::Server;
 use crate::system_memory::{SystemMemory, resident_bytes};
 
 /// The `nice` value of the thread. Next to a busy main loop it gets about a third of a CPU. With less,
-/// snapshots would take so long that most of the state is copied meanwhile.
+/// snapshots would take so long that writes would copy most of the state meanwhile (copy-on-write).
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 5;
 
