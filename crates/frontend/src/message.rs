@@ -1,4 +1,4 @@
-//! Messages that answer no command. All receivers of a message share its bytes.
+//! Push messages, which answer no command, such as those of Pub/Sub. All receivers share the same bytes.
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::Value;
@@ -8,7 +8,7 @@ use quorate_resp::{Encoder, Protocol};
 use crate::clients::ById;
 use crate::messages::Output;
 
-/// Memory of a message of one client besides its bytes.
+/// The memory that a message needs for each client, in addition to its bytes.
 pub(crate) const MESSAGE_BYTES: usize = 64;
 /// The end of every reply.
 const LINE_END: &[u8] = b"\r\n";

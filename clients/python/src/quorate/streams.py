@@ -53,7 +53,7 @@ class ServerConnection(asyncio.Protocol):
 
 
 class Channel:
-    """Looks like the writer of a connection, and fills its reader."""
+    """Acts as the `StreamWriter` for redis-py, and feeds the replies to its `StreamReader`."""
 
     def __init__(
         self,
