@@ -1,5 +1,5 @@
 //! `quorate skip`: the operator decides that the group skips a quarantined write, although some members
-//! have not made their promise: that no client or server has seen an effect of the write from them.
+//! have not promised that the write has had no visible effect there.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
