@@ -76,7 +76,7 @@ fn follow_on_bare_machines(own: &[(&str, &str)], verdict: &str) {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     });
     let folder = TempDir::new().unwrap();
-    let [program] = &blocks("Program", "sh")[..] else { panic!("one block") };
+    let [program] = &blocks("Binary", "sh")[..] else { panic!("one block") };
     let [service] = &blocks("Other systems with systemd", "sh")[..] else { panic!("one block") };
     let [settings] = &blocks("A secured cluster on three machines", "toml")[..] else { panic!("one block") };
     let cluster = blocks("A secured cluster on three machines", "sh");
