@@ -87,7 +87,7 @@ pub(crate) struct Value {
 }
 
 impl Value {
-    /// A value of the cluster, with its payload.
+    /// Combines the deadline of a key in the cluster with the key's `DUMP` payload.
     pub(crate) fn new(value: keyspace::Record<'_>, payload: Vec<u8>) -> Self {
         Self { payload: payload.into(), due_ms: value.meta().deadline_ms }
     }
@@ -126,7 +126,7 @@ pub(crate) fn values(questions: &[Words], answers: Vec<Frame>) -> anyhow::Result
     Ok(self::answers(questions, answers)?.chunks_exact(2).map(|answers| value(answers, 0)).collect())
 }
 
-/// Builds each of these commands for each key, with a `SELECT` wherever the database changes.
+/// Builds each command of `questions` for each key, with a `SELECT` wherever the database changes.
 pub(crate) fn about<'n>(names: impl IntoIterator<Item = &'n Name>, questions: &[&'static str]) -> Vec<Words> {
     let (mut commands, mut selected) = (Vec::new(), None);
     for (database, key) in names {

@@ -38,7 +38,7 @@ const READ_BYTES: (usize, usize) = (512, 64 << 10);
 type Reader = ReadHalf<Box<dyn Socket>>;
 type Writer = WriteHalf<Box<dyn Socket>>;
 
-/// Bytes that were read, and how many to read at once.
+/// A read buffer. `room` is the free space that the next read gets.
 #[derive(Default)]
 pub(crate) struct Input {
     pub(crate) bytes: BytesMut,
@@ -86,7 +86,7 @@ enum End {
     Refused,
     /// The server is healthy, and has closed the connection instead of answering a command.
     ClosedByCommand,
-    /// The server has crashed.
+    /// The server has crashed. `is_soon` means within `CLOSED_SOON` after the proxy has connected.
     Crashed { is_soon: bool },
 }
 
@@ -213,7 +213,7 @@ impl Client {
             // The sender lives as long as the proxy.
             _ = self.choice.changed() => self.on_choice(),
             outcome = attempt::outcome_of(&mut self.attempt) => self.on_attempt(outcome),
-            // The next call of `step` gives up the commands.
+            // The time limit has passed, so the next call of `step` fails the waiting commands.
             () = until(deadline) => {}
         }
         Ok(())
@@ -221,7 +221,7 @@ impl Client {
 
     // ---- time limit ----
 
-    /// Gives up the commands if their time limit has passed. Otherwise, returns the deadline.
+    /// Fails the waiting commands if their time limit has passed. Otherwise, returns the deadline.
     fn check_time(&mut self) -> Option<Instant> {
         // A subscriber and a client with its own session always count as waiting, because the relay does not
         // count their answers.
@@ -231,7 +231,7 @@ impl Client {
         }
         if self.is_down {
             // Commands for other groups wait behind this command. So the time limit counts from the failure
-            // of the group, and a series of commands does not wait once for each command.
+            // of the group. Otherwise each command of a series would wait for the full time.
             let since = self.shared.health.group_is_down_since().unwrap_or_else(Instant::now);
             self.limit.server_failed(self.shared.clock_ms(since));
         }
@@ -352,7 +352,7 @@ impl Client {
                 // The invalidation would have to go to another connection of the client, which is unknown
                 // here.
                 Answer::Forget => self.has_missed = true,
-                // Redis libraries retry a command after some errors, but not after these two.
+                // Redis libraries retry a command after some errors, but not after the two errors below.
                 Answer::Unknown => {
                     let doubt = "INDOUBT the command may have run, or may still run";
                     self.answers.extend_from_slice(no_answer(doubt, wait, &self.reason).as_bytes());

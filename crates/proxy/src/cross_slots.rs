@@ -11,7 +11,7 @@ use tracing::warn;
 
 /// The proxy's log output has at most one line for each command name within this time.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// The most command names that are counted. Fewer commands than this take keys.
+/// The most command names that are counted. This is more than the number of commands that take keys.
 const NAMES_MAX: usize = 500;
 
 pub(crate) const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \

@@ -27,8 +27,8 @@ pub(crate) struct News {
     pub(crate) serving: GroupSet,
     /// For each machine, its proxy, if that proxy answers and has a port for clients of Redis Cluster.
     pub(crate) proxies: Arc<[Option<Proxy>]>,
-    /// The groups for which [`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group) is
-    /// known to hold.
+    /// The groups whose format level is known to let a script ask for all keys of its group
+    /// ([`Node::accepts_whole_group`](quorate_routing::Node::accepts_whole_group)).
     pub(crate) accepting_whole_group: GroupSet,
     /// The proxy is stopping. Each client is disconnected as soon as it has all answers.
     pub(crate) is_stopping: bool,

@@ -251,9 +251,9 @@ impl Health {
 
     /// Checks all servers at once. The second result is the chosen server's refusal of the login, if any.
     ///
-    /// In a sharded cluster, the group's leader is preferred. That saves a hop, which matters because a
-    /// pipeline waits for an answer whenever the group changes. But the proxy never leaves a healthy server
-    /// for the leader, because subscribers would be disconnected.
+    /// In a sharded cluster, the group's leader is preferred. That saves a network hop, which matters because
+    /// a pipeline waits for an answer whenever its next command goes to another group. But the proxy never
+    /// leaves a healthy server for the leader, because subscribers would be disconnected.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
         for server in 0..self.servers.len() {

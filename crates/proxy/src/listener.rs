@@ -44,7 +44,8 @@ impl Listener {
             Address::Tcp(address) => listen(address).await.map(Self::Tcp),
             Address::Unix(path) => {
                 remove_old_socket(path).await?;
-                // A process that can open the socket has the rights of the proxy.
+                // Only the proxy's user may open the socket, because its clients get the permissions of the
+                // proxy.
                 let usual = umask(Mode::from_raw_mode(0o177));
                 let listener = UnixListener::bind(path);
                 umask(usual);

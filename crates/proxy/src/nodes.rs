@@ -29,9 +29,9 @@ pub(crate) struct Proxy {
 /// A port for clients of Redis Cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct NodePort {
-    /// The group of the port's node. The port in the settings belongs to group 1.
+    /// The group of the port's node. The base port (`--cluster-listen`) belongs to group 1.
     pub(crate) group: u8,
-    /// The port in the settings, at the address which the client has used.
+    /// The base port, with the host to which the client has connected.
     pub(crate) address: Address,
 }
 
@@ -122,9 +122,9 @@ pub(crate) async fn learn_levels(groups: &Groups) {
     }
 }
 
-/// The map that a client of the proxy `own` gets on the port for this group. `machines` has the proxy of each
-/// machine, if that proxy answers. A proxy that is not in `machines` runs beside its application, and names
-/// only itself.
+/// The map of slots and nodes that a client of the proxy `own` gets on the port for this group. `machines`
+/// has the proxy of each machine, if that proxy answers. A proxy that is not in `machines` runs beside its
+/// application, and names only itself.
 fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> ClusterMap {
     let alone = [Some(own.clone())];
     let machines = if machines.iter().flatten().any(|proxy| proxy.id == own.id) { machines } else { &alone };

@@ -1,5 +1,5 @@
-//! The status page of a sharded cluster: one verdict for all groups, and a link to the console of each group.
-//! The page needs no login, so it reveals no more than a health check.
+//! The status page of a sharded cluster: one verdict on the health of all groups, and a link to the console
+//! of each group. The page needs no login, so it reveals no more than a health check.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -131,7 +131,8 @@ async fn said_by(socket: &mut Box<dyn Socket>, [group, groups]: [u8; 2]) -> io::
     }
 }
 
-/// Returns the beginning of the server's verdict about its group, and the address of the server's console.
+/// Returns the beginning of the server's verdict on its group's health, such as `Healthy`, and the address of
+/// the server's console.
 pub(crate) async fn verdict(socket: &mut Box<dyn Socket>) -> io::Result<(String, Option<Address>)> {
     let items = ask(socket, &["GROUP", "VERDICT"]).await?;
     let text = |at: usize| Some(String::from_utf8_lossy(items.get(at)?.as_text()?).into_owned());

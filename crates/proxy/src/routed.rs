@@ -24,8 +24,8 @@ use crate::nodes::NodePort;
 
 /// The buffer size in each direction of a group connection.
 const LINE_BYTES: usize = 64 << 10;
-/// How long a client that has closed its side of the connection is kept without an answer. A group that
-/// serves answers within this time.
+/// How long a client that has closed its side of the connection is kept without an answer. A healthy group
+/// answers within this time.
 const CLOSED_WAIT: Duration = Duration::from_secs(10);
 
 struct GroupConnection {

@@ -31,7 +31,7 @@ pub(crate) struct Left {
 pub(crate) struct Spare(Mutex<VecDeque<(Instant, Left)>>);
 
 impl Spare {
-    /// The connection that was used last, if it leads to this server.
+    /// Takes the most recently used spare connection, if it leads to this server.
     pub(crate) fn take(&self, server: usize) -> Option<Left> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.pop_back_if(|(_, left)| left.server == server).map(|(_, left)| left)

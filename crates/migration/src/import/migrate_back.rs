@@ -122,13 +122,13 @@ impl Executor<'_> {
     }
 
     /// Sets and deletes a marker key, and waits until the source has seen both. Changes reach the source in
-    /// order, and each queued key is sent with its latest value. So the source then has every change before
-    /// the marker.
+    /// order, and the export sends each changed key with its latest value. So the source then has every
+    /// change before the marker.
     fn exchange_marks(&self) -> anyhow::Result<()> {
         let (mut old, home) = (Questions::open(&self.live.source)?, self.writer.home().to_string());
         let (mark, begun) = (self.run.to_string(), Instant::now());
         old.ask(&["SELECT", &home])?;
-        // The preceding full copy can take longer than the TTL of a session.
+        // Open new sessions, because the preceding full copy can take longer than the TTL of a session.
         self.writer.enrol(&self.membership())?;
         self.writer.ask(&["SET", MARK, &mark])?;
         for (expected, delete) in [(Some(&mark), true), (None, false)] {

@@ -279,7 +279,7 @@ fn commands(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-/// Compiles all libraries.
+/// Checks that Quorate can load all function libraries of the source.
 fn functions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let libraries = it.old.libraries()?;
     let limits = StateLimits::default();
@@ -343,8 +343,8 @@ fn clocks(it: &mut Examination<'_>) -> anyhow::Result<String> {
     Ok(format!("the clocks of the source and of {whose} agree"))
 }
 
-/// Checks the longest interruption after which the import can continue without a full copy. The backlog of
-/// the source keeps the latest changes for replicas that reconnect.
+/// Checks how long the import can be interrupted without needing another full copy. The backlog of the source
+/// keeps the latest changes for replicas that reconnect.
 fn interruptions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate {
         return Ok("after an interruption, the import compares all keys".to_owned());

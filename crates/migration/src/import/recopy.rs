@@ -22,8 +22,8 @@ const KEYS_MAX: usize = 100;
 /// The most names, including duplicates, that are collected before their keys are read.
 const NAMES_MAX: usize = 10_000;
 
-/// For each key in a swapped database, adds the same key name in all swapped databases, because the key can
-/// have been in any of them. `swapped` has one bit for each database.
+/// For each key in a swapped database, adds the same key name in all swapped databases, because the key may
+/// have been in any of those databases. `swapped` has one bit for each database.
 fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
     let others: Vec<Name> = names
         .iter()
@@ -43,9 +43,10 @@ impl Follower<'_> {
         self.read_until(self.record.to.max(self.record.ahead), VecDeque::new(), self.record.ahead)
     }
 
-    /// Copies all keys that change up to `end`, instead of running their commands. `units` were already taken
-    /// from the stream. Returns false if databases were swapped before `ahead`, the position up to which
-    /// unknown keys are ahead.
+    /// Copies all keys that change up to `end`, instead of running their commands. `units` are commands and
+    /// transactions that were already taken from the stream. Some keys, whose names are unknown, may already
+    /// contain changes up to the position `ahead`. Returns false if databases were swapped up to that
+    /// position.
     pub(super) fn read_until(
         &mut self,
         end: u64,
@@ -177,7 +178,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Builds a large value under the name [`PART`], or says why that is not possible.
+    /// Builds a large value under the temporary name [`PART`], or says why that is not possible.
     fn build(&self, name: &Name, value: &Value) -> anyhow::Result<Result<(), String>> {
         let pieces = match Pieces::of(value, PART.as_bytes()) {
             Ok(pieces) => pieces,

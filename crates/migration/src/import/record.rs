@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::source_control::Settings;
 
-/// The key of the record, in the first database of the import. The cluster deletes the key when it takes
-/// over.
+/// The key of the record, in the first database of the import. The cluster deletes the key at the cutover.
 pub(super) const RECORD: &str = migrations::RECORD;
 
 /// A large value has this name until it is complete.
@@ -46,7 +45,8 @@ impl Record {
     }
 }
 
-/// The settings that version 0.2.0 kept in its record while the source might be closed.
+/// The original settings of the source, from a record of version 0.2.0. That version kept them in the record
+/// during the cutover, while the source might be refusing writes.
 pub(super) fn settings_of_older(record: &[u8]) -> Option<Settings> {
     let record: serde_json::Value = serde_json::from_slice(record).ok()?;
     serde_json::from_value(record.pointer("/stage/switches")?.clone()).ok()

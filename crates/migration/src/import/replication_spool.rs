@@ -298,7 +298,8 @@ impl Read for Snapshot {
     }
 }
 
-/// Adds to a connection error why the source has closed the connection, if the cause would recur.
+/// Extends a connection error with the reason why the source has closed the connection, if that reason would
+/// also stop the next attempt.
 fn explained(source: &Source, error: io::Error, position: u64) -> io::Error {
     match cause(source, position) {
         Ok(Some(cause)) => io::Error::other(format!("{error}, because {cause}")),
@@ -340,12 +341,12 @@ fn file(folder: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// The connection on which the server sends its data.
+/// The connection on which the source sends its data.
 pub(super) struct ReplicationConnection {
     socket: Stream,
     pub(super) input: BytesMut,
     buffer: Vec<u8>,
-    /// How long [`Self::read`] waits. `silence` is how long the server has sent nothing.
+    /// How long [`Self::read`] waits. `silence` is how long the source has sent nothing.
     patience: Duration,
     silence: Duration,
 }
@@ -397,7 +398,7 @@ impl ReplicationConnection {
         Ok(())
     }
 
-    /// The next non-empty line. Empty lines only show that the server is alive.
+    /// The next non-empty line. Empty lines only show that the source is alive.
     fn line(&mut self) -> io::Result<String> {
         loop {
             while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {

@@ -10,7 +10,8 @@ use super::stream::names_of;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     One(usize),
-    /// The command changes something that every group has, such as the record or the functions.
+    /// The command changes something that every group has, such as the functions, or the record of the
+    /// import's position.
     All,
     /// The command has keys of several groups, so no group can run it.
     Spread,

@@ -12,8 +12,8 @@ use super::writer::Writer;
 use crate::complain;
 use crate::keys::{Name, Scan};
 
-/// The most keys that are read at once, and the most bytes of their values, estimated from the previous
-/// batch.
+/// The most keys in one batch, and the intended bytes of their values. The size of the values is estimated
+/// from the previous batch.
 const KEYS_MAX: usize = 500;
 const BYTES: usize = 4 << 20;
 

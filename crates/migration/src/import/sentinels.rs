@@ -17,7 +17,7 @@ use super::source::{Questions, Source, text};
 use crate::server_connection::{ServerConnection, refusal};
 use crate::{LOGIN, Target, ask_info};
 
-/// The settings that the Sentinels keep for the next master.
+/// The Sentinel settings that are copied from the previous master to the next master.
 const SETTINGS: [&str; 3] = ["down-after-milliseconds", "failover-timeout", "parallel-syncs"];
 /// The setting with the password that the Sentinels send to the master.
 const PASSWORD: &str = "auth-pass";
@@ -71,7 +71,7 @@ impl Sentinels {
         Questions::open(old)?.ask(&["PING"])?;
         let infos = target.access.servers.iter().filter_map(|server| ask_info(server, target.timeout).ok());
         let run_ids: BTreeSet<String> = infos.map(|info| info.text("run_id").to_owned()).collect();
-        // The server that the Sentinels name may be down, so match addresses too.
+        // The server that the Sentinels name may be down, and then reports no run id. So match addresses too.
         let addresses: BTreeSet<Address> =
             target.access.servers.iter().filter_map(|server| resolved(server).ok()).collect();
         let watched = Watched::find(one, "the cluster", |master| {
@@ -153,7 +153,7 @@ impl Sentinels {
     }
 }
 
-/// The Sentinel watches other servers. It may have been redirected already.
+/// The error if the Sentinel does not watch the expected master. It may have been redirected already.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct NotWatched(String);

@@ -264,8 +264,8 @@ impl Questions {
         };
         let info = Info::parse(&questions.accepted(&["INFO"], info)?)?;
         info.text("run_id").clone_into(&mut questions.run_id);
-        // Valkey has no field `redis_mode`. The names of the mode count as well, because a managed service
-        // can hide a section of `INFO`.
+        // Valkey has `server_mode` instead of `redis_mode`. Check the mode too, because a managed service can
+        // hide the `cluster` section of `INFO`.
         questions.is_clustered = Info::parse(&cluster)
             .is_ok_and(|cluster| cluster.number("cluster_enabled") == 1)
             || ["redis_mode", "server_mode"].iter().any(|field| info.text(field) == "cluster");

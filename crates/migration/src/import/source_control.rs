@@ -20,9 +20,9 @@ use crate::complain;
 use crate::server_connection::{Info, ServerConnection};
 use cluster::Exit;
 
-/// The longest pause of clients. After the pause, their writes get errors.
+/// The longest time for which the source pauses writes (`CLIENT PAUSE`). After that, writes get errors.
 pub(super) const PAUSE: Duration = Duration::from_secs(20);
-/// The pause of clients if the source cannot refuse all writes.
+/// How long the source pauses writes if it cannot refuse all of them.
 const LONG_PAUSE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// A `min-replicas-to-write` that the source never reaches, so that it refuses writes.
 const REPLICAS_NEVER: &str = "99";
@@ -76,7 +76,7 @@ pub(super) struct SourceControl {
     connection: Arc<Mutex<Option<ServerConnection>>>,
     run_id: String,
     pub(super) closing: Closing,
-    /// A managed service may refuse `CONFIG`.
+    /// Whether `CONFIG` can be used on this server. A managed service may refuse that command.
     has_settings: bool,
     /// Set if the source is a Quorate cluster.
     exit: Option<Exit>,
@@ -359,7 +359,7 @@ impl SourceControl {
         }
         // A source that refuses this command has not been paused either.
         self.call(&["CLIENT", "UNPAUSE"])?;
-        // After a failover, the source may have closed replicas that `settings` does not list.
+        // After a failover, `settings` may not list all replicas that still refuse writes.
         let own = Settings { replicas: Vec::new(), ..settings.clone() };
         for address in replicas(&self.info("replication")?) {
             let is_known =
@@ -398,7 +398,7 @@ impl SourceControl {
 
     fn rewrite(&self) -> anyhow::Result<()> {
         match self.ask(&["CONFIG", "REWRITE"]) {
-            // Without a configuration file, no outdated settings are stored either.
+            // This is harmless: without a configuration file, a restart cannot load outdated settings.
             Err(error) if error.to_string().contains("without a config file") => Ok(()),
             done => done.map(drop),
         }

@@ -108,7 +108,7 @@ impl Writer {
     }
 }
 
-/// Whether this reply to a step has a migration that belongs to this run.
+/// Whether this reply to a step lists a migration that belongs to `run`.
 pub(super) fn has_run(answer: &Frame, run: &str) -> bool {
     let Frame::Array(moves) = answer else { return false };
     moves.iter().filter_map(known).any(|known| known.it.run.to_string() == run)

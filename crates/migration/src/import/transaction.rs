@@ -1,4 +1,5 @@
-//! Applies changes of the source in one transaction with the record of their position.
+//! Applies changes of the source to the cluster. The same transaction updates the *record*: the key that
+//! holds the import's position in the replication stream.
 
 use std::time::Instant;
 
@@ -26,7 +27,7 @@ pub(super) enum Done {
     Refused(String),
 }
 
-/// The record as one group has it.
+/// The record that one group has stored.
 #[derive(Clone)]
 pub(super) struct Stored {
     text: String,
@@ -118,7 +119,8 @@ impl Follower<'_> {
                 if *database == self.writer.home() {
                     return command.clone();
                 }
-                // A transaction of this connection has one database, but its scripts can choose another one.
+                // The transaction cannot change its database, but a script inside it can select another
+                // database.
                 [&[word("EVAL"), word(IN_DATABASE), word("0"), database.to_string().into()], &command[..]]
                     .concat()
             }));

@@ -18,7 +18,7 @@ use super::transaction::OVERTAKEN;
 use super::writer::Writer;
 use crate::{LOGIN, complain, print};
 
-/// This user cannot be deleted.
+/// The name of the default user, which cannot be deleted.
 const DEFAULT: &str = "default";
 
 /// The users of the source.
@@ -59,8 +59,8 @@ fn own_user() -> &'static str {
     LOGIN.get().map_or(DEFAULT, |login| &login.user)
 }
 
-/// Copies the users at the start of a run. Returns which users the cutover must copy once more, or `None` if
-/// the migration includes no users.
+/// Copies the users at the start of a run. Returns the scope of the users that the cutover must copy again,
+/// or `None` if the migration includes no users.
 ///
 /// Without `--users`, a run only follows the changes to those users that an earlier run has copied.
 pub(super) fn copy_users(live: &LiveMigration<'_>, writer: &Writer) -> anyhow::Result<Option<UserScope>> {

@@ -8,7 +8,7 @@ use quorate_resp::{Frame, double_text, parse_integer};
 
 use crate::keys::PIECE_BYTES;
 
-/// A command, or an element and what belongs to it.
+/// A list of byte strings: the words of a command, or the elements of a value.
 type Words = Vec<Vec<u8>>;
 
 /// The type bytes with which the payload of a stream begins.

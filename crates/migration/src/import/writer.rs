@@ -20,7 +20,8 @@ use crate::Target;
 use crate::cluster::Cluster;
 use crate::keys::{Name, Pieces, Scan, Words, select};
 
-/// How long a command is retried if no server answers, while an import loads a file or only follows.
+/// How long a command is retried if no server answers, while an import loads a file or follows the source
+/// before the cutover.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(60);
 
 /// The connections to each group of the cluster. Groups are counted from 0 here.
@@ -33,7 +34,8 @@ pub(super) struct Writer {
     groups: Vec<Cluster>,
     /// The connections for data, after [`Self::enrol`]. They never open a second session.
     enrolled: RefCell<Vec<Cluster>>,
-    /// The database that holds the record of the import.
+    /// The home database. It holds the *record*: the key with the import's position in the replication
+    /// stream.
     home: Cell<u8>,
     /// The database that is selected on all connections.
     selected: Cell<u8>,
@@ -87,7 +89,8 @@ impl Writer {
         answers.pop().context("the cluster has not answered IMPORT")
     }
 
-    /// Adds to an error which group it concerns, and what the end of an enrolled session means.
+    /// Adds the number of the group to an error. If the session for this run's data has ended, the error
+    /// explains the possible causes.
     fn in_group<T>(&self, group: usize, result: anyhow::Result<T>) -> anyhow::Result<T> {
         let result = result.map_err(|error| {
             let has_ended = self.is_enrolled() && error.to_string().contains("SESSIONEXPIRED");
@@ -113,7 +116,8 @@ impl Writer {
         self.now.replace(now.map(|now| (now, run)));
     }
 
-    /// The database that has the record of the import. It is selected between two requests.
+    /// The database that has the record of the import. It is selected again after each use of another
+    /// database.
     pub(super) fn home(&self) -> u8 {
         self.home.get()
     }
@@ -151,8 +155,8 @@ impl Writer {
         self.in_group(group, self.runtime.block_on(self.data(group).send(commands)))
     }
 
-    /// Sends each command to the groups that it concerns. If several groups reply, an error is returned in
-    /// preference to the first reply.
+    /// Sends each command to the groups that it concerns. If several groups reply to a command, returns an
+    /// error reply if there is one, and otherwise the first reply.
     pub(super) fn send<A: AsRef<[u8]>>(&self, commands: &[Vec<A>]) -> anyhow::Result<Vec<Frame>> {
         if self.count() == 1 {
             return self.send_to(0, commands);

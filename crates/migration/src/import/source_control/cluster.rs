@@ -8,7 +8,7 @@ use quorate_resp::Frame;
 
 use super::{Closing, SourceControl};
 
-/// No run has this number, so a step with it only reads the state.
+/// No run has this number, so `IMPORT MOVE EXIT` with this number only reads the state.
 const NO_RUN: u64 = u64::MAX;
 
 /// This run's claim on the source cluster, which `IMPORT MOVE EXIT` checks.
