@@ -10,7 +10,7 @@ const { TimeLimit } = require("./time_limit.js");
 /** The shortest and the longest pause between attempts. Each pause is shortened at random. */
 const PAUSE_MIN_MS = 20;
 const PAUSE_MAX_MS = 500;
-/** A command that crashes a server does so within this time. */
+/** If a command makes a server crash, the crash comes within this time after connecting. */
 const CRASHED_SOON_MS = 1_000;
 /** After this time without a command, a connection may have ended unnoticed (`Relay.wasIdle`). */
 const IDLE_AFTER_MS = 5_000;
@@ -42,15 +42,17 @@ process.on("exit", () => connections.forEach((connection) => connection.isOpen &
 const nameOf = ({ host, port, path }) => path ?? (host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
 
 /**
- * The substitute for a socket that ioredis gets: it never breaks and is never silent. The other end is a
- * relay in this process. The connection gives the relay sockets and clocks: it chooses a server, notices when
- * that server is silent, and gives up after `retryFor` milliseconds.
+ * The object that ioredis uses instead of a socket. It stays open when a server fails. The other end is a
+ * relay in this process. The connection does the I/O and the timing for the relay: it chooses a server,
+ * notices when that server is silent, and gives up after `retryFor` milliseconds.
  */
 class Connection extends Duplex {
   /** `saved` is the state of an earlier process, or an empty string to begin a session that can be saved. */
   constructor({ servers, retryFor, saved, hasAnswered = false, ...options }) {
     super();
-    /** Until a server has answered, an error from wrong settings fails the first command at once. */
+    /**
+     * While `hasAnswered` is false, a configuration error fails the command without waiting for `retryFor`.
+     */
     Object.assign(this, { servers, retryFor, saved, options, hasAnswered });
     /** How many servers in a row cannot be used with these settings. */
     this.unusable = 0;
@@ -143,8 +145,8 @@ class Connection extends Duplex {
   // ---- the relay ------------------------------------------------------------------------------------------
 
   /**
-   * Defers the call of `step`, because ioredis expects no reply before its write has returned, and commands
-   * that were written together stay together.
+   * Defers the call of `step`, because ioredis expects no reply before its write has returned. Also, commands
+   * that were written together are then sent together.
    */
   stepSoon() {
     if (this.isScheduled) return;
@@ -363,7 +365,8 @@ class Connection extends Duplex {
       this.health = undefined;
     }
     this.silenceTimer = undefined;
-    // After slow checks, the next ones begin at once, so that they fit into the time limit.
+    // Count the pause from the start of this health check, so that slow checks do not delay the next check
+    // and use up the time limit.
     const pause = rest > 0 ? rest : Math.max(0, began + SILENCE_MS - performance.now());
     if (this.isWatched && !this.destroyed) this.silenceTimer = setTimeout(() => this.check(), pause);
   }
@@ -387,8 +390,8 @@ class Connection extends Duplex {
     }
     const other = condition === Condition.WELL ? undefined : await this.findBetter(condition);
     if (!isSilent()) return;
-    // The other servers may go on without this server, and a client that caches keys would miss their
-    // invalidations.
+    // A client that caches keys must leave an unhealthy server. The other servers may keep accepting writes,
+    // and the client would miss the invalidations.
     if (other !== undefined || (condition === Condition.UNWELL && relay.caches)) this.fail(cause, other);
     else if (condition === Condition.WELL) this.heardAt = performance.now();
   }

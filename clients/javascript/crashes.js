@@ -41,8 +41,8 @@ const Probe = {
 
 const isStopped = (command) => command.role === Role.STOPPED || command.role === Role.STOPPED_EXEC || isForRelay(command);
 /**
- * Settings are never stopped. Every connection begins with them, so stopping them would not protect a server,
- * and later commands would run in another database.
+ * Settings, such as `SELECT` or `AUTH`, are never stopped. Every connection begins with them, so stopping
+ * them would not protect a server, and later commands would run in another database.
  */
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
@@ -70,7 +70,7 @@ function countCrash(commands, isSoon) {
 /** Makes the relay answer the command without a server. */
 const refuse = (command, answer) => Object.assign(command, { role: Role.ANSWER, answer });
 
-/** Stops a write that may have run. Only the client may probe the sequence number of a `ONCE`. */
+/** Stops a write that may have run. A `ONCE` is not probed: its session belongs to the client. */
 function stopWrite(command, role) {
   if (isOnce(command.frame)) refuse(command, IN_DOUBT);
   else command.role = role;

@@ -90,8 +90,8 @@ function hasEnded(server) {
 }
 
 /**
- * Whether the client of a relay is waiting for an element or a message, so that a long silence says nothing
- * about the server.
+ * Whether the client of a relay is waiting in a blocking command or for messages, so that a long silence says
+ * nothing about the server.
  */
 function isBlocked({ commands }) {
   for (let place = 0; place < commands.length; place += 1) {

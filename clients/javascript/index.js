@@ -24,8 +24,8 @@ const OPTIONS = {
 /** The longest delay that a timer accepts. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
 /**
- * If the state can be saved, ioredis must not send commands of its own, because they would use up sequence
- * numbers.
+ * The options for a client from `continued()`. With such a client, ioredis must not send commands of its own,
+ * because they would use up sequence numbers.
  */
 const SILENT = { enableReadyCheck: false, disableClientInfo: true };
 

@@ -11,11 +11,14 @@ const { ConnectionState } = require("./state.js");
 // for the end of the last subscription, because from then on the relay numbers the commands again.
 
 /**
- * The relay sends this text with `PING` after the last subscription has ended. No message can follow the
- * reply.
+ * The relay sends this text with `PING` after the last subscription has ended. No Pub/Sub message can follow
+ * the reply to that `PING`.
  */
 const MARK = "no more messages";
-/** Like settings, these commands change the connection, and so pin a subscriber to it. */
+/**
+ * Like `SELECT`, these commands change the connection's state. A subscriber that sends one cannot move to
+ * another connection.
+ */
 const BINDING = [Role.MULTI, Role.WATCH, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP];
 
 /** The state of a subscriber on the server, as far as the relay knows it. */

@@ -219,8 +219,8 @@ class Relay {
 
   /**
    * Reports that the connection was idle for a while: it may have ended unnoticed, and the session may have
-   * expired. The relay sends the next command only after the server has confirmed the session. Otherwise,
-   * nothing would show that the command has not run.
+   * expired. The relay sends the next command only after the server has confirmed the session. If the command
+   * were sent first and the session had expired, the relay could not tell whether the command has run.
    */
   wasIdle() {
     // A saved session lives for a day, and the server must keep its answers until the next state is saved.
@@ -281,7 +281,8 @@ class Relay {
       command.closed += 1;
       this.isOver ||= command.closed >= CLOSED_MAX;
     }
-    // A subscriber may have missed messages. The subscriber is disconnected, and subscribes again by itself.
+    // A subscriber may have missed messages. The subscriber is disconnected, and its Redis library subscribes
+    // again.
     this.isOver ||= this.getsMessages;
     if (this.state !== ConnectionState.DISCONNECTED && this.caches) this.toClient.push(FORGET);
     this.close();

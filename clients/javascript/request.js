@@ -52,7 +52,7 @@ const REFUSALS = {
   [Role.NUMBER]: "-ERR SESSION AT must follow SESSION USE",
 };
 
-/** The subcommands of `CLIENT` that are settings. All other subcommands run once. */
+/** The subcommands of `CLIENT` that are settings. The others are not repeated on a new connection. */
 const CLIENT_SETTINGS = new Set(["setname", "setinfo", "tracking", "no-evict", "no-touch"]);
 /** The numbers of the databases of a server. */
 const DATABASES = Array.from({ length: 16 }, (_, number) => String(number));
@@ -89,8 +89,8 @@ const ROLES = {
 };
 
 /**
- * Hashes the length and the first letter of a command's name. Most ordinary commands differ in the length or
- * the first letter from the names in `ROLES`, so their names need no conversion to strings.
+ * Hashes the length and the first letter of a command's name. Most ordinary commands hash differently from
+ * all names in `ROLES`, so they are recognized without converting their names to strings.
  */
 const hash = (length, letter) => (length << 5) | (letter & 31);
 const SPECIAL = new Uint8Array(hash(32, 0));
@@ -148,7 +148,7 @@ function changesSettings({ role, transaction }) {
 /** Whether the relay answers a command in its queue itself. */
 const isForRelay = ({ role }) => [Role.RESET, Role.QUIT, Role.REPLY_ON, Role.REPLY_OFF, Role.REPLY_SKIP, Role.ANSWER].includes(role);
 
-/** The name under which a setting is kept. */
+/** The name under which the relay remembers a setting. A later setting with the same name replaces it. */
 function settingName(command) {
   const words = texts(command).map(lower);
   // A later `HELLO` without `AUTH` must not replace this login.

@@ -80,9 +80,9 @@ function nextStep(relay) {
 
 /**
  * Whether the session must be replaced before this command. No write begins in a session after half of the
- * session's TTL. If a retry found the session expired, nothing would show whether the first attempt has run.
- * But a retry must stay in its session, and a transaction must stay in the session in which its keys were
- * watched.
+ * session's TTL. Otherwise the session could expire before a retry, and the relay could not tell whether the
+ * first attempt has run. But a retry must stay in its session, and a transaction must stay in the session in
+ * which its keys were watched.
  */
 function mustReplaceSession(relay, command) {
   if (relay.nowMs - relay.sessionSinceMs <= relay.ttl / 2 || !relay.session || relay.isSaved) return false;

@@ -13,15 +13,18 @@ const ConnectionState = {
   /** The reply to `SESSION OPEN`. */
   AWAITING_SESSION_OPEN: "awaiting session open",
   /**
-   * The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The relay then
-   * leaves the server.
+   * The reply to `SESSION CLOSE`, for a session that cannot be saved because one group of a sharded cluster
+   * was down when the session was opened. The relay then leaves the server.
    */
   AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
   /** The reply to `SESSION USE`. */
   AWAITING_SESSION_USE: "awaiting session use",
   /** The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`. */
   AWAITING_LAST_ENTRY: "awaiting last entry",
-  /** The reply to a probe, which shows whether a command has run that was stopped after crashes. */
+  /**
+   * The reply to a probe, which finds out whether a command has run. The relay probes a command that it no
+   * longer retries because servers have crashed during it.
+   */
   AWAITING_OUTCOME: "awaiting outcome",
   /** The replies to the client's commands, if any are in flight. This is the normal state. */
   AWAITING_REPLIES: "awaiting replies",

@@ -344,7 +344,8 @@ fn fetch<'a>(
     Ok(Received { cluster, position, bytes, digest })
 }
 
-/// Waits until the server has written its snapshot. The server reuses a snapshot of exactly the same state.
+/// Waits until the server has written its snapshot. If the server already has a snapshot of its current
+/// state, it writes no new one.
 fn wait_for_snapshot(
     connection: &mut ServerConnection,
     id: &str,

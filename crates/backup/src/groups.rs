@@ -47,8 +47,8 @@ fn create(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// The number of groups for which this backup or archive has files on this machine; 1 without sharding. The
-/// last groups may be missing, so [`check`] must follow.
+/// The number of groups for which this backup or archive has files on this machine; 1 without sharding. If
+/// the files of the last groups are missing, the result is too low, so the caller must also call [`check`].
 pub fn count_in(path: &Path) -> u8 {
     let is_there = |group: &u8| {
         if path.exists() { path.join(folder_of(*group)).is_dir() } else { file_of(*group, path).is_file() }

@@ -250,11 +250,11 @@ pub fn describe(calls: &[Call], has_values: bool) -> String {
     calls.iter().map(one).collect::<Vec<_>>().join("; ")
 }
 
-/// The most entries that are searched for the latest command. The entries after that command only open and
-/// close sessions.
+/// The most entries that `LatestWrite` keeps. One entry is not enough, because the latest command can be
+/// followed by entries that only open and close sessions.
 const LATEST_ENTRIES: usize = 100;
 
-/// Remembers the latest command.
+/// Remembers the latest write command that a replay has applied.
 #[derive(Default)]
 pub struct LatestWrite {
     /// The last write that has run in the current entry.

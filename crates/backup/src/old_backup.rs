@@ -1,6 +1,7 @@
-//! Reads a backup of commit 8ad3ecf, which had only strings. The file format is the current one, but the
-//! state in it has an older format. The keys are written into a new state. Sessions are dropped, because they
-//! end with a restore anyway. Nothing else depends on this older format.
+//! Reads a backup that an early version of Quorate (commit 8ad3ecf) has written. That version stored only
+//! strings. The file format is the current one, but the state in it has an older format. The keys are written
+//! into a new state. Sessions are dropped, because they end with a restore anyway. Nothing else depends on
+//! this older format.
 
 use anyhow::{anyhow, bail};
 use quorate_basis::progress::Progress;
@@ -65,8 +66,8 @@ fn read(mut content: Content<'_>, file: &SnapshotFile) -> anyhow::Result<Machine
             content.skip_reply()?;
         }
     }
-    // All servers must derive the same state from the same backup, and clients must not be able to guess the
-    // seed.
+    // Derive the seed of the new state from the backup: all servers must get the same state from the same
+    // backup, and clients must not be able to guess the seed.
     let seed = digest ^ file.cluster().get() as u64;
     let mut state = StateWriter::found(file.cluster(), &FoundingEntry::new(seed, limits))?;
     for _ in 0..keys {

@@ -70,7 +70,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// The address of Amazon S3 in this region. Some regions belong to other companies, with other domains.
+/// The address of Amazon S3 in this region. The regions in China and in the European Sovereign Cloud have
+/// their own domains.
 fn endpoint_of(region: &str) -> String {
     let domain = match region.split('-').next() {
         Some("cn") => "amazonaws.com.cn",
@@ -101,7 +102,8 @@ impl Location {
         let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let region = region.unwrap_or_else(|| "us-east-1".to_owned());
         let own_endpoint = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
-        // The certificates of AWS do not match a bucket with a dot in a host name.
+        // A bucket with a dot in its name goes into the path, because the TLS certificates of AWS would not
+        // match the host name.
         let style = match variable(STYLE).as_deref() {
             Some("virtual") => UrlStyle::VirtualHost,
             Some("path") => UrlStyle::Path,

@@ -71,7 +71,7 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, BadAddress> {
         let (host, port) = text.trim().rsplit_once(':').ok_or(BadAddress::NoHostAndPort)?;
         let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        // An IPv6 address without brackets would lose its last group to the port.
+        // In an IPv6 address without brackets, the last group of digits would be taken for the port.
         if bracketed.is_none() && host.contains(':') {
             return Err(BadAddress::NoHostAndPort);
         }
@@ -111,9 +111,10 @@ impl Address {
     }
 }
 
-/// Warns about each port whose host name stands for a loopback address, although one of `servers` is on
-/// another machine. Debian's line `127.0.1.1 NAME` in `/etc/hosts` has this effect. Each port comes with the
-/// name of its flag. The function resolves names, so it can take seconds.
+/// Returns a warning for each listening address in `ports` whose host name resolves to a loopback address,
+/// although one of `servers` is on another machine. Debian's line `127.0.1.1 NAME` in `/etc/hosts` has this
+/// effect. `ports` pairs each address with the name of its flag. The function resolves names, so it can take
+/// seconds.
 pub fn unreachable_ports<'a>(
     ports: impl Iterator<Item = (&'a str, &'a Address)>,
     mut servers: impl Iterator<Item = &'a Address>,

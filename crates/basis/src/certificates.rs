@@ -54,7 +54,7 @@ fn explain(error: &pem::Error) -> anyhow::Error {
     anyhow!("the file is damaged, copy it again: {error}")
 }
 
-/// The cryptography of all connections.
+/// The cryptography provider for all TLS connections.
 #[expect(
     deprecated,
     reason = "the alternative takes minutes to compile, see docs/internals/decisions/0031-ring.md"

@@ -44,9 +44,9 @@ impl FileDisk {
     }
 }
 
-/// Creates the directory, and syncs its parent: a power failure must not delete a directory that holds a
-/// vote. Syncs even if the directory exists, because the process that created it may have died before its own
-/// sync.
+/// Creates the directory, and syncs its parent: a power failure must not delete a directory in which the
+/// server has stored a Raft vote. Syncs even if the directory exists, because the process that created it may
+/// have died before its own sync.
 fn create_folder(path: &Path) -> Result<(), io::Error> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -59,7 +59,7 @@ fn create_folder(path: &Path) -> Result<(), io::Error> {
         if !parent.is_dir() {
             create_folder(parent)?;
         }
-        // Other users must not read the data, or connect to the socket of the owner.
+        // Other users must not read the data, or connect to the socket `owner.sock` in the directory.
         match DirBuilder::new().mode(0o700).create(path) {
             // Another server has just created the directory. Only one of the two servers gets the lock.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
@@ -67,7 +67,8 @@ fn create_folder(path: &Path) -> Result<(), io::Error> {
         }
     }
     match File::open(parent) {
-        // The parent cannot be read, so another user created the directory, long ago.
+        // This user may not read the parent, so another user has created the directory beforehand. The sync
+        // is skipped.
         Err(error) if was_there && error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         parent => parent?.sync_all(),
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::address::Address;
 
-/// A group adds this step, times its number, to each port in the settings.
+/// Group N adds N times this step to each port in the settings.
 pub const GROUP_PORT_STEP: u16 = 10;
 
 impl Address {
@@ -39,7 +39,8 @@ pub fn file_of(group: u8, file: &Path) -> PathBuf {
     file.with_file_name(folder_of(group)).join(file.file_name().unwrap_or_default())
 }
 
-/// The beginning of the verdict about a group that answers no command.
+/// A verdict is the sentence that sums up the health of a group. These words begin the verdict of a group
+/// that answers no command.
 pub const NOT_SERVING: &str = "Not serving";
 /// The words with which a bad verdict can begin, the worst first.
 const TROUBLES: [&str; 4] = [NOT_SERVING, "Unknown", "Not accepting data", "Degraded"];

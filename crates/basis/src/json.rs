@@ -27,7 +27,8 @@ pub fn to_json(frame: &Frame) -> Value {
     }
 }
 
-/// Text that is not valid UTF-8 becomes `{"encoded": "%FF"}`, so that it can be sent back.
+/// Text that is not valid UTF-8 becomes `{"encoded": "%FF"}`, so that no byte is lost and a client can use
+/// the text in a later request.
 fn to_text(text: &[u8]) -> Value {
     match std::str::from_utf8(text) {
         Ok(text) => json!(text),

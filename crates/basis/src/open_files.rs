@@ -11,9 +11,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The most open connections of an HTTP port. A further connection closes the oldest, so that health checks
 /// always get in.
 pub const HTTP_CONNECTIONS_MAX: u64 = 128;
-/// The most open files that a server needs besides its client connections: 64 unidentified connections to the
-/// peer port; 4 for each of 14 members and 16 other servers; 30 to those servers; 3 for each connection over
-/// HTTP, and two ports for them; and 64 for the log, snapshots, backups and the runtime.
+/// The most open files that a server needs besides its client connections: 64 for connections to the peer
+/// port whose sender is not yet known; 4 for each of 14 members and 16 other servers; 30 for the outgoing
+/// connections to those servers; for each of two HTTP ports, 1 for the port and 3 for each connection; and 64
+/// for the log, snapshots, backups and the runtime.
 const RESERVED: u64 = 64 + 4 * (14 + 16) + 30 + 2 * (3 * HTTP_CONNECTIONS_MAX + 1) + 64;
 /// This fraction (1/n) of the limit is never given to clients, however low the limit is.
 const KEPT_PART: u64 = 4;
@@ -44,7 +45,8 @@ pub fn raise_limit(connections: usize) -> usize {
     let soft = Rlimit { current: limit.maximum.map(|maximum| maximum.min(wanted)).or(Some(wanted)), ..limit };
     let _ = setrlimit(Resource::Nofile, both).or_else(|_| setrlimit(Resource::Nofile, soft));
     let got = limit_now();
-    // The other files are rarely all open, and the write-ahead log waits if it gets no file descriptor.
+    // Clients get at least half of a low limit. That is safe, because the `RESERVED` files are rarely all
+    // open, and the write-ahead log waits if it gets no file descriptor.
     let room = got.saturating_sub(RESERVED).max(got / 2).min(connections as u64);
     usize::try_from(room.max(1)).unwrap_or(connections)
 }

@@ -1,4 +1,4 @@
-//! The Unix socket in the data directory, through which the owner of a server reaches the server.
+//! The Unix socket in the data directory, through which the user who owns the directory reaches the server.
 
 use std::fs::File;
 use std::io;

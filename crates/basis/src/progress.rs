@@ -37,7 +37,8 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Shows a new step at once, and its progress, in a unit that `step` names.
+    /// Shows the name of the current step, at once if it has changed. `how_far` is the amount done and the
+    /// total, in any unit.
     pub fn step(&mut self, step: &str, how_far: Option<(u64, u64)>) {
         let is_new = self.step != step;
         if !is_new && (how_far.is_none() || !self.is_due()) {

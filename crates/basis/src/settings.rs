@@ -1,12 +1,12 @@
 //! Reads the settings of the server, the proxy and the tools. A flag overrides an environment variable, which
 //! overrides the file of `--config`.
 //!
-//! Everything here follows from the definitions of the commands, so adding a setting needs no entry in this
-//! module. The name of a setting's value in the help, such as `DURATION` or `DIR`, decides how the value is
-//! read (`values.rs`).
+//! This module takes all settings from the clap definitions of the commands, so adding a setting needs no
+//! entry in this module. The name of a setting's value in the help, such as `DURATION` or `DIR`, decides how
+//! the value is read (`values.rs`).
 //!
-//! Settings that work must keep their meaning in later versions. So a value that is valid, but probably a
-//! mistake, causes a warning and no error.
+//! A configuration that works today must keep working in later versions. So a value that is valid, but
+//! probably a mistake, causes a warning and no error.
 
 mod file;
 mod redis_names;
@@ -201,8 +201,8 @@ impl Reader {
     ) -> Result<Option<OsString>, Error> {
         let variable = variables::given(setting, in_file, &mut self.notes.doubts);
         // clap parses the variable of a global flag even if the flag is given. So an overridden variable is
-        // hidden from clap. The variable of a path is not hidden, because a path always parses, and one
-        // setting may require another.
+        // hidden from clap. The variable of a path is not hidden: a path always parses, and another setting
+        // may require the path to be set.
         let is_overridden = !typed.is_empty() && ValueKind::of(setting) != ValueKind::Path;
         if variable.is_none() || is_overridden {
             self.replaced_variables.extend(setting.get_env().map(OsStr::to_owned));
@@ -289,7 +289,7 @@ fn explain(error: Error, settings: &[&Arg], notes: &Notes) -> Error {
     better.filter(|better| *better != text).map_or(error, |better| Error::raw(kind, better))
 }
 
-/// The name that is most like `name`, if it is at least this similar (from 0 to 1).
+/// The name that is most like `name`, if its similarity (from 0 to 1) is above `similarity_min`.
 fn most_similar<'a>(
     name: &str,
     names: impl Iterator<Item = &'a str>,

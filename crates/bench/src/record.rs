@@ -14,7 +14,8 @@ const LATENCY_MAX: u64 = 3_600_000_000_000;
 /// The significant digits of the latencies, for the whole run and for one interval.
 const DIGITS: u8 = 3;
 const INTERVAL_DIGITS: u8 = 2;
-/// The most intervals. Beyond this number, adjacent pairs are merged.
+/// The most time intervals into which a run is divided. Beyond this number, adjacent intervals are merged in
+/// pairs.
 const INTERVALS_MAX: usize = 600;
 const INTERVAL_NANOS: u64 = 100_000_000;
 const ERROR_CLASSES_MAX: usize = 32;

@@ -40,7 +40,7 @@ use crate::workload::Workload;
 
 /// The fraction of a core above which the load generator counts as busy, and may be slower than the servers.
 const BUSY: f64 = 0.9;
-/// The shortest pause that the notes mention.
+/// The shortest time without any answer that the report mentions.
 const PAUSE_MS_MIN: f64 = 100.0;
 
 #[derive(Debug, Serialize)]

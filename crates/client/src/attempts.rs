@@ -7,7 +7,8 @@ use crate::event::AttemptId;
 /// The phase of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Phase {
-    /// The request waits for a session, or for room in the session's window.
+    /// The request waits for a session, or for room in the session's window, which limits the writes in
+    /// flight.
     #[default]
     Waiting,
     /// The request waits for the answer to a send, until `until_ms`.

@@ -78,7 +78,8 @@ impl Cause {
         }
     }
 
-    /// Whether the cluster answered, so that this cause alone explains the timeout.
+    /// Whether a server answered with an error other than a redirect, or with a malformed reply, so that this
+    /// cause alone explains the timeout.
     fn is_answer(&self) -> bool {
         self.weight() >= 6
     }

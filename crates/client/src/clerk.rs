@@ -14,7 +14,8 @@ use crate::pause::{Pauses, doubled};
 use crate::servers::Servers;
 use crate::session::Session;
 
-/// The owner of a request, which is its purpose: opening a session, or a call.
+/// The *owner* of a request is the task for which it is sent: opening a session, or a call of the
+/// application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     /// Opening a session.
@@ -36,7 +37,7 @@ struct Call {
     deadline_ms: u64,
     /// The session and the sequence number, which are set when a write is first sent.
     write_id: Option<WriteId>,
-    /// The session that a close ends.
+    /// For `Operation::Close`: the session to close.
     closes: Option<SessionId>,
     attempts: Attempts,
 }
@@ -55,8 +56,9 @@ struct Attempt {
 ///   write was never sent, or was sent once and that send was answered with such an error. After a second
 ///   send, or a send without a clear answer, it retries the write until the deadline and then reports
 ///   `InDoubt`.
-/// - Each send acknowledges all sequence numbers below the oldest write in flight. So if no older write is in
-///   flight, a write in doubt runs before the next write or never.
+/// - Each send acknowledges all sequence numbers below the oldest write in flight, and the servers never run
+///   an acknowledged number afterwards. So if no older write is in flight, a write in doubt runs before the
+///   next write or never.
 ///
 /// Overlapping calls are sent in the order of the calls, but a retry may let a later write overtake
 /// an earlier one. To order two writes, wait for the first.
@@ -226,7 +228,7 @@ impl Clerk {
 
     fn open_session(&mut self) {
         self.opening = Some(Attempts::default());
-        // Avoids a tight loop if the cluster forgets every session at once.
+        // Pause to avoid a tight loop if each new session expires immediately.
         if self.expiries > 1 {
             self.pause(Owner::Session, self.expiries - 1);
         } else {

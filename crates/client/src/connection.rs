@@ -1,4 +1,5 @@
-//! One connection of the Clerk to one server. It connects, sends requests, and reports how each send ended.
+//! One connection of the Clerk to one server. It connects, sends requests, and reports how each send ended. A
+//! send is one attempt to transmit a request.
 
 use std::collections::VecDeque;
 use std::io;

@@ -25,8 +25,8 @@ pub struct Config {
     pub pause_ms_min: u64,
     /// Upper limit of the pause.
     pub pause_ms_max: u64,
-    /// The most writes in flight per session: how many sequence numbers above the acknowledged number the
-    /// servers accept.
+    /// The most writes in flight per session: the Clerk uses at most this number of sequence numbers above
+    /// the last one that it has acknowledged.
     pub window: u64,
     /// The most unfinished calls, including the calls that wait for room in the window.
     pub calls_max: usize,
@@ -100,7 +100,7 @@ impl Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 
-/// Identifies one send of a request.
+/// Identifies a *send*: one attempt to transmit a request to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AttemptId(pub u64);
 

@@ -142,7 +142,7 @@ pub enum Class {
     OutOfMemory,
     /// The request may have taken effect, or may still take effect.
     InDoubt,
-    /// This send was not executed. The servers no longer know whether an earlier send was executed.
+    /// This attempt was not executed. The servers no longer know whether an earlier attempt was executed.
     SessionExpired,
     /// Not executed, and never will be: the client has acknowledged this sequence number.
     StaleSequence,

@@ -29,7 +29,7 @@ use crate::upstream::{Condition, IDLE_AFTER, SILENCE, Socket, Upstream};
 pub(crate) const RETRY_FOR: Duration = Duration::from_secs(30);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE_MS: (u64, u64) = (20, 500);
-/// A command that crashes a server does so within this time.
+/// If a command makes a server crash, the crash comes within this time after connecting.
 const CRASHED_SOON: Duration = Duration::from_secs(1);
 /// The most encoded bytes that wait for the socket. Above this limit, commands wait in the queue.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
@@ -349,7 +349,8 @@ impl Driver {
                     self.conversation.send(&mut output);
                 }
                 () = sleep_until(heard_at + SILENCE), if is_waiting && question.is_none() => {
-                    // After slow checks, the next ones begin at once, so that they fit into the time limit.
+                    // Count the pause from the start of this health check, so that slow checks do not delay
+                    // the next check and use up the time limit.
                     heard_at = now();
                     question = Some(Box::pin(async { Finding::Condition(upstream.condition(server).await) }));
                 }

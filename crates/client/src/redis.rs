@@ -11,7 +11,7 @@ use redis::{Cmd, ErrorKind, RedisError, RedisFuture, RedisResult, Value};
 use crate::event::Config;
 use crate::pipeline::{Pipeline, Unanswered};
 
-/// A connection for the crate [`redis`] whose writes run exactly once, also if servers die. That includes
+/// A connection for the crate [`redis`] whose writes run exactly once, even if servers crash. That includes
 /// pipelines, transactions and scripts.
 ///
 /// ```no_run
@@ -27,8 +27,8 @@ use crate::pipeline::{Pipeline, Unanswered};
 /// # }
 /// ```
 ///
-/// Clones share one connection and one session. A task that watches keys, or waits for an element, needs a
-/// `Redis` of its own.
+/// Clones share one connection and one session. A task that watches keys, or runs a blocking command such as
+/// `BLPOP`, needs a `Redis` of its own.
 ///
 /// If no server answers for 30 seconds ([`Self::retry_for`]), a command fails, and [`RedisError::is_timeout`]
 /// is true. The command may have run, or may still run. After `SESSIONEXPIRED`, the command may have run,

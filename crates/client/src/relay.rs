@@ -233,7 +233,7 @@ pub struct Relay {
     client_transaction: ClientTransaction,
     reply_mode: ReplyMode,
     listener: Listener,
-    /// The client is a router, which checks the answer to each setting.
+    /// The client is a router, which checks the answer to each setting (a command such as `SELECT`).
     is_behind_router: bool,
     is_over: bool,
 }
@@ -273,8 +273,9 @@ impl Relay {
         }
     }
 
-    /// Declares whether the client is the router of a sharded cluster. A router checks the answer to each
-    /// setting, so the relay does not disconnect a router when it gives up a setting.
+    /// Declares whether the client is the router of a sharded cluster. If the relay gives up a setting such
+    /// as `SELECT`, it disconnects an ordinary client. A router stays connected, because it checks the answer
+    /// to each setting.
     #[must_use]
     pub fn behind_router(self, is_behind_router: bool) -> Self {
         Self { is_behind_router, ..self }
@@ -469,8 +470,8 @@ impl Relay {
             command.closed += 1;
             self.is_over |= command.closed >= CLOSED_MAX;
         }
-        // A subscriber may have missed messages. The subscriber is disconnected, and subscribes again by
-        // itself.
+        // A subscriber may have missed messages. The subscriber is disconnected, and its Redis library
+        // subscribes again.
         self.is_over |= self.is_listening();
         if self.caches() && self.state != ConnectionState::Disconnected {
             out.client.push(Answer::Forget);

@@ -61,8 +61,8 @@ redis.call('xadd', KEYS[1], '*', 'message', ARGV[3])
 return 1
 """
 
-# Moves the oldest jobs from the lists of Celery's Redis transport into the stream, and returns
-# their number. Keys that are not lists are skipped.
+# Moves the oldest jobs from the lists of Celery's Redis transport into the stream, x Keys that are
+# not lists are skipped.
 MOVE = """
 local moved = 0
 for place = 2, #KEYS do
@@ -193,7 +193,7 @@ class Transport(virtual.Transport):
         # Queues that end with this process, and their bindings.
         self.temporary: set[str] = set()
         self.bindings: dict[str, set[tuple[str, str]]] = defaultdict(set)
-        # Consumers of these queues acknowledge nothing.
+        # The queues that are consumed with `no_ack`. Their jobs are deleted on delivery.
         self.careless: set[str] = set()
         # Jobs that were overdue at the last check, jobs that were overdue at the last two checks,
         # and the time of the next check.
@@ -346,7 +346,7 @@ class Transport(virtual.Transport):
             pass
 
     def finish(self, tag: str) -> None:
-        """Deletes a job that is done, or that its worker has promised to do."""
+        """Deletes a job that its worker has acknowledged, or that needs no acknowledgement."""
         key, number = self.jobs.pop(tag, None) or tag.split(" ", 1)[::-1]
         try:
             with self.db.pipeline() as pipeline:

@@ -1,5 +1,5 @@
-"""The substitute for a socket that redis-py gets: an unbreakable connection to a relay in the same
-thread.
+"""The object that redis-py uses instead of a socket. It leads to a relay in the same thread, and
+stays open when a server fails.
 """
 
 from __future__ import annotations
@@ -229,8 +229,8 @@ class Channel:
                         raise self._attempts.closed_error()
                     return b""
                 if not is_owed and not self._is_subscriber and deadline is None:
-                    # redis-py reads although no reply is due. redis-py sends its command after this
-                    # read.
+                    # No reply is due, so waiting would block for good: redis-py sends its next
+                    # command only after this read has returned.
                     return b""
             if not self._step(deadline):
                 raise socket.timeout("timed out")
@@ -425,11 +425,12 @@ class Channel:
                 attempts.at = place
                 self._disconnect()
                 return
-        # The other servers may go on without this server, and a client that caches keys would miss
-        # their invalidations.
+        # A client that caches keys must leave an unhealthy server. The other servers may keep
+        # accepting writes, and the client would miss the invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
-        # After slow checks, the next ones begin at once, so that they fit into the time limit.
+        # Count the pause from the start of this health check, so that slow checks do not delay the
+        # next check and use up the time limit.
         self._silent_since = began
 
     def _check(self, place: int) -> Condition:

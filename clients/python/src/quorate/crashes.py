@@ -29,8 +29,8 @@ IN_DOUBT = (
 # The end of the error for a sequence number that another command has used.
 TAKEN = b"used for another command"
 STOPPED_ROLES = (Role.STOPPED, Role.STOPPED_EXEC, *FOR_RELAY)
-# Settings are never stopped. Every connection begins with them, so stopping them would not protect
-# a server, and later commands would run in another database.
+# Settings, such as `SELECT` or `AUTH`, are never stopped. Every connection begins with them, so
+# stopping them would not protect a server, and later commands would run in another database.
 SETTINGS = (Role.SETTING, Role.LOGIN)
 
 
@@ -95,8 +95,7 @@ def _stop_one(command: Command) -> None:
 
 
 def _stop_write(command: Command, role: Role) -> None:
-    """Stops a write that may have run. Only the client may probe the sequence number of a
-    `ONCE`.
+    """Stops a write that may have run. A `ONCE` is not probed: its session belongs to the client.
     """
     if command.is_once:
         refuse(command, IN_DOUBT)

@@ -1,7 +1,7 @@
 """Splits the Redis protocol into commands and replies, without decoding them.
 
-Short frames that follow each other stay together as a *run*, because the relay only needs their
-number. That makes pipelines fast.
+Short frames that follow each other stay together as a *run*, because the relay only counts them.
+That makes pipelines fast.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ def _short_text() -> bytes:
 
 TEXT = _short_text()
 _command = re.compile(rb"\*\d+\r\n(?:" + TEXT + b")+", re.DOTALL)
-# The first bytes of all kinds of replies. The empty byte string is `in` this constant, too.
+# The first bytes of all kinds of replies. `b"" in KINDS` is true too, so the end of the input
+# passes the test for a valid first byte.
 KINDS = b"$=!*~>%|+-:_,#("
 # A simple value: neither an error, nor a push message, nor an array.
 VALUE = rb"(?:[:+_#,(][^\r]*\r\n|\$-1\r\n|" + TEXT + b")"

@@ -13,13 +13,14 @@ from .reply import NOT_SENT, TEMPORARY, subscriptions_in
 from .request import Command, Role, ends_subscription
 from .state import ConnectionState, RelayState
 
-# The relay sends this text with `PING` after the last subscription has ended. No message can follow
-# the reply.
+# The relay sends this text with `PING` after the last subscription has ended. No Pub/Sub message
+# can follow the reply to that `PING`.
 MARK = b"no more messages"
 # These errors can answer either the `PING` or a command of the client, so later replies could be
 # matched to the wrong commands.
 UNCLEAR = (*TEMPORARY, b"NOAUTH", NOT_SENT)
-# These commands change the connection, and so pin a subscriber to it.
+# These commands change the connection's state. A subscriber that sends one cannot move to another
+# connection.
 BINDING = (Role.SETTING, Role.LOGIN, Role.RESET, Role.MULTI, Role.WATCH, Role.CLIENT_REPLY)
 
 

@@ -237,8 +237,8 @@ class Relay(RelayState):
             command = self.commands[self.answered]
             command.closed += 1
             self.is_over |= command.closed >= CLOSED_MAX
-        # A subscriber may have missed messages. The subscriber is disconnected, and subscribes
-        # again by itself.
+        # A subscriber may have missed messages. The subscriber is disconnected, and its Redis
+        # library subscribes again.
         self.is_over |= self.gets_messages
         if self.caches and self.state is not ConnectionState.DISCONNECTED:
             self.to_client.append(FORGET)

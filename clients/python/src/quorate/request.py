@@ -49,7 +49,7 @@ ROLES = {
     b"reset": Role.RESET,
     b"quit": Role.QUIT,
 }
-# The subcommands of `CLIENT` that are settings. All other subcommands run once.
+# The subcommands of `CLIENT` that are settings. The others are not repeated on a new connection.
 CLIENT_SETTINGS = (b"setname", b"setinfo", b"tracking", b"no-evict", b"no-touch")
 # With these notifications, a server that shuts down would send the client away from the relay.
 NO_NOTIFICATIONS = (
@@ -92,7 +92,9 @@ def role_of(words: list[bytes]) -> Role:
 
 
 def setting_name(words: list[bytes]) -> bytes:
-    """The name under which a later setting replaces this one. `words` are in lower case."""
+    """The name of a setting. A later setting with the same name replaces it. `words` are in lower
+    case.
+    """
     length = 1
     if words[0] == b"hello" and b"auth" in words:
         # A later `HELLO` without `AUTH` must not replace this login.

@@ -84,7 +84,8 @@ def send(relay: RelayState) -> None:
 def _needs_session(relay: RelayState, command: Command) -> bool:
     """Whether the command must wait for a session.
 
-    Settings go first, because opening a session may need the login. A client that only reads has no
+    Settings, such as `AUTH`, do not wait, because opening a session may need the login. A client
+    that only reads has no
     session.
     """
     if command.role in (Role.SETTING, Role.LOGIN):

@@ -80,7 +80,7 @@ DefaultParser.EXCEPTION_CLASSES[EXPIRED] = SessionExpired
 class Servers(list[tuple[str, int]]):
     """The addresses that all connections of a client use."""
 
-    # Until a server has answered, an error from wrong settings fails the first command at once.
+    # While this is false, a configuration error fails the command without waiting for `retry_for`.
     have_answered = False
 
 

@@ -31,14 +31,15 @@ class ConnectionState(Enum):
     AWAITING_SESSION_CLOSE = auto()
     # The reply to `SESSION OPEN`.
     AWAITING_SESSION_OPEN = auto()
-    # The reply to `SESSION CLOSE`, for a session that cannot be saved because it lacks a group. The
-    # relay then leaves the server.
+    # The reply to `SESSION CLOSE`, for a session that cannot be saved because one group of a
+    # sharded cluster was down when the session was opened. The relay then leaves the server.
     AWAITING_PARTIAL_SESSION_CLOSE = auto()
     # The reply to `SESSION USE`.
     AWAITING_SESSION_USE = auto()
     # The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.
     AWAITING_LAST_ENTRY = auto()
-    # The reply to a probe, which shows whether a command has run that was stopped after crashes.
+    # The reply to a probe, which finds out whether a command has run. The relay probes a command
+    # that it no longer retries because servers have crashed during it.
     AWAITING_OUTCOME = auto()
     # The replies to the client's commands, if any are in flight. This is the normal state.
     AWAITING_REPLIES = auto()
@@ -118,8 +119,8 @@ class RelayState:
         # In `AWAITING_MESSAGES`: whether the first reply has come, and whether the command that was
         # sent last ends a subscription.
         self.has_first_reply = self.is_unsubscribing = False
-        # Whether the client is subscribed to channels or patterns, and whether to sharded channels,
-        # which a server counts separately.
+        # Whether the client is subscribed to channels or patterns, and whether it is subscribed to
+        # sharded channels, which a server counts separately.
         self.has_channels = self.has_shards = False
         # The subscriber has changed the connection, for example with `SELECT`. The relay does not
         # know whether the server has accepted the change. So the client cannot move to another
@@ -148,8 +149,8 @@ class RelayState:
         # How many elements of the queue were sent on this connection. An element is a command, or a
         # run of ordinary commands.
         self.sent = 0
-        # How many elements of the queue were answered on this connection, and how many replies the
-        # following run has received.
+        # How many elements of the queue were answered on this connection, and how many commands of
+        # the next element have their replies.
         self.answered = self.partial_replies = 0
         # `MULTI` was sent on this connection, but not yet the end of its transaction.
         self.sends_transaction = False
@@ -188,8 +189,8 @@ class RelayState:
         """Reports that the connection was idle for a while.
 
         The connection may have ended unnoticed, and the session may have expired. The relay sends
-        the next command only after the server has confirmed the session. Otherwise, nothing would
-        show that the command has not run.
+        the next command only after the server has confirmed the session. If the command were sent
+        first and the session had expired, the relay could not tell whether the command has run.
         """
         # A saved session lives for a day, and the server must keep its answers until the next state
         # is saved.
@@ -204,7 +205,8 @@ class RelayState:
     def has_old_session(self) -> bool:
         """Whether half of the session's TTL has passed, so that no write may begin in this session.
 
-        If a retry found the session expired, nothing would show whether the first attempt has run.
+        Otherwise the session could expire before a retry, and the relay could not tell whether the
+        first attempt has run.
         A saved session cannot be replaced.
         """
         is_old = self.now_ms - self.session_since_ms > self.ttl_ms / 2

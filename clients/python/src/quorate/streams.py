@@ -1,5 +1,5 @@
-"""The substitute for a socket's streams that redis-py gets under asyncio: an unbreakable connection
-to a relay.
+"""The streams that redis-py uses instead of those of a socket, under asyncio. They lead to a relay,
+and stay open when a server fails.
 """
 
 from __future__ import annotations
@@ -335,11 +335,12 @@ class Channel:
                 attempts.at = place
                 self._disconnect()
                 return
-        # The other servers may go on without this server, and a client that caches keys would miss
-        # their invalidations.
+        # A client that caches keys must leave an unhealthy server. The other servers may keep
+        # accepting writes, and the client would miss the invalidations.
         if attempts.is_late or condition is Condition.UNWELL and self.relay.caches:
             self._disconnect()
-        # After slow checks, the next ones begin at once, so that they fit into the time limit.
+        # Count the pause from the start of this health check, so that slow checks do not delay the
+        # next check and use up the time limit.
         self._silent_since = began
 
     async def _check(self, place: int) -> Condition:

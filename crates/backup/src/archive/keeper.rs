@@ -368,7 +368,7 @@ impl Archiver<'_> {
             );
         }
         self.place.store(name, source, bytes)?;
-        // If the disk of the spool is full, the mark is created with the next file.
+        // If the disk of the spool is full, the marker file is created when the next file is stored.
         let _ = File::options().create(true).append(true).open(&mark);
         Ok(())
     }

@@ -115,8 +115,8 @@ impl<'a> LogReader<'a> {
         order
     }
 
-    /// Moves on to the next server if the format level does not store the archive's progress in the
-    /// replicated state. Each server must then learn that progress from a request of its own.
+    /// Below format level `LEVEL_OF_ARCHIVES`, moves on to the next server. How far the log is archived is
+    /// not replicated at those format levels, so each server must learn it from a request of the archiver.
     pub(super) fn inform_next(&mut self) {
         if !self.members.as_ref().is_some_and(|members| members.remembers_archives) {
             self.move_on();

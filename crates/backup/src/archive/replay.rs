@@ -190,8 +190,8 @@ impl<'a> Replay<'a> {
         let mut reader = LogReader::new(&target.access.servers, target.timeout);
         loop {
             let after = self.machine.applied_position();
-            // Pass 0 as the stored time: these entries are not archived, so they must not count as progress
-            // of the archive.
+            // The second argument tells the server up to which time the log is archived. Pass 0, because
+            // these entries are not written to the archive.
             let piece = reader.read(after, 0)?;
             let (Piece::Entries { cluster, .. } | Piece::Gone { cluster, .. }) = piece;
             let archived = self.machine.cluster();
@@ -253,14 +253,15 @@ impl<'a> Replay<'a> {
         if !is_same && self.machine.applied_position() == part.last {
             bail!("the state at its end is not the one that the cluster had");
         }
-        // A part without a digest was not the end of the log, so it is complete only up to the time of its
-        // last entry.
+        // A server sends the digest only if it has no later entries. So a part without a digest is complete
+        // only up to the time of its last entry.
         let until_ms = if part.digest.is_some() { part.until_ms } else { self.machine.now_ms() };
         self.until_ms = self.until_ms.max(until_ms);
         Ok(None)
     }
 
-    /// The parts up to the next gap that have unapplied entries, or that only advance the time.
+    /// The parts to apply next, up to the first gap in the log: those with unapplied entries, and empty
+    /// parts, which only advance the time.
     fn next_logs(&self) -> Vec<LogName> {
         let (mut applied, mut next) = (self.machine.applied(), Vec::new());
         let is_new =
@@ -437,7 +438,7 @@ pub(crate) fn stamp_ms(entry: &Entry) -> Option<u64> {
     Some(entry::batch_head(payload)?.0)
 }
 
-/// The payload without the write at `place` and all later writes.
+/// The payload, cut off before the write at `place`.
 fn until(payload: &Payload, place: WritePlace) -> Payload {
     let Payload::Data(data) = payload else { return payload.clone() };
     let Ok(EntryPayload::Batch { items, .. }) = entry::parse(data) else { return payload.clone() };

@@ -1,5 +1,5 @@
-//! The spool: parts of the log that are not in the archive yet. The parts wait on the disk of this machine,
-//! so that nothing is lost while the archive is unreachable.
+//! The spool: a local directory for the files with log entries (parts) that are not in the archive yet. The
+//! parts wait on the disk of this machine, so that nothing is lost while the archive is unreachable.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;

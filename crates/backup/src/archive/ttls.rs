@@ -11,7 +11,7 @@ use quorate_replica::machine::users::Caller;
 
 use crate::state_writer::StateWriter;
 
-/// The version of the payload of a hash whose fields expire.
+/// The RDB version that the `DUMP` payload of a hash needs if its fields have TTLs.
 const VERSION_OF_FIELD_DEADLINES: u16 = 12;
 
 /// Postpones all deadlines by this many milliseconds.

@@ -118,8 +118,8 @@ pub(super) fn read(given: &Given<'_>, doubts: &mut Vec<String>) -> Result<Option
     Ok(Some(text))
 }
 
-/// Whether an empty value is an error. If an empty `QUORATE_SERVERS=$SERVERS` selected the default, a tool
-/// would write to another cluster.
+/// Whether an empty value is an error. For example, `QUORATE_SERVERS=$SERVERS` is empty if `SERVERS` is not
+/// set. If that selected the default servers, a tool would write to the wrong cluster.
 pub(super) fn needs_an_address(setting: &Arg) -> bool {
     has_default(setting) && ValueKind::of(setting) == ValueKind::List(ItemKind::Address)
 }

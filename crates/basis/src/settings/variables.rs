@@ -27,8 +27,8 @@ pub struct UnknownVariable {
     pub is_misspelled: bool,
 }
 
-/// The variable of a setting, if it is set. Templates leave variables empty, so an empty variable counts as
-/// not set.
+/// The variable of a setting, if it is set. Deployment templates often leave unused variables empty, so an
+/// empty variable counts as not set.
 pub(super) fn given<'a>(
     setting: &'a Arg,
     in_file: Option<&Given<'_>>,
@@ -43,8 +43,8 @@ pub(super) fn given<'a>(
     if !is_empty || is_path || values::needs_an_address(setting) {
         return Some(given);
     }
-    // These settings name certificates, keys, passwords and data. If a template has lost such a value, the
-    // default is less safe.
+    // These settings name certificates, keys, passwords and data. Warn if such a variable is empty, because
+    // the default is less safe.
     if in_file.is_none() && (kind == ValueKind::Path || setting.get_long() == Some("require-tls")) {
         let name = name.to_string_lossy();
         doubts.push(format!(

@@ -9,8 +9,8 @@ use crate::workload::{Command, Kind};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
-/// The most bytes in a batch. etcd accepts 64 KiB before it has processed anything, and acknowledges a
-/// quarter of those bytes late.
+/// The most bytes in a batch. etcd's HTTP/2 flow-control window is 64 KiB, and etcd may delay the window
+/// update for a quarter of it.
 const BATCH_BYTES_MAX: usize = 48 << 10;
 /// The most operations in a transaction, with etcd's default settings.
 const OPERATIONS_MAX: usize = 128;

@@ -45,7 +45,7 @@ impl Codec for Redis {
             Kind::Append => encode_command(out, &[b"APPEND", command.key, command.value]),
             Kind::Incr => encode_command(out, &[&b"INCR"[..], &counter(command.key)]),
             Kind::Mset => {
-                // `MSET` writes the ten keys that differ in the last digit.
+                // `MSET` writes the ten keys that differ from `command.key` at most in the last digit.
                 let (_, tens) = command.key.split_last().expect("a key has ten digits");
                 let keys = (b'0'..=b'9').map(|digit| [tens, &[digit]].concat()).collect::<Vec<_>>();
                 let mut words = vec![&b"MSET"[..]];

@@ -9,8 +9,8 @@ use super::request::{Request, Role};
 use super::state::ConnectionState;
 use super::{Answer, Output, Relay, UNSENT};
 
-/// The relay sends this text with `PING` after the last subscription has ended. No message can follow the
-/// reply.
+/// The relay sends this text with `PING` after the last subscription has ended. No Pub/Sub message can follow
+/// the reply to that `PING`.
 const MARK: &[u8] = b"no more messages";
 
 /// The state of a subscriber on the server, as far as the relay knows it.
