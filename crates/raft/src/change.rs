@@ -2,8 +2,8 @@
 //!
 //! A change of voters takes two entries: a joint configuration, in which the old and the new voters must both
 //! agree, and after its commit, the new configuration. Whichever node leads then appends the second entry, so
-//! a crash cannot leave a change half done. One change runs at a time. Learners and member infos do not
-//! affect majorities, so changing only these takes one entry.
+//! a crash cannot leave a change half done. One change runs at a time. Learners and member infos (the data
+//! that the caller stores for each member) do not affect majorities, so changing only these takes one entry.
 
 use std::sync::Arc;
 

@@ -16,8 +16,8 @@ pub struct ClockReading {
 }
 
 /// The clocks of a majority. While only a minority of the wall clocks is wrong, the correct time is between
-/// `reached` and `not_passed`. If all voters have reported, the two values are the middle clock, or the two
-/// middle clocks.
+/// `reached` and `not_passed`. If all voters have reported, both values are the median of the clocks. With an
+/// even number of voters, they are the two middle clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
     /// The highest time that a majority of the wall clocks has reached.
@@ -31,17 +31,18 @@ pub struct Clocks {
 }
 
 impl Leader {
-    /// The clocks of the voters. `None` until a majority has reported its clocks in this term, while holding
-    /// all entries of earlier terms.
+    /// The clocks of the voters. `None` until a majority has reported its clocks in this term. A report
+    /// counts only if its sender has all entries of earlier terms.
     pub(crate) fn clocks(&self, node: &NodeState) -> Option<Clocks> {
         let own = node.clock.wall;
         let reached = self.majority(node, own, |progress| progress.wall_clock(node.steady));
-        // Inverts the order, so that an unknown clock counts as a late clock here.
+        // Invert the order of the clocks, so that `majority` finds the lowest time. An unknown clock stays 0,
+        // and thus counts as the highest time.
         let turned = |clock: u64| if clock == 0 { 0 } else { u64::MAX - clock };
         let not_passed =
             u64::MAX - self.majority(node, turned(own), |progress| turned(progress.wall_clock(node.steady)));
-        // If a change is undone, other members form the majority, and perhaps only they know how much time
-        // has passed.
+        // Require a majority in each membership that may become current again. If a change is undone, perhaps
+        // only the previous members know how much time has passed.
         let mut memberships = node.memberships.possible();
         let have_reported = memberships.all(|membership| {
             self.majority_of(membership, node, own, |progress| progress.wall_clock(node.steady)) > 0

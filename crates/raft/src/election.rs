@@ -73,8 +73,8 @@ impl Node {
 
     /// Whether this node refuses the pre-vote of a rival, and continues with its own pre-vote. Two nodes that
     /// ask for pre-votes at the same time would both win, and then split the votes. The longer the network
-    /// delay, the more often that happens. So one node gives way: the node with the shorter log, or else with
-    /// the higher id.
+    /// delay, the more often that happens. So one node abandons its pre-vote: the node with the shorter log,
+    /// or with the higher id if the logs are equal.
     fn is_ahead_of_rival(&mut self, rival: NodeId, term: Term, last: Position) -> bool {
         sabotage!(is_ahead_of_rival());
         let is_asking = matches!(self.role, RoleState::PreCandidate(_));

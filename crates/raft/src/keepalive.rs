@@ -78,7 +78,8 @@ impl Keepalive {
 mod tests {
     use super::*;
 
-    /// Otherwise, a follower that has not heard of the new leader would commit another entry with this index.
+    /// A keepalive must not announce the commit of another leader's entry. A follower that has not heard of
+    /// the new leader would commit a different entry with this index.
     #[test]
     fn a_deposed_leader_does_not_speak_about_the_entries_of_another_one() {
         let followers: Arc<[NodeId]> = vec![NodeId::new(2).unwrap()].into();

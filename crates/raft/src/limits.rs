@@ -13,10 +13,10 @@ pub struct Limits {
     pub election_ticks_max: u32,
     /// Election timeouts double with each failed election, up to this factor.
     pub election_backoff_max: u32,
-    /// If waiting for the whole election timeout is probably useless, the remaining time is cut short, to at
-    /// least this number of ticks. That happens if the leader's connection was closed
-    /// ([`crate::Input::Unreachable`]) or the votes were split. The value is longer than a heartbeat
-    /// interval, so that a leader that is alive is heard first.
+    /// The lower bound for an election timeout that was cut short. A node cuts its timeout short if waiting
+    /// is probably useless: if the leader's connection was closed ([`crate::Input::Unreachable`]) or the
+    /// votes were split. The value is longer than a heartbeat interval, so that a leader that is alive is
+    /// heard first.
     pub retry_ticks_min: u32,
     /// The upper bound for an election timeout that was cut short. The remaining time is a random value
     /// between `retry_ticks_min` and this value.
@@ -35,8 +35,8 @@ pub struct Limits {
     pub apply_bytes_max: usize,
     /// The most reads without an answer. Further reads get `Busy`.
     pub reads_waiting_max: usize,
-    /// After an [`crate::Input::ClientWaiting`], the leader sends the commit index to this follower
-    /// immediately for this many ticks. Otherwise, the follower gets it with the next append or heartbeat.
+    /// For how many ticks after an [`crate::Input::ClientWaiting`] the leader sends each new commit index to
+    /// that follower immediately. Otherwise, the follower gets it with the next append or heartbeat.
     /// `u32::MAX` means always.
     pub notice_ticks: u32,
     /// Whether followers that are not needed for a majority get new entries only once per tick.

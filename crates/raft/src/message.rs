@@ -51,7 +51,8 @@ pub enum Body {
     },
     /// Entries that follow `run.base()`, and the commit index (thesis §3.5).
     Append {
-        /// The entries; empty if the leader only asks whether the follower has the base.
+        /// The entries; empty if the leader only asks whether the follower has the *base*, the position
+        /// before the entries.
         run: LogSlice,
         /// The leader's commit index.
         commit: Index,

@@ -1,5 +1,5 @@
-//! Computes the highest value that a majority has reached. One function counts votes, match indexes, read
-//! rounds, clocks and ticks.
+//! Computes the highest value that a majority has reached. The function `majority` is used for votes, match
+//! indexes, read rounds, clocks and ticks.
 
 use std::collections::BTreeSet;
 

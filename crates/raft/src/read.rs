@@ -14,8 +14,8 @@ use crate::types::{Index, NodeId, ReadToken, Round};
 /// The reads of one leader in one term.
 ///
 /// Invariants:
-/// - A read joins a round only before its first message is sent. An answer to an earlier message may be older
-///   than a write that another leader has acknowledged since.
+/// - A read joins a round only before the round's first message is sent. An answer to an earlier message may
+///   be older than a write that another leader has acknowledged since.
 /// - Only one round runs at a time. Reads that arrive meanwhile share the next one.
 /// - Any majority confirms a round, no matter which followers were asked.
 #[derive(Clone, Debug, Default)]

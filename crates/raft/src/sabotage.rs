@@ -64,7 +64,8 @@ pub(crate) fn promise(node: &mut NodeState, to: NodeId, body: &Body) -> Option<(
     Some(())
 }
 
-/// With this bug, a write that was issued before an entry was replaced makes the new entry durable.
+/// With this bug, a new entry counts as durable when the disk write of the entry that it has replaced
+/// completes.
 pub(crate) fn limit_pending_writes() -> Option<()> {
     is_on("older-write").then_some(())
 }
@@ -75,7 +76,8 @@ pub(crate) fn set_timeout(current_ticks: u32) -> Option<()> {
     (is_on("timeout-drawn-once") && current_ticks > 0).then_some(())
 }
 
-/// With this bug, no rival gives way, so only different timeouts could end a split vote.
+/// With this bug, neither of two simultaneous pre-candidates abandons its pre-vote, so only different
+/// timeouts could end a split vote.
 pub(crate) fn is_ahead_of_rival() -> Option<bool> {
     is_on("timeout-drawn-once").then_some(false)
 }
@@ -122,7 +124,7 @@ pub(crate) fn next_index_min() -> Option<Index> {
     is_on("next-below-match").then_some(Index(1))
 }
 
-/// Sends the log from its first entry on, whatever the follower needs.
+/// With this bug, the leader sends the log from its first entry on, whatever the follower needs.
 pub(crate) fn send_next(leader: &mut Leader, node: &mut NodeState, to: NodeId, last: Index) -> Option<bool> {
     let progress = leader.progress.get_mut(&to)?;
     let base = node.log.base().index;
@@ -175,7 +177,8 @@ pub(crate) fn received(progress: &mut Progress, last: Index) -> Option<()> {
 
 // --- members and transfers ---
 
-/// With this bug, the only voter votes again at each tick, even if its disk is slower.
+/// With this bug, the only voter starts a new election at each tick, even if its disk has not stored the
+/// previous vote yet.
 pub(crate) fn waits_for_disk() -> Option<bool> {
     is_on("impatient-alone").then_some(true)
 }
@@ -233,7 +236,7 @@ pub(crate) fn install(node: &mut Node, last: Position, membership: Option<&Arc<M
     is_wrong.then(|| node.state.install(last, membership.cloned()))
 }
 
-/// Keeps the entries after the snapshot, although the log conflicts with it.
+/// With this bug, the entries after the snapshot are kept, although the log conflicts with the snapshot.
 pub(crate) fn restart_log(
     node: &mut NodeState,
     snapshot: Position,

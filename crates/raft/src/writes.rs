@@ -1,4 +1,4 @@
-//! Numbers the writes and tracks which of them, and how much of the log, are durable.
+//! Numbers the writes to disk, and tracks which of them, and how much of the log, are durable.
 
 use std::collections::VecDeque;
 

@@ -92,11 +92,11 @@ pub enum Item {
     Key(Key),
     /// The text of a library of functions.
     Library(Vec<u8>),
-    /// A script that clients run by its digest.
+    /// A Lua script that clients run with `EVALSHA`.
     Script(Vec<u8>),
     /// The name and the value of a metadata field, such as `redis-ver` or `ctime`.
     Note(Vec<u8>, Vec<u8>),
-    /// The number of keys that follow.
+    /// The number of keys in the database that follows.
     Count(u64),
 }
 
@@ -109,11 +109,11 @@ pub struct Key {
     pub name: Vec<u8>,
     /// When the key expires, in milliseconds since 1970.
     pub deadline_ms: Option<u64>,
-    /// The payload for `RESTORE`, or why no cluster can hold the value.
+    /// The payload for `RESTORE`, or why Quorate cannot store the value.
     pub value: Result<Vec<u8>, Foreign>,
 }
 
-/// A value that no cluster can hold.
+/// A value that Quorate cannot store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Foreign {
     /// The value belongs to the module with this name.
@@ -274,7 +274,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// Skips the notes of modules about a key (Redis), or the record of a slot migration (Valkey).
+    /// Skips the metadata of modules about a key (Redis), or the record of a slot migration (Valkey).
     fn pass_key_notes(&mut self) -> Result<(), RdbError> {
         if self.is_valkey {
             self.source.pass_text()?;

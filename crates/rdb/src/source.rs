@@ -8,11 +8,11 @@ use crate::RdbError;
 
 /// The most bytes to read from the file at once.
 const READ_BYTES: usize = 256 << 10;
-/// The most bytes of a value that is kept. A larger value is read and dropped, because no cluster can hold
+/// The most bytes of a value that is kept. A larger value is read and dropped, because Quorate cannot store
 /// it.
 pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 
-/// The encoding, in place of a length, of a string that is compressed with LZF.
+/// The code that stands in place of a string's length if the string is compressed with LZF.
 const COMPRESSED: u8 = 3;
 
 pub(crate) struct Source<R> {
@@ -62,7 +62,7 @@ impl<R: Read> Source<R> {
         if self.value_bytes > VALUE_BYTES_MAX { Err(self.value_bytes) } else { Ok(value) }
     }
 
-    /// Reads the next bytes, which are part of the value.
+    /// Reads the next `count` bytes, and adds them to the collected value.
     pub(crate) fn pass(&mut self, mut count: u64) -> Result<(), RdbError> {
         while count > 0 {
             self.fill()?;

@@ -9,7 +9,7 @@ use crate::{Foreign, RdbError, Reader};
 
 /// The RDB version in the `DUMP` payload of most values.
 const VERSION: u16 = 12;
-/// The RDB version in the payload of a stream with producers.
+/// The RDB version in the payload of a stream that remembers its producers.
 const VERSION_OF_PRODUCERS: u16 = 13;
 /// The RDB version in the payload of a Valkey hash whose fields expire.
 pub(crate) const VERSION_OF_VALKEY: u16 = 80;
@@ -27,7 +27,7 @@ enum Part {
     Each(&'static [Self]),
     /// A score as text, with its length in one byte.
     OldScore,
-    /// Elements with their places and kinds.
+    /// The elements of an array, each with its index and its kind.
     Array,
 }
 
@@ -41,7 +41,7 @@ const COUNTS: &[Part] = &[Number, Number, Number, Number, Number];
 const PENDING: Part = Each(&[Bytes(16), Bytes(8), Number]);
 /// The ids of pending entries.
 const IDS: Part = Each(&[Bytes(16)]);
-/// The consumers of a stream, each with one timestamp here, and with two in `CONSUMERS`.
+/// The consumers of a stream, each with one timestamp here, and with two timestamps in `CONSUMERS`.
 const OLD_CONSUMERS: Part = Each(&[Text, Bytes(8), IDS]);
 const CONSUMERS: Part = Each(&[Text, Bytes(16), IDS]);
 /// The consumer groups of a stream: name, last id, number of read entries.
@@ -53,14 +53,14 @@ const GROUPS_WITH_REFUSALS: &[Part] = &[Each(&[Text, Number, Number, Number, PEN
 /// two counts.
 const PRODUCERS: &[Part] = &[Number, Number, Each(&[Text, Each(&[Text, Number, Number])]), Number, Number];
 
-/// The parts of a value of this type, and a description of the type if no cluster can hold it.
+/// The parts of a value of this type, and a description of the type if Quorate does not support it.
 fn layout(
     kind: u8,
     is_valkey: bool,
     version: u16,
 ) -> Option<(&'static [&'static [Part]], Option<&'static str>)> {
     Some(match (kind, is_valkey) {
-        // Texts, and collections in one piece.
+        // Strings, and collections that are packed into one string.
         (0 | 9..=13 | 16 | 17 | 20, _) => (&[&[Text]], None),
         // Lists and sets.
         (1 | 2 | 14, _) => (&[&[Each(&[Text])]], None),
@@ -79,7 +79,7 @@ fn layout(
         (21, _) => (&[STREAM, COUNTS, GROUPS], None),
         (26, false) => (&[STREAM, COUNTS, GROUPS, PRODUCERS], None),
         (27, false) => (&[STREAM, COUNTS, GROUPS_WITH_REFUSALS, PRODUCERS], None),
-        // Types that no cluster has.
+        // Types that Quorate does not support.
         (23, true) => (&[&[Each(&[Text, Each(&[Text, Text])])]], Some("a hash with paths")),
         (28, false) => (&[&[Array]], Some("an array")),
         (33, false) if version >= VERSION_OF_BITMAPS => (&[&[Number, Text]], Some("a compressed bitmap")),
@@ -91,7 +91,7 @@ fn layout(
 }
 
 /// Whether a `DUMP` payload is a collection without elements. Some versions of Redis could have such keys,
-/// but no cluster can.
+/// but Quorate cannot.
 pub fn is_empty(payload: &[u8]) -> bool {
     let Some([kind, content @ ..]) = payload.get(..payload.len().saturating_sub(FOOTER_BYTES)) else {
         return false;
@@ -109,7 +109,7 @@ pub fn is_empty(payload: &[u8]) -> bool {
         10 | 12 | 13 => is_text_of(ziplist),
         11 => is_text_of(numbers),
         16 | 17 | 20 => is_text_of(listpack),
-        // Lists with several parts.
+        // Quicklists: lists that consist of several ziplists or listpacks.
         14 => has_only(&[ziplist], 12),
         18 => has_only(&[2, listpack], 9),
         // These hashes begin with 8 bytes for the first deadline of a field.

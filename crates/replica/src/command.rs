@@ -1,5 +1,5 @@
-//! The operations that a client can request, and their replies and errors. Knows nothing of frames and
-//! sockets.
+//! The operations that a client can request, and their replies and errors. This module does not deal with
+//! protocol frames or sockets.
 
 use std::fmt;
 use std::str::FromStr;
@@ -112,8 +112,8 @@ impl From<CommandError> for Reply {
     }
 }
 
-/// An error a client sees. The text's first word is its class, and the class is a promise
-/// (`docs/guides/guarantees.md`).
+/// An error reply to a client. The first word of its text is the error class, which tells the client whether
+/// the command may have run (`docs/guides/guarantees.md`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyError {
     /// Not executed: no leader is known, and none was found in time.
@@ -169,7 +169,7 @@ pub enum ReplyError {
     /// This attempt was not executed, because the session is gone. Whether an earlier attempt ran is no
     /// longer known.
     SessionExpired,
-    /// Not executed: the user has no permission, or no longer.
+    /// Not executed: the user lacks the permission, or has lost it meanwhile.
     Denied {
         /// The name of the user.
         user: Arc<[u8]>,
@@ -178,9 +178,10 @@ pub enum ReplyError {
     OtherUser,
     /// Not executed: the databases of an import are in use; the text says which.
     ImportRefused(String),
-    /// The users were not changed.
+    /// An ACL rule is wrong, so the users were not changed.
     WrongRule(RuleError),
-    /// Not executed: the servers that the cluster still supports would not understand this command.
+    /// Not executed: the cluster's format level is too low for this command, so servers of an older version
+    /// would not understand it.
     NeedsUpgrade {
         /// The name of the command.
         command: &'static str,
@@ -192,7 +193,7 @@ pub enum ReplyError {
         /// The sequence number of the request.
         seq: Seq,
     },
-    /// Not executed: the same sequence was used for another command.
+    /// Not executed: the same sequence number was used for another command.
     SequenceReused {
         /// The sequence number of the request.
         seq: Seq,

@@ -30,7 +30,7 @@ pub struct DiskQueue {
     bytes: u64,
     /// The number of the latest write that was queued.
     last: WriteId,
-    /// The part of the log that may be deleted once this write is synced.
+    /// The part of the log that may be deleted, and the write that must be synced first.
     compaction: Option<(Compaction, WriteId)>,
     no_room: Option<NoRoom>,
 }
@@ -42,7 +42,7 @@ impl DiskQueue {
         self.bytes += bytes_of(&write);
         match self.writes.back_mut() {
             // While the disk of a follower is full, the leader keeps sending requests, and each reply would
-            // take up space.
+            // add a write to the queue. So merge the writes that have only messages.
             Some(tail) if self.no_room.is_some() && is_empty(tail) && is_empty(&write) => {
                 tail.write = write.write;
                 tail.send_after.extend(write.send_after);

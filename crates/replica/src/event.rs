@@ -85,8 +85,7 @@ pub enum Event {
     Reported(PeerReport),
     /// A message from this server's frontend to the frontend of another server. It may be lost.
     Tell(NodeId, Bytes),
-    /// Sets what this server must learn about applied writes on behalf of its clients, such as the changed
-    /// keys.
+    /// Sets which details of applied writes this server collects for its clients, such as the changed keys.
     Want(Wanted),
     /// The free space on the disk, about once per second, and more often while there is little.
     DiskSpace(DiskSpace),

@@ -3,9 +3,9 @@
 //! knows neither sockets nor how a leader is found.
 //!
 //! The reply is computed here, when this server applies the write. A waiting client is found by session and
-//! sequence, which no two commands share, so a reply cannot reach the wrong client. The state machine applies
-//! sequences without gaps ([`crate::machine::session`]): a lost message delays writes, but never changes
-//! their order.
+//! sequence number (*sequence* for short), which no two commands share, so a reply cannot reach the wrong
+//! client. The state machine applies sequences without gaps ([`crate::machine::session`]): a lost message
+//! delays writes, but never changes their order.
 //!
 //! A write gets its sequence when it is first sent. Until then it can be dropped without a trace, and is
 //! identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes, until
@@ -135,7 +135,7 @@ pub(crate) struct Timeouts {
 #[derive(Debug)]
 pub(crate) struct Gateway {
     node: NodeId,
-    /// The nonce of this process start.
+    /// A random number that identifies this start of the process.
     boot_nonce: u64,
     pub(crate) timeouts: Timeouts,
     session: Option<SessionKey>,
@@ -162,8 +162,8 @@ pub(crate) struct Gateway {
     /// Everything is sent again after this time without progress.
     resend_ms: u64,
     is_contradicted: bool,
-    /// This server has applied an entry that was made after its start, and after the last snapshot that it
-    /// has installed.
+    /// This server has applied an entry that was created after this server started, and after it last
+    /// installed a snapshot.
     has_fresh_entry: bool,
     /// How many writes in the window were sent before the last installed snapshot.
     old_writes: usize,
@@ -181,7 +181,7 @@ pub(crate) struct Gateway {
     own: Vec<(u64, (ConnectionId, u64))>,
     /// The state machine's work counter before the write that is being applied.
     work_before: u64,
-    /// Writes of all clients that this server has applied.
+    /// The number of writes that this server has applied, from the clients of all servers.
     writes: u64,
     /// Collects [`Actions::long_writes`](crate::event::Actions::long_writes).
     pub(crate) long_writes: Vec<(ConnectionId, Duration, u64)>,
@@ -463,8 +463,8 @@ impl Gateway {
     }
 
     /// Handles timeouts: answers clients that have waited too long, sends writes again, keeps the session
-    /// alive. Writes that were never sent have their own timeout and error. `can_be_lost` is false if this
-    /// server is the leader and has put all writes into its own log.
+    /// alive. `unsent` is the timeout and the error for writes that were never sent. `can_be_lost` is false
+    /// if this server is the leader and has put all writes into its own log.
     pub(crate) fn tick(&mut self, unsent: (u64, &ReplyError), can_be_lost: bool, gateway_ttl_ms: u64) {
         sabotage!(leave_waiters());
         self.refuse_unsent(unsent.0, unsent.1);

@@ -137,7 +137,7 @@ fn write_certificate(
     create(&to.out.join(KEY_FILE), &key.serialize_pem())
 }
 
-/// Writes a file that no other user can read. An existing file stays as it is.
+/// Writes a file that no other user can read. Fails if the file exists.
 fn create(path: &Path, text: &str) -> anyhow::Result<()> {
     let name = path.display();
     let mut file = OpenOptions::new()

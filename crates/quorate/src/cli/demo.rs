@@ -58,7 +58,7 @@ pub(crate) struct DemoArgs {
 enum News {
     /// This server has written a line of log output.
     Line(u16, String),
-    /// The process of this server with this process id has ended.
+    /// A process has ended: the node id of its server, and its process id.
     Ended(u16, Option<u32>),
     /// The user has typed this line.
     Typed(String),
@@ -217,7 +217,7 @@ impl Demo {
                     let _ = log.write_all(prefixed(id, &line).as_bytes());
                 }
                 News::Typed(line) => self.typed(line.trim())?,
-                // When one process of a server ends, `reap` has already removed its other processes.
+                // Ignore a process that `reap` has killed because another process of its server had ended.
                 News::Ended(id, process) if !self.has_process(id, process) => {}
                 News::Ended(id, process) if self.killed.contains(&id) => {
                     self.reap(id, process).await;
@@ -372,7 +372,7 @@ fn read_lines(report: &Sender<News>) {
 async fn follow(id: u16, stream: impl AsyncRead + Unpin, report: Sender<News>, end: Option<News>) {
     let mut lines = BufReader::new(stream).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        // Standard output carries `ready`, which is for programs.
+        // Standard output is not forwarded: it only has the line `ready`, which is meant for scripts.
         if end.is_none() && report.send(News::Line(id, line)).await.is_err() {
             return;
         }

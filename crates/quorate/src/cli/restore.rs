@@ -184,7 +184,7 @@ fn go_back(part: &Part<'_>) -> Result<Machine, Failed> {
     Ok(machine)
 }
 
-/// Writes a state as a backup. `is_all` means that the cluster is not sharded.
+/// Writes a state to a backup file. `is_all` means that the cluster is not sharded.
 fn write(machine: &Machine, out: &Path, is_all: bool) -> Result<(), Failed> {
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let context = || format!("{}; nothing was written", out.display());

@@ -1,5 +1,5 @@
-//! `quorate skip`: the operator decides that the group skips a quarantined write, although some members
-//! have not promised that the write has had no visible effect there.
+//! `quorate skip`: the operator decides that the group skips a quarantined write, without waiting for all
+//! members. Normally, each member must first promise that the write has had no visible effect on it.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;

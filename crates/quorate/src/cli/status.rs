@@ -119,8 +119,8 @@ fn ask_all(
         let mut order: Vec<(&Address, &Result<Info, String>)> = servers.iter().zip(&infos).collect();
         order.sort_by_key(|(_, info)| info.is_err());
         let serving = read(Leader::new(order.into_iter().map(|(server, _)| server.clone()).collect(), wait));
-        // After a restart, the cluster may serve before each server knows the leader and has heard the
-        // others.
+        // After a restart, the cluster may serve while some servers still report a missing leader or missing
+        // servers. Ask again until those reports have ended.
         let is_past = |(name, _): (&str, &str)| OF_CLUSTER.iter().any(|kind| kind.name() == name);
         let is_contradicted = infos.iter().flatten().any(|info| info.problems().any(is_past));
         let report = serving.iter().flatten().next();

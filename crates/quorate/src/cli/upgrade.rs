@@ -97,7 +97,7 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
     ))?)
 }
 
-/// A problem of another voter that could make the restart of server `id` stop the cluster.
+/// Finds a problem of another voter because of which the cluster could stop when server `id` restarts.
 fn problem_of_others(leader: &mut Leader, id: u64) -> Result<Option<String>, Failed> {
     let Frame::Bulk(json) = leader.ask(&["SERVERS"])? else { return Ok(None) };
     let view: Value =

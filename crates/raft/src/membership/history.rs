@@ -1,4 +1,4 @@
-//! The memberships in the log. The latest one counts, committed or not (thesis §4.1).
+//! The memberships in the log. The latest membership is in effect, committed or not (thesis §4.1).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,9 +54,9 @@ impl Memberships {
         self.known.iter().map(|(_, membership)| &**membership)
     }
 
-    /// Whether `id` is a voter now, or would be again if a pending change were undone. Such a node may be the
-    /// only node that has the entry of the change. Then no other node could win an election (thesis §4.2.2,
-    /// figure 4.6).
+    /// Whether `id` is a voter now, or would be again if a pending change were undone. A node that the change
+    /// removes must still be able to campaign: if only this node has the entry of the change, no other node
+    /// may be able to win an election (thesis §4.2.2, figure 4.6).
     pub(crate) fn has_vote(&self, id: NodeId, info: &Bytes) -> bool {
         sabotage!(has_vote(self, id, info));
         self.known.iter().any(|(_, membership)| membership.is_voter(id) && membership.has_info(id, info))

@@ -29,7 +29,7 @@ const ASK_MS_MAX: u64 = 8_000;
 /// Milliseconds for which servers may disagree before they stop serving: enough to request the missing
 /// reports once.
 pub const DISPUTE_MS: u64 = 2_000;
-/// The most reports that are kept of each server.
+/// The most reports that are kept for each server.
 const CHECKS_KEPT: usize = 4;
 
 const _: () = assert!(ASK_MS < DISPUTE_MS && DISPUTE_MS < CHECK_INTERVAL_MS);

@@ -4,9 +4,9 @@
 //! incarnations that they have seen. A member accepts the list when **every** other member has reported
 //! exactly the same list. From then on its directory belongs to that cluster permanently.
 //!
-//! Two different lists can never both be accepted by a majority: some member would have reported one list and
-//! accepted the other, so its directory must have been replaced in between. That is why an incarnation that
-//! was replaced by a newer one is never accepted again.
+//! Two different lists can never both be accepted by a majority. For that, some member would have to report
+//! one list and accept the other list, which requires that a data directory was replaced in between. To rule
+//! this out, an incarnation that was replaced by a newer one is never accepted again.
 //!
 //! Directories that were restored from a backup also name the backup. All members must start from the same
 //! backup, or all from empty directories.

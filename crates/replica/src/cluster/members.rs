@@ -1,5 +1,5 @@
-//! The `MEMBERS` command: its requests and replies. Knows neither the messages of consensus nor the Redis
-//! protocol.
+//! The `MEMBERS` command: its requests and replies. This module depends neither on Raft's messages nor on the
+//! Redis protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -104,7 +104,7 @@ pub enum Change {
 /// Information about a server besides the membership in the log. Unknown texts are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbour {
-    /// The address at which this server connects to that server.
+    /// The address at which the local server connects to this neighbour.
     pub dialled: Box<str>,
     /// The server's address for clients.
     pub client: Box<str>,

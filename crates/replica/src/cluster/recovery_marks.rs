@@ -68,7 +68,8 @@ impl RecoveryMarks {
 impl ApplyObserver for RecoveryMarks {
     fn runs(&mut self, place: WritePlace) {
         self.record.running = Some(place);
-        // Ignoring a full disk is safe: the next attempt merely knows less.
+        // Ignoring a full disk is safe: after a crash, the next recovery merely does not know which write was
+        // running.
         let _ = self.file.write_at(0, &self.record.encode());
     }
     fn opened(&mut self, _: NodeId, _: u64, _: u64, _: SessionKey) {}

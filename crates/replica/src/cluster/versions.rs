@@ -18,12 +18,12 @@ pub const LEVEL_MAX: u16 = 12;
 /// The oldest format level that this binary supports.
 pub const LEVEL_MIN: u16 = 1;
 
-/// From this format level on, `SESSION USE` works. Also, a session keeps all replies that fit, and a command
-/// that waits for an element can be retried with the same sequence number.
+/// From this format level on, `SESSION USE` works. Also, a session keeps all replies that fit into its limit,
+/// and a command that waits for an element can be retried with the same sequence number.
 pub use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
 /// From this format level on, a session does not expire while its client waits, and a refusal is final for a
-/// command that a server has numbered.
+/// command that got its sequence number from a server.
 pub const LEVEL_OF_EXTENDED_SESSIONS: u16 = 10;
 
 /// From this format level on, the state records the progress of migrations.

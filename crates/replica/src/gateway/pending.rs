@@ -1,5 +1,5 @@
 //! Reads that wait for a confirmed read index, and the unanswered commands of each connection, which must
-//! keep their order. Knows nothing of how a read index is confirmed.
+//! keep their order. This module does not confirm read indexes itself.
 
 use std::collections::VecDeque;
 
@@ -54,7 +54,7 @@ pub(crate) struct ReadId(u64);
 #[derive(Debug)]
 struct IndexRequest {
     token: ReadToken,
-    /// Covers the reads before this number that no earlier request covers.
+    /// The request covers the reads whose numbers are below `end`, unless an earlier request covers them.
     end: u64,
     asked_ms: u64,
 }

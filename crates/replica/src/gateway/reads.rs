@@ -43,7 +43,8 @@ impl Gateway {
         self.answers.push(Answer { connection, tag, reply });
     }
 
-    /// Pairs each changed key with the client of this server that has changed it since the last call, if any.
+    /// Pairs each changed key with the request that has changed it, if that request came from a client of
+    /// this server. Only writes since the last call count.
     pub(crate) fn who_changed(&mut self, changed: Vec<Changed>) -> Vec<ChangedKey> {
         let own = std::mem::take(&mut self.own);
         let by =

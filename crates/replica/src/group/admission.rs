@@ -36,8 +36,9 @@ impl Group {
         items.into_iter().filter_map(|items| self.admit_items(items, shortage)).collect()
     }
 
-    /// The memory limit for an entry with writes. The leader cannot know what a script will do, so it tells
-    /// the state machine that a disk is full.
+    /// The memory limit for an entry with writes. The leader cannot know whether a script will add data, so
+    /// it cannot refuse the script itself. While a disk is full, the special limit `FULL_DISK` leaves that
+    /// decision to the state machine.
     pub(super) fn limit_for_scripts(&self, shortage: Option<&DiskShortage>) -> u64 {
         let is_known = self.machine.level() >= LEVEL_OF_RELEASE;
         if is_known && shortage.is_some() { FULL_DISK } else { self.memory_limit.current }

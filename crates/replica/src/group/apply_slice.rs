@@ -9,7 +9,7 @@ use quorate_raft::{Entry, Input};
 use super::Group;
 use crate::event::Outbox;
 
-/// Bytes of small commands that take as long as one unit of work
+/// The number of bytes of small commands whose applying takes as long as one unit of work
 /// ([`WORK_NS`](quorate_keyspace::view::WORK_NS)).
 const BYTES_PER_WORK: u64 = 10;
 /// A slice counts as long at this multiple of its usual size. That is about 10 ms, after which ticks are
@@ -44,7 +44,7 @@ impl ApplySlice {
         self.bytes >= LONG_WORK * self.bytes_max
     }
 
-    /// Whether this work is less than a step usually does.
+    /// Whether this amount of work fits into one slice.
     pub(super) fn is_short(&self, work: u64) -> bool {
         work * BYTES_PER_WORK <= self.bytes_max
     }
@@ -60,7 +60,7 @@ impl Group {
         sabotage!(note_work());
         self.apply_slice.bytes += entry.cost() as u64 + self.machine.take_work() * BYTES_PER_WORK;
         if self.apply_slice.is_long() {
-            // Otherwise, the next event of this step could bring another entry.
+            // Stop applying explicitly. Otherwise, the next event of this step could apply another entry.
             self.step(Input::ApplyLater, out);
         }
     }

@@ -187,8 +187,8 @@ impl Group {
         }
     }
 
-    /// A snapshot at this position was written, so backups that have missed its file may try to open it
-    /// again.
+    /// Lets the backups that have not found the snapshot file at this position try again, because that file
+    /// has just been written.
     pub(super) fn look_again(&mut self, position: Position) {
         for backup in self.backups.open.values_mut() {
             backup.looked_for.take_if(|looked_for| *looked_for == position);

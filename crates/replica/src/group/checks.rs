@@ -68,8 +68,8 @@ impl Group {
         }
     }
 
-    /// Refuses all waiting requests. A write that was already sent may still take effect, and its client is
-    /// told so.
+    /// Refuses all waiting requests. A write that was already sent may still take effect, so its client gets
+    /// `INDOUBT`.
     fn stop_serving(&mut self, out: &mut Outbox) {
         let why = self.not_serving();
         self.answer_all(&why, out);

@@ -1,5 +1,6 @@
 //! Removes keys when the state needs more memory than `--memory-max` allows, if the policy permits it. The
-//! leader names the keys in the log, with their versions: a key that has changed since stays.
+//! leader writes the names and versions of the keys to evict into the log. A key that has changed by the time
+//! the entry is applied is not removed.
 //!
 //! For the LRU policies, the leader compares when keys were last used. A write gives a key a new version, so
 //! only reads must be remembered. Reads are remembered by the hash of the key in a table that is not
@@ -19,7 +20,8 @@ use crate::machine::Machine;
 use crate::machine::entry;
 use crate::wire::{READS_REPORTED_MAX, ServiceMessage};
 
-/// The most bytes of the items that remove keys in one entry. A single longer item is allowed.
+/// The most bytes of eviction items in one entry. Each such item removes one key. A single longer item is
+/// allowed.
 const ITEM_BYTES_MAX: usize = 512 << 10;
 /// The number of random keys from which the least recently used one is picked, as in Redis.
 const SAMPLES: usize = 5;
@@ -39,8 +41,8 @@ const REPORT_EVERY_MS: u64 = 100;
 const READ_SLOTS_MIN: usize = 1 << 12;
 const READ_SLOTS_MAX: usize = 1 << 27;
 
-/// When keys were last read, as the number of the last write command at that time. Several keys can share a
-/// cell of the table; then all of them count as read.
+/// When keys were last read. The unit of time is the version of the keyspace, which counts write commands.
+/// Several keys can share a cell of the table; then all of them count as read.
 #[derive(Debug, Default)]
 struct ReadTimes(Vec<u32>);
 

@@ -11,7 +11,7 @@ use super::report::{Begun, Member, Report};
 use super::{Failed, Goal, Leader, send};
 use crate::cli::{complain, pause};
 
-/// The leader notices within this time that a server was down or has another data directory.
+/// Within this time, the leader notices that a server is down or has another data directory.
 const NOTICED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The time between two checks whether a joining server can store the snapshot.
@@ -111,8 +111,8 @@ pub(super) fn wait(
 }
 
 /// Waits until the leader has noticed the new data directory of a server, because the command may be run
-/// before the server has started. Gives up if the server runs with its old directory. The leader then
-/// explains what to do.
+/// before the server has started. Stops waiting if the server runs with its old directory. The leader's reply
+/// to the request then explains what to do.
 pub(super) fn await_new_folder(leader: &mut Leader, id: u64, patience: Duration) -> Result<(), Failed> {
     let begun = Instant::now();
     let mut progress = Progress::new(String::new(), &complain);

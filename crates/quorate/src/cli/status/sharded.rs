@@ -70,7 +70,8 @@ fn look_at(machines: &[Address], mut servers: Vec<Address>, wait: Duration, is_j
         answered().find(|(_, info)| info.text("raft_role") == "leader").map(|(machine, _)| machine.clone());
     let followers = answered().filter(|(_, info)| info.text("raft_role") == "follower");
     let followers = followers.map(|(machine, info)| (info.number("raft_id"), machine.clone())).collect();
-    // A machine need not run every group, and the leader knows which members are missing.
+    // Leave out addresses that refuse connections: a machine need not run every group, and the leader reports
+    // the members that are really missing.
     if leader.is_some() {
         (servers, infos) = servers
             .into_iter()

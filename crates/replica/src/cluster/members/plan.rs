@@ -27,7 +27,7 @@ pub(crate) struct View<'a> {
     pub(crate) known: &'a BTreeMap<NodeId, Health>,
     /// Servers that have recently asked to become members.
     pub(crate) waiting: &'a BTreeMap<NodeId, Waiting>,
-    /// The end of all suggested commands: [`super::servers_flag`].
+    /// The `--servers` flag that is appended to each suggested command ([`super::servers_flag`]).
     pub(crate) servers: &'a str,
 }
 
@@ -135,8 +135,8 @@ impl View<'_> {
             }
             Change::Remove { id } => {
                 if !self.roster.contains(*id) {
-                    // The latest membership may be dropped as long as it is not committed, and then the
-                    // server is still a member.
+                    // The membership that has removed the server may not be committed yet. If that membership
+                    // is lost, the server is still a member.
                     self.check_pending(change)?;
                     self.check_known(*id)?;
                 }
@@ -304,7 +304,7 @@ impl View<'_> {
         let own = target.infos.get(&id).map(|info| info.incarnation);
         let Some(incarnation) = waiting.or(own) else {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            // Servers on one machine share a key anyway.
+            // Servers on one machine need no `--cluster-key`, because they already share a key.
             let is_local = host == "localhost" || host.parse().is_ok_and(|host: IpAddr| host.is_loopback());
             let key = if is_local { "" } else { " --cluster-key cluster.key" };
             return Err(self.unheard(format!(
