@@ -24,7 +24,7 @@ pub struct Request {
     pub operation: Operation,
 }
 
-/// The answer to a request. Each request gets exactly one, unless its connection is closed.
+/// The answer to a request. Each request gets exactly one answer, unless its connection is closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The connection that asked.

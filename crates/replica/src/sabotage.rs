@@ -68,7 +68,8 @@ pub(crate) fn note_flags(founding: &FoundingEntry, memory_bytes_max: u64) -> Opt
 
 // --- writes that crash servers ---
 
-/// Makes promises that are not on the disk, or that are not true.
+/// Promises that a quarantined write has had no effect on this server, although the promise is not on the
+/// disk, or is not true.
 pub(crate) fn asked_about_held(
     group: &mut Group,
     from: NodeId,
@@ -83,7 +84,8 @@ pub(crate) fn asked_about_held(
     is_wrong.then(|| out.send(from, ServiceMessage::Held { place, answer }))
 }
 
-/// Adds the promises of servers that were never asked.
+/// Assumes that servers of an older version have promised not to run a quarantined write, although they were
+/// never asked.
 pub(crate) fn tick_held(group: &mut Group, out: &Outbox) -> Option<()> {
     if is_on("promise-of-old-program") {
         group.assume_promises(out);
@@ -121,7 +123,7 @@ pub(crate) fn greeted(replica: &mut Replica, greeted: &Greeted) -> Option<()> {
     })
 }
 
-/// Reads everything in the same step, however long that takes.
+/// Answers every read within the current step, however long the read takes.
 pub(crate) fn answer_at_once(
     machine: &Machine,
     caller: &Caller,
@@ -193,7 +195,7 @@ pub(crate) fn restart_for_snapshot(has_room: bool) -> Option<Result<Worked, Disk
     (is_on("restart-before-snapshot") && !has_room).then_some(Ok(Worked::MustRestart))
 }
 
-/// Claims that the whole snapshot is verified.
+/// Claims that the whole snapshot is verified, without reading it.
 pub(crate) fn verify_block() -> Option<Result<bool, SnapshotError>> {
     is_on("rotten-snapshot-served").then_some(Ok(false))
 }
@@ -203,7 +205,8 @@ pub(crate) fn archive_end(node: &Node) -> Option<Position> {
     is_on("archive-of-received-entries").then(|| node.last())
 }
 
-/// Only the server that an archiver asks knows the archive.
+/// The archive is not recorded in the replicated state, so only the server that the archiver asks knows of
+/// it.
 pub(crate) fn must_note_archive() -> Option<bool> {
     is_on("archive-only-in-memory").then_some(false)
 }
@@ -282,12 +285,12 @@ pub(crate) fn better_leader(member: &Member) -> Option<Option<(NodeId, Advantage
     is_on("lost-server-ignored").then(|| correct().filter(|(_, advantage)| *advantage != Advantage::Reach))
 }
 
-/// A leader with a full disk counts only the servers that it hears itself.
+/// A leader with a full disk counts only the servers to which it is connected itself as reachable.
 pub(crate) fn reaches(member: &Member, to: NodeId) -> Option<bool> {
     is_on("full-disk-leads").then(|| to == member.group.node().id() || member.is_connected(to))
 }
 
-/// Accepts replies to an earlier process of this server.
+/// Accepts a read index that an earlier process of this server has asked for.
 pub(crate) fn receive_read_index(reads: &mut Reads, token: ReadToken, index: Index) -> Option<()> {
     is_on("old-process-reply").then(|| reads.confirm(token, index))
 }
@@ -353,7 +356,7 @@ pub(crate) fn first_membership(identity: &Identity) -> Option<Membership> {
     is_on("empty-folder-votes").then(|| founding_membership(&identity.founding))
 }
 
-/// Takes messages although the sender's new directory makes its cluster another one.
+/// Accepts messages from a server with another cluster id, which results from its new data directory.
 pub(crate) fn receive_from_cluster(replica: &mut Replica, envelope: &PeerEnvelope) -> Option<()> {
     let is_same_cluster =
         replica.machine().is_some_and(|machine| envelope.cluster == Some(machine.cluster()));

@@ -26,7 +26,7 @@ pub struct Status {
     pub incarnation: Incarnation,
     /// The boot of the current process.
     pub boot: Boot,
-    /// The server's status in the cluster.
+    /// Whether the server is a member, or for example still waits to join.
     pub standing: Standing,
     /// The server's role in consensus.
     pub role: Role,
@@ -44,13 +44,13 @@ pub struct Status {
     pub snapshot: u64,
     /// Statistics and progress of snapshots.
     pub snapshots: SnapshotStatus,
-    /// Whether its state agrees with that of the other servers.
+    /// Whether the server's state agrees with that of the other servers.
     pub agreement: Agreement,
     /// The quarantined write at which the server has stopped.
     pub held: Option<WritePlace>,
     /// The latest comparisons of digests with the other servers.
     pub checks: CheckStatus,
-    /// After a start: how much of the log is applied, in percent. `None` if it has caught up.
+    /// After a start: how much of the log is applied, in percent. `None` if the server has caught up.
     pub replay_percent: Option<u64>,
     /// Why writes that add data are refused, although there is a leader.
     pub refuses_data: Option<String>,
@@ -58,9 +58,10 @@ pub struct Status {
     pub members: BTreeSet<NodeId>,
     /// The number of keys.
     pub keys: u64,
-    /// For each database with keys: its number, its keys, and how many of them expire.
+    /// For each database with keys: the database's number, the number of its keys, and how many of these keys
+    /// have a TTL.
     pub databases: Vec<(usize, u64, u64)>,
-    /// How many keys have expired and were evicted since this server has loaded its state.
+    /// How many keys have expired, and how many were evicted, since this server has loaded its state.
     pub removed_keys: (u64, u64),
     /// The accounted memory of the state.
     pub memory: Memory,
@@ -84,11 +85,12 @@ pub struct Status {
     pub is_replaced: bool,
     /// Open client sessions.
     pub sessions: u64,
-    /// Writes of its clients that are not answered yet.
+    /// Writes of the server's clients that are not answered yet.
     pub gateway_waiting: u64,
     /// Replicated time, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The digest of the whole state at `applied`, independent of order.
+    /// The digest of the whole state at `applied`. The order in which the keys are stored does not affect the
+    /// digest.
     pub digest: u64,
     /// The digest of the keys and values alone. A restored cluster has the data digest of its backup.
     pub data_digest: u64,
@@ -110,11 +112,13 @@ pub enum ArchiveStatus {
         /// The archive contains everything up to this time.
         stored_ms: u64,
     },
-    /// The cluster was restored or recovered from one with an archive, and has none of its own yet.
+    /// The cluster was restored or recovered from a cluster with an archive, and has no archive of its own
+    /// yet.
     Inherited,
     /// Only this process knows that an archiver has asked for the log.
     Heard {
-        /// The archive contains everything up to this time, unless this is the time of the first request.
+        /// The time up to which the archive contains everything, or the time of the archiver's first request
+        /// if that is later.
         stored_ms: u64,
         /// The time of the archiver's latest request.
         asked_ms: u64,
@@ -132,7 +136,7 @@ impl Status {
         }
     }
 
-    /// A server that has not read its data directory yet.
+    /// The status of a server that has not read its data directory yet.
     pub fn loading(id: NodeId) -> Self {
         let identity = Identity::new(id, Incarnation(0));
         Self::new(&identity, Standing::Founding { missing: Vec::new(), conflict: None }, None, 0)

@@ -1,4 +1,4 @@
-//! The messages between servers, and their bytes. Knows no sockets.
+//! The messages between servers, and their encoding. This module does no I/O.
 //!
 //! All numbers are little-endian. A frame is
 //!
@@ -242,7 +242,7 @@ fn encode_entry(entry: &Entry, out: &mut BytesMut) {
     }
 }
 
-/// Decodes one frame. Log entries share its memory.
+/// Decodes one frame. The decoded log entries share the memory of the frame.
 ///
 /// # Errors
 /// If the bytes are malformed. No input can cause a panic, or an allocation beyond a small multiple of its

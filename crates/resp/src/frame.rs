@@ -33,7 +33,8 @@ impl Protocol {
     }
 }
 
-/// A reply. RESP2 has no [`Frame::Map`], [`Frame::Double`] and others; they are encoded as Redis does.
+/// A reply. RESP2 has no [`Frame::Map`], [`Frame::Double`] and others; in RESP2, such replies are encoded in
+/// the way of Redis, for example a map as a list.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Frame {
     /// A status such as `OK`.

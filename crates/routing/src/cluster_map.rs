@@ -1,4 +1,5 @@
-//! The replies that describe the nodes to clients of Redis Cluster.
+//! The replies that describe the nodes to clients of Redis Cluster. A *node* is an address at which such
+//! clients are served.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;

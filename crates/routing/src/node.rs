@@ -26,8 +26,9 @@ pub struct Node {
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
     /// Whether the group has the format level for
-    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). Below that format level, a script sees
-    /// all keys of its group without asking for them with `WHOLE_GROUP`.
+    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). With that word as its number of keys,
+    /// a script asks for all keys of its group. Below that format level, a script sees these keys without
+    /// asking.
     pub accepts_whole_group: bool,
 }
 

@@ -22,8 +22,8 @@ pub(crate) enum Merge {
     Written,
     /// `CLIENT PAUSE`, for the server that this proxy uses in each group.
     Paused,
-    /// `CLIENT UNPAUSE` or `CONFIG SET`, for the server that this proxy uses in each group. The change ends
-    /// when the server restarts, so a group that is down does not need it.
+    /// `CLIENT UNPAUSE` or `CONFIG SET`, for the server that this proxy uses in each group. A restart of the
+    /// server undoes the change, so a group that is down does not need the change.
     Configured,
     /// `CLIENT UNBLOCK`: the client waits in one group at most.
     Unblocked,
@@ -196,8 +196,8 @@ impl Round {
         if let Some(at) = self.merge.session_at() {
             words[at] = part_of(&words[at], group).unwrap_or_default();
         }
-        // A group that was down when the session was opened has no part of the session, so it has used none
-        // of the session's sequence numbers.
+        // The session does not exist in a group that was down when the session was opened, so that group has
+        // used none of the session's sequence numbers.
         let is_unwrapped = matches!(self.merge, Merge::Free { .. }) && words[1].is_empty();
         command(&words[if is_unwrapped { WRAPPED_AT } else { 0 }..])
     }
@@ -221,7 +221,7 @@ impl Round {
         (!groups.is_empty()).then_some(Unsettled { name, groups })
     }
 
-    /// The error of a group whose part of the session has ended.
+    /// The error of a group in which the client's session has expired.
     pub(crate) fn expired(&self) -> Option<&Bytes> {
         self.replies.iter().map(|(_, reply)| reply).find(|reply| reply.starts_with(b"-SESSIONEXPIRED"))
     }

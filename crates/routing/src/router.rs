@@ -79,8 +79,8 @@ impl Waiting {
     }
 }
 
-/// A command that the router has sent on its own, without an entry in [`Router::sent`]. The client does not
-/// get the reply.
+/// A command that the router has sent for its own needs, without an entry in [`Router::sent`]. The client
+/// does not get the reply.
 #[derive(Debug)]
 struct Aside {
     group: u8,
@@ -95,9 +95,11 @@ enum Expected {
     Answer {
         blocks: bool,
     },
-    /// The client gets the reply. The changes take effect if the reply says that the transaction has run.
+    /// The client gets the reply. The changes of the connection's settings take effect if the reply says that
+    /// the transaction has run.
     Exec(Vec<Change>),
-    /// Any group could answer this command. The changes take effect if the reply is no error.
+    /// Any group could answer this command. The changes of the connection's settings take effect if the reply
+    /// is not an error.
     Any(Waiting, Vec<Change>),
     /// The client gets the reply. If `WATCH` has succeeded, the router notes that keys are watched in this
     /// group.

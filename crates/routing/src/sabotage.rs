@@ -12,7 +12,7 @@ pub(crate) fn must_wait() -> Option<bool> {
     is_on("next-group-at-once").then_some(false)
 }
 
-/// The other groups do not get a setting.
+/// Only one group gets the client's login or `SELECT`.
 pub(crate) fn has(setting: Setting) -> Option<bool> {
     let is_left_out = is_on("login-in-one-group") && setting == Setting::Login
         || is_on("database-in-one-group") && setting == Setting::Database;
@@ -87,12 +87,13 @@ pub(crate) fn may_skip() -> Option<bool> {
     is_on("round-waits-for-failed-group").then_some(false)
 }
 
-/// `FLUSHALL` begins although the session has no part in one group.
+/// `FLUSHALL` begins although the session does not exist in one of the groups.
 pub(crate) fn missing_part() -> Option<Option<Bytes>> {
     is_on("flush-without-a-part").then_some(None)
 }
 
-/// Later commands run although the retry of an earlier command can report that they have not run.
+/// Later commands run although an earlier command was refused. The retry of that command can then wrongly
+/// report that the later commands have not run.
 pub(crate) fn hold_back() -> Option<()> {
     is_on("on-after-refusal").then_some(())
 }

@@ -32,7 +32,8 @@ pub(crate) fn part_of(session: &Bytes, group: u8) -> Option<Bytes> {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) id: Bytes,
-    /// The arguments `first` and `latest` of `SESSION USE`.
+    /// From `SESSION USE`: the sequence number of the command that follows, and the highest number sent
+    /// before.
     first: u64,
     latest: u64,
     /// The sequence number of the client's next command.

@@ -1,6 +1,7 @@
-//! The state of the client's connection, such as login, protocol and database. One group accepts a setting,
-//! and each other group gets the setting before its next command. So a client can log in while a group is
-//! down, and has no connection to groups that it does not use.
+//! The state of the client's connection, such as login, protocol and database. A command that changes this
+//! state is a *setting*. One group accepts a setting, and each other group gets the setting before its next
+//! command. So a client can log in while a group is down, and has no connection to groups that it does not
+//! use.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The subscribers of one proxy, counted for each of its nodes.
+//! The subscribers of one proxy, counted for each of its nodes. A *node* is the port on which the proxy shows
+//! one group to clients of Redis Cluster.
 //!
 //! Clients of Redis Cluster send `PUBSUB` to every node and add up the answers, so each subscriber must count
 //! at exactly one node. The servers cannot tell at which node: a subscriber listens in all groups, and the

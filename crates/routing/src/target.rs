@@ -29,9 +29,9 @@ const ONCE_WITH_KEY: &str = "ERR with sharding, ONCE wraps only single commands 
 const ONCE_NO_EXISTS: &str = "ERR with sharding, ONCE does not wrap EXISTS with this key";
 const OWN_NUMBERS: &str = "ERR SESSION AT, SESSION EXTEND and SCRIPT REMEMBER are for proxies";
 /// A relay asks whether a command has run with `ONCE … EXISTS` and the second word of that command, or
-/// `quorate` if the command has no second word. The words in this list may belong to a command for all
-/// groups, such as `SCRIPT LOAD`. One answer cannot say that such a command has run in every group. So the
-/// router refuses the question, and the relay reports `INDOUBT`.
+/// `quorate` if the command has no second word. With a word from this list, the command may be one that goes
+/// to all groups, such as `SCRIPT LOAD`. One answer cannot say that such a command has run in every group. So
+/// the router refuses the question, and the relay reports `INDOUBT`.
 const WORDS_OF_ROUNDS: [&str; 9] =
     ["quorate", "async", "sync", "load", "flush", "delete", "restore", "setuser", "deluser"];
 const OWN_ID: &str = "ERR CLIENT SETINFO PROXY-ID is for proxies";
@@ -51,8 +51,8 @@ pub(crate) enum Target {
         group: u8,
         blocks: bool,
     },
-    /// A message, which goes to the group of its channel or of its whole database. In a transaction, the
-    /// message goes to the group of the transaction.
+    /// A message to publish. It goes to the group of its channel's slot, or in a database above 0 to the
+    /// group of that database. In a transaction, the message goes to the group of the transaction.
     Channel(u8),
     /// A script without keys in database 0. It runs in this group, unless a key of its transaction names
     /// another one.

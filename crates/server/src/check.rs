@@ -183,7 +183,8 @@ fn measure(path: &Path) -> std::io::Result<Vec<Duration>> {
     Ok(took)
 }
 
-/// This check asks no other machine, so it only detects a clock that is earlier than the times of the files.
+/// Checks the wall clock. No other machine is asked, so the check only detects a clock that is behind the
+/// modification times of the binary and of the data files.
 fn clock(config: &ServeConfig) -> anyhow::Result<String> {
     let now = SystemTime::now();
     let program = std::env::current_exe()?;

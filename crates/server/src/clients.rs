@@ -19,10 +19,10 @@ use quorate_frontend::{Clients, ConnectionId, Input, Output};
 use quorate_sockets::Sockets;
 use session_shares::SessionShares;
 
-/// The limit for the memory of messages to clients is at least this high, however low `--client-memory-max`
-/// is.
+/// The limit for the memory of push messages, such as those of Pub/Sub, is at least this high, however low
+/// `--client-memory-max` is.
 const MESSAGE_BYTES_MIN: usize = 16 << 20;
-/// The largest buffer for answers that is kept.
+/// The buffer for answers is reused only up to this size.
 const ANSWER_BYTES_KEPT_MAX: usize = 64 << 10;
 
 /// All client connections, and what they share.
@@ -79,7 +79,7 @@ impl ClientSide {
     }
 
     /// Tells `states` what the running command has done. The effects are performed together with the answer,
-    /// because the command has its client borrowed until then.
+    /// because the command holds the mutable borrow of its `Client` until then.
     pub(crate) fn note(&self, input: Input<'_>) {
         self.states().step(input, &mut self.output.borrow_mut());
     }

@@ -72,7 +72,7 @@ pub(crate) enum Outcome {
     Ask(ClientRequest),
     /// The answer is in [`Call::out`], and the connection ends after it.
     Goodbye,
-    /// This is a browser, not a client. The connection must end before anything else runs.
+    /// The sender is a web browser, not a Redis client. The connection must end before anything else runs.
     HangUp,
 }
 

@@ -249,7 +249,7 @@ pub struct ServeConfig {
     /// Every setting as text, for `CONFIG GET`.
     #[arg(skip)]
     pub(crate) texts: Vec<(String, String)>,
-    /// The origins of the settings, and the warnings about them.
+    /// For each setting, its origin, such as a flag or the file; and the warnings about the settings.
     #[arg(skip)]
     pub notes: Notes,
 }

@@ -82,7 +82,7 @@ async fn accept(server: Rc<Server>, listener: TcpListener, content: Content) {
                 let (server, open_too) = (Rc::clone(&server), Rc::clone(&open));
                 let is_short = open_files::is_kept(&stream, open.borrow().len(), Purpose::Http);
                 let task = tokio::task::spawn_local(async move {
-                    // An error only concerns this client.
+                    // An error is ignored, because it concerns only this client.
                     let _ = serve(&server, stream, client, content).await;
                     open_too.borrow_mut().remove(&serial);
                 });
@@ -200,7 +200,8 @@ fn text(status: StatusCode, text: impl Into<Bytes>) -> Answer {
     with_type(status, TEXT, text)
 }
 
-/// Builds an answer that must not be cached. Even the files of the console change, with each version.
+/// Builds an answer that must not be cached. That includes the files of the console, because they change with
+/// each version.
 fn with_type(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Answer {
     const HEADERS: [(HeaderName, &str); 4] = [
         (CACHE_CONTROL, "no-store"),

@@ -86,11 +86,11 @@ struct PeersState {
     links: BTreeMap<NodeId, Rc<Link>>,
     /// Links to the addresses of `--join`, while they are needed.
     joins: Vec<Rc<Link>>,
-    /// The members without a known address that the log output has already named.
+    /// The members whose missing address has already been reported in the log output.
     unknown: Vec<NodeId>,
-    /// The address for clients from each server's greeting.
+    /// Each server's address for clients, from its greeting.
     client_addresses: BTreeMap<NodeId, Address>,
-    /// The address for servers from the greeting of each server that has connected to this one.
+    /// Each server's address for other servers, from the greeting with which it has connected to this server.
     told_addresses: BTreeMap<NodeId, Address>,
     callers: Callers,
     /// Servers of `--peers` that belong to another cluster, each with the id of that cluster.

@@ -114,7 +114,7 @@ impl OwnReplica {
         actions
     }
 
-    /// Writes the final process record, at a clean shutdown.
+    /// Records a clean shutdown for the next process (see `running_write.rs`).
     pub(crate) fn finish_record(&self) {
         let replica = self.get();
         let machine = replica.as_ref().and_then(Replica::machine);

@@ -50,13 +50,13 @@ const HISTORY_PART: u64 = 64;
 /// The most bytes of the history of changes, however large `--log-max` is.
 const HISTORY_BYTES_MAX: u64 = 256 << 20;
 
-/// How long to wait for the other servers before `ready`: they may say that this data directory does not
-/// belong to their cluster.
+/// How long to wait for the other servers before the line `ready` is printed: they may say that this data
+/// directory does not belong to their cluster.
 const READY_WAIT: Duration = Duration::from_secs(1);
 /// Time between two checks whether a member has answered a server that wants to join.
 const ANSWER_LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Polls of tasks between two checks of timers and sockets. Each poll is short, but a busy server must not
-/// miss its ticks, because they tell it whether it is still the leader.
+/// The number of polls of tasks between two checks of timers and sockets. Each poll is short, but a busy
+/// server must not miss its ticks, because they tell it whether it is still the leader.
 const TURNS_PER_LOOK: u32 = 16;
 /// An environment variable. It tells a restarted process that its predecessor has already printed `ready`.
 const READY_PRINTED: &str = "QUORATE_READY_SAID";
@@ -227,7 +227,8 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         server.replica.finish_record();
         info!(name: "stopped", "stopped");
     }
-    // The lock is kept until the process has ended, because the snapshot thread may be renaming a file.
+    // The lock of the data directory is kept until the process has ended, because the snapshot thread may be
+    // renaming a file.
     std::mem::forget(lock);
     // The state is not dropped, because the operating system frees the memory of millions of keys faster.
     std::mem::forget(Rc::clone(&server));
@@ -339,8 +340,9 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Prints `ready` as soon as this server can answer. It does not wait for a leader if there is none: the
-/// first servers of a cluster would wait for the others. Ends only with an error.
+/// Prints `ready` as soon as this server can answer. The wait for a leader is limited, because the first
+/// servers of a cluster have no leader until the other servers are started. The function returns only with an
+/// error.
 async fn become_ready(server: &Server) -> anyhow::Result<Infallible> {
     let _ = timeout(READY_WAIT, async {
         server.peers.all_tried().await;

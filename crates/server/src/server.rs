@@ -23,7 +23,7 @@ use crate::users::passwords::PasswordThread;
 
 /// The version of Redis that this server reports. Clients choose features by it.
 pub(crate) use quorate_keyspace::REDIS_VERSION;
-/// The name that `HELLO` reports. Some clients accept no other.
+/// The name that `HELLO` reports. Some clients accept no other name.
 pub(crate) const SERVER_NAME: &str = "redis";
 
 /// The state that the tasks of the main thread share. Nothing may stay borrowed across an `await`.

@@ -128,8 +128,8 @@ impl fmt::Display for Shortage {
             Some(folder) => write!(f, "the control group {}", folder.display())?,
             None => f.write_str("the machine")?,
         }
-        // The server is usually the largest user, but it has not caused the shortage if the others take more
-        // than the server's reserve.
+        // The server usually uses most of the pool. But it has not caused the shortage if TCP buffers or
+        // other processes take more than the fraction that the server leaves free.
         let advice = if tcp_bytes.max(other_bytes) < pool.total_bytes / OWN_RESERVE_PART {
             "Delete data"
         } else if tcp_bytes > other_bytes {
@@ -174,9 +174,9 @@ fn tcp_bytes(text: &str) -> Option<u64> {
     Some(pages.trim().parse::<u64>().ok()?.saturating_mul(rustix::param::page_size() as u64))
 }
 
-/// The control group of this process and those around it, if their limits are below the memory of the
-/// machine. `line` is from `/proc/self/cgroup`: `0::/path`, or `9:memory:/path` for version 1. In a
-/// container, that path may not exist, and then the limit is in the outermost directory.
+/// The control group of this process and its ancestors, if their limits are below the memory of the machine.
+/// `line` is from `/proc/self/cgroup`: `0::/path`, or `9:memory:/path` for version 1. In a container, that
+/// path may not exist, and then the limit is in the outermost directory.
 fn control_groups(line: &str, root: &Path, machine_bytes: u64) -> Vec<Pool> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, path) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());

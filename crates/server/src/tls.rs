@@ -20,8 +20,8 @@ use peers::PeerTls;
 
 /// How often the files are checked for changes.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// After this time, a server gets a new certificate even if no file has changed, and warns again if it
-/// expires soon.
+/// After this time, a server gets a new certificate even if no file has changed, and warns again if a
+/// certificate expires soon.
 const RENEW_EVERY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The certificates of this server, and the TLS configurations that are built from them.
@@ -32,7 +32,7 @@ pub(crate) struct Tls {
     pub(crate) thread: TlsThread,
 }
 
-/// The places of the certificates.
+/// The files from which the certificates come.
 #[derive(Clone)]
 struct Files {
     /// The certificate for connections between servers.
@@ -49,7 +49,8 @@ struct Current {
     installation: Vec<u8>,
     modified: Vec<Option<SystemTime>>,
     read: Instant,
-    /// When the first certificate expires, in seconds since 1970, and the setting that it comes from.
+    /// The earliest expiry of a certificate, in seconds since 1970, and the setting that names this
+    /// certificate.
     expiry: Option<(u64, &'static str)>,
 }
 
@@ -80,7 +81,7 @@ impl Tls {
         self.current.borrow().installation.clone()
     }
 
-    /// When the first certificate expires, in seconds since 1970.
+    /// The earliest expiry of a certificate, in seconds since 1970.
     pub(crate) fn expires_s(&self) -> Option<u64> {
         self.current.borrow().expiry.map(|(expires_s, _)| expires_s)
     }

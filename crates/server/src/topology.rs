@@ -22,9 +22,9 @@ use crate::replica::OwnReplica;
 
 /// Time between two *looks*. A look checks which servers are usable, and chooses the master.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// A leader that is replaced after this number of silent looks has died, or hangs. A leader sends heartbeats
-/// every 50 ms. No server replaces a leader that it has heard less than 250 ms ago, unless that leader has
-/// asked for it.
+/// A replaced leader counts as dead or hanging if nothing was heard from it during this number of looks. A
+/// live leader sends heartbeats every 50 ms. A leader is replaced only after 250 ms of silence, unless it
+/// hands over its leadership.
 const SILENT_LOOKS: u32 = 10;
 
 /// The master and its replicas. Updated only if this server has a Sentinel port or a cluster port.
@@ -93,8 +93,9 @@ impl State {
         let master = self.master?;
         let from = self.told.difference(&self.living).next().copied();
         let switch = from.map(|from| {
-            // The target is not necessarily the leader. All servers should name the same target, because some
-            // clients listen to all servers, and not all servers know the leader yet.
+            // Clients are sent to the live server with the lowest id, which need not be the leader. All
+            // servers should name the same server, because some clients listen to all of them, and not all
+            // servers know the leader yet.
             let to = self.living.first().copied().unwrap_or(master);
             self.told = BTreeSet::from([to]);
             Switch { from, to }

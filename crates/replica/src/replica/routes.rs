@@ -1,4 +1,4 @@
-//! Tells the caller (`quorate-server`) which servers to connect to. Does not know the connections.
+//! Tells the caller (`quorate-server`) which servers to connect to. The caller manages the connections.
 
 use quorate_raft::{Membership, NodeId};
 use quorate_storage::Incarnation;
@@ -25,7 +25,7 @@ impl Replica {
         self.routes = Some(membership);
     }
 
-    /// Another server has connected.
+    /// Records the greeting of another server that has connected.
     pub(crate) fn greeted(&mut self, greeted: Greeted) {
         sabotage!(greeted(self, &greeted));
         let (node, protocol) = (greeted.node, greeted.protocol);

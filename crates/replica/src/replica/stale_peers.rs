@@ -1,5 +1,6 @@
 //! Detects servers that run on an old copy of their data directory. Such a server has forgotten votes and
-//! acknowledgements, so no message from it may count. Does not look at what the messages say.
+//! acknowledgements, so no message from it may count. This module looks only at the sender of a message, not
+//! at its content.
 //!
 //! Every start of a process on a data directory is a *boot* with a number and a random nonce. For each
 //! directory, this server stores the latest boot that it knows ([`KnownBoots`]), and it accepts messages only
@@ -7,8 +8,8 @@
 //! nonce of the boot known so far. That rejects both kinds of copies:
 //!
 //! - A copy that was made before the known boot cannot name its nonce.
-//! - A copy that was made while the original runs, and was started elsewhere, never gets the question: the
-//!   original does.
+//! - A copy that was made while the original runs, and was started elsewhere, is never asked for the nonce:
+//!   the question goes to the member's address, and so to the original.
 //!
 //! After a restart, the exchange is:
 //!
@@ -29,15 +30,15 @@ use quorate_storage::{Boot, Incarnation, KnownBoots};
 
 use crate::wire::{IdentityMessage, PeerEnvelope, PeerMessage, fields_bytes};
 
-/// The most messages that wait until a new boot is stored. Further messages are dropped, as any message may
-/// be.
+/// The most messages that wait until a new boot is stored. Further messages are dropped, which is safe
+/// because the network may lose any message.
 const WAITING_MESSAGES_MAX: usize = 1_024;
 /// The most bytes of all waiting messages together; a single message may be larger.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// The most boots that are tracked because they do not answer at their member's address.
 const UNPROVEN_MAX: usize = 64;
-/// Ticks after which the operator is told about such a boot. A restarted server proves its boot within
-/// milliseconds.
+/// Ticks after which the operator is told about a boot that does not answer. A restarted server proves its
+/// boot within milliseconds.
 const UNPROVEN_TICKS_MAX: u64 = 500;
 
 /// The latest boots of the other servers, and the messages that wait until a new one is stored.
@@ -111,7 +112,8 @@ impl PeerBoots {
             let PeerMessage::Identity(IdentityMessage::Introduction { earlier }) = &envelope.message else {
                 return Screening::Ask { is_suspicious: self.is_suspicious(folder, boot, tick) };
             };
-            // A higher number alone proves nothing: a copy that is restarted often enough has one, too.
+            // A higher number alone proves nothing: a copy also gets a higher number if it is restarted often
+            // enough.
             let continues = latest.continues(folder, boot, earlier).unwrap_or(true);
             if let (false, Some(known)) = (continues, known) {
                 return Screening::Outdated { known };

@@ -246,7 +246,7 @@ pub(crate) fn begin_changes(machine: &mut Machine, index: u64) -> Option<()> {
     is_wrong.then(|| correctly(|| machine.begin_changes(index + 3)))
 }
 
-/// A stream forgets again and again what its producers have sent.
+/// A stream often forgets which entries its producers have sent, so a retried `XADD` is stored twice.
 fn forget_producers(
     machine: &mut Machine,
     batch: &mut Batch,

@@ -1,4 +1,6 @@
-//! The bytes of the messages about membership and identity, without the frame around them.
+//! The encoding of the messages about membership and identity, without the frame around them. Numbers in
+//! brackets are sizes in bytes. A *boot* is one start of a process on a data directory, and has a number and
+//! a random nonce.
 //!
 //! | kind | message | fields |
 //! |---|---|---|
@@ -54,7 +56,7 @@ pub enum IdentityMessage {
         /// The founding members in ascending order.
         members: Vec<(NodeId, Incarnation)>,
     },
-    /// The sender runs. Its boot is in the head of this message, as in every message.
+    /// The sender has started. Its boot is in the head of this message, as in every message.
     Started,
     /// Asks the process at a member's address to introduce itself.
     Introduce,
@@ -70,14 +72,14 @@ pub enum IdentityMessage {
         id: NodeId,
         /// The incarnation of the server's data directory.
         incarnation: Incarnation,
-        /// The address at which it can be reached.
+        /// The address at which the server can be reached.
         address: Box<str>,
     },
     /// The recipient is a member with this data directory.
     Welcome {
         /// The recipient's data directory.
         incarnation: Incarnation,
-        /// The founding members of the cluster in ascending order: its id is derived from them.
+        /// The founding members of the cluster in ascending order. The cluster id is derived from this list.
         founders: Vec<(NodeId, Incarnation)>,
     },
     /// The cluster has no member with the recipient's id.

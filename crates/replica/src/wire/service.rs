@@ -1,4 +1,5 @@
-//! The bytes of the messages with which members serve their clients, without the frame around them.
+//! The encoding of the messages with which members serve their clients, without the frame around them.
+//! Numbers in brackets are sizes in bytes.
 //!
 //! | kind | message | fields |
 //! |---|---|---|
@@ -56,7 +57,7 @@ pub enum ServiceMessage {
     },
     /// Asks the leader to confirm a read index.
     ReadIndex {
-        /// The random number of the sender's process.
+        /// A random number that identifies the sender's process.
         start: u64,
         /// Counts the requests of that process.
         counter: u64,
@@ -97,7 +98,7 @@ pub enum ServiceMessage {
         position: Position,
         /// The digest.
         digest: u64,
-        /// The sender lacks the recipient's digest.
+        /// The sender lacks the recipient's digest, and asks for it.
         asks: bool,
     },
     /// The sender has quarantined this write, because the write has crashed the sender. Asks the recipient to
@@ -110,24 +111,25 @@ pub enum ServiceMessage {
     Held {
         /// The write.
         place: WritePlace,
-        /// What the sender knows about it.
+        /// What the sender knows about the write.
         answer: HeldAnswer,
     },
     /// The free space on the sender's disk, repeated every second while there is too little.
     DiskRoom(DiskRoom),
     /// The sender's clients have read keys with these hashes: a sample for the choice of keys to evict.
     KeysRead {
-        /// At most `READS_REPORTED_MAX`.
+        /// The hashes of at most `READS_REPORTED_MAX` keys.
         hashes: Vec<u64>,
     },
-    /// The sender's status, for operators. The server shows it; the replica ignores it.
+    /// The sender's status, for operators. The crate `quorate-server` shows the status; the replica ignores
+    /// this message.
     ServerReport {
-        /// At most `SERVER_REPORT_BYTES_MAX`.
+        /// The report, with at most `SERVER_REPORT_BYTES_MAX` bytes.
         json: Bytes,
     },
     /// A message from the sender's frontend to the recipient's frontend (`quorate-frontend`).
     Clients {
-        /// At most `CLIENTS_BYTES_MAX`.
+        /// The message, with at most `CLIENTS_BYTES_MAX` bytes.
         message: Bytes,
     },
 }
@@ -135,8 +137,8 @@ pub enum ServiceMessage {
 /// A server's answer about a write that another server has quarantined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldAnswer {
-    /// The server has shown no effect of the entry to anyone, and will not apply the entry before there is a
-    /// verdict. This promise is durable.
+    /// The server has shown no effect of the entry to anyone, and will not apply the entry before the group
+    /// has decided whether to skip the write. This promise is durable.
     Promised {
         /// The index of the newest membership in the answering server's log.
         members: Index,
@@ -146,7 +148,7 @@ pub enum HeldAnswer {
         /// The server's newest snapshot, which may be older than the entry.
         snapshot: Position,
     },
-    /// The verdict is that all servers skip the write.
+    /// The group has decided that all servers skip the write.
     Skipped,
     /// The server has not applied the entry since its start, but an earlier process may have.
     Unknown,

@@ -201,8 +201,8 @@ enum Step {
 
 /// Decodes the commands of one connection, incrementally and without copying.
 ///
-/// Each complete argument is removed from the buffer at once, so a command that arrives in small pieces costs
-/// only its length. A command that will be refused is not kept in memory.
+/// Each complete argument is removed from the buffer at once, so no byte is parsed twice if a command arrives
+/// in small pieces. A command that will be refused is not kept in memory.
 #[derive(Debug)]
 pub struct CommandDecoder {
     limits: CommandLimits,
@@ -262,8 +262,8 @@ impl CommandDecoder {
     }
 
     /// How much free space the buffer should have before the next read, if it already contains `buffered`
-    /// bytes of an incomplete command. At least `chunk`, and never more than has already arrived: the
-    /// announced length alone reserves no memory.
+    /// bytes of an incomplete command. The result is at least `chunk`. A larger result never exceeds
+    /// `buffered`, so that an announced length alone reserves no memory.
     #[must_use]
     pub fn room_wanted(&self, buffered: usize, chunk: usize) -> usize {
         match self.expect {
@@ -372,8 +372,8 @@ impl CommandDecoder {
     }
 
     fn begin(&mut self, count: u64, head_bytes: usize) {
-        /// The most arguments for which memory is reserved in advance: enough for a normal command, and
-        /// useless for an attacker.
+        /// The most arguments for which memory is reserved in advance: enough for a normal command, but too
+        /// few for an attacker to waste memory.
         const ARGUMENTS_RESERVED_MAX: u64 = 8;
         let reserved = count.min(ARGUMENTS_RESERVED_MAX);
         self.announced = count;
@@ -471,8 +471,8 @@ fn announced(buffer: &[u8], end: usize) -> Option<i64> {
     parse_integer(buffer.get(1..end)?)
 }
 
-/// Removes the line end after an argument. Redis accepts any two bytes here. But then a client with a wrong
-/// length could have its data run as commands.
+/// Removes the line end after an argument. Redis accepts any two bytes here. This decoder requires `\r\n`:
+/// otherwise, the data of a client that announces a wrong length could run as commands.
 fn line_end(buffer: &mut BytesMut) -> Result<(), ProtocolError> {
     let got = match buffer.get(..2) {
         Some(b"\r\n") => {

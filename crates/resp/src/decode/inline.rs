@@ -37,7 +37,7 @@ pub(crate) fn split(line: &Bytes) -> Result<Vec<Bytes>, Unbalanced> {
     Ok(arguments)
 }
 
-/// The end of the word at `from`, or its first quote.
+/// The index of the end of the word that begins at `from`, or of the first quote in that word.
 fn word_end(line: &[u8], from: usize) -> usize {
     let is_end = |byte: &u8| matches!(byte, b'"' | b'\'') || ends_word(*byte);
     line.iter().skip(from).position(is_end).map_or(line.len(), |at| from + at)
@@ -181,7 +181,7 @@ mod tests {
         unbalanced(r"'a'b");
         unbalanced(r#""a\"#);
         unbalanced(r#"""""#);
-        // Outside of quotes a backslash is a byte like any other: the quote after it opens.
+        // Outside of quotes a backslash is a byte like any other: the quote after it begins a quoted part.
         unbalanced(r#"a\"b"#);
     }
 }

@@ -17,8 +17,8 @@ use crate::target::Target;
 
 /// The index of the word that gives the number of keys in `EVAL`, `FCALL` and their variants.
 const KEY_COUNT_AT: usize = 2;
-/// Commands that the proxy's plain port refuses because they concern one group. A node passes them on to its
-/// own group.
+/// Commands that the proxy's plain port, the port for ordinary Redis clients, refuses because they concern
+/// one group. A node passes them on to its own group.
 const FOR_OWN_SERVER: [&[&str]; 4] =
     [&["bgsave"], &["config", "set"], &["cluster", "countkeysinslot"], &["cluster", "getkeysinslot"]];
 
@@ -76,7 +76,7 @@ impl Router {
         if is_for_other_database || is_for_any_group { Target::OfNode(own) } else { target }
     }
 
-    /// Whether this group serves, and knows whether the client is a subscriber.
+    /// Whether this group serves, and has the client's subscriptions if the client has any.
     fn can_ask(&self, group: u8) -> bool {
         let listening = self.subscriptions.groups();
         self.serving.contains(group) && (listening.is_empty() || listening.contains(group))
@@ -89,8 +89,8 @@ impl Router {
         node.answer(words, reply, (self.serving, self.subscriptions.counts.as_ref()), protocol)
     }
 
-    /// Whether this message belongs to another node. A client that wants all key events subscribes on every
-    /// master.
+    /// Whether this message belongs to another node. A client that wants all keyspace notifications
+    /// subscribes on every master, so each node passes on only the notifications of its own group.
     pub(super) fn is_for_other_node(&self, group: u8, message: &[u8]) -> bool {
         self.node.as_ref().is_some_and(|node| node.group != group && is_key_event(message))
     }

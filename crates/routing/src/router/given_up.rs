@@ -1,5 +1,5 @@
-//! Disconnects a client after a relay has given up one of the client's settings. A *setting* is a command
-//! that changes the state of the connection.
+//! Disconnects a client after a relay has given up one of the client's settings, that is, has stopped
+//! retrying it. A *setting* is a command that changes the state of the connection.
 //!
 //! Redis libraries send `SELECT` or a login without looking at the answer. If no server has answered such a
 //! command and the client stayed connected, its next commands would run in another database, or as another

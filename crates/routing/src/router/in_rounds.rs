@@ -75,7 +75,8 @@ impl Router {
         if round.merge.may_skip() && self.has_failed(group) {
             return self.skip_in_round(group);
         }
-        // If the session has no part in this group, the relay of the group connection numbers the command.
+        // If the client's session does not exist in this group, the relay of the group connection numbers the
+        // command.
         let has_part = self.session.as_ref().is_some_and(|session| part_of(&session.id, group).is_some());
         let is_numbered = round.merge == Merge::Written || round.merge == Merge::Loaded && has_part;
         let (command, number) = (round.command_for(group), is_numbered.then_some(round.number));
@@ -144,8 +145,8 @@ impl Router {
         } else if round.merge == Merge::Written
             && let (Some(session), Some(expired)) = (&mut self.session, round.expired())
         {
-            // The answer `PARTIAL` hides this error. Without a new session, the client's retry would miss the
-            // same group.
+            // The answer `PARTIAL` hides this error. The client must still learn of the error and open a new
+            // session, or its retry would fail in the same group.
             session.note(expired);
         }
     }

@@ -65,8 +65,8 @@ impl Router {
         let had_part =
             |group| self.session.as_ref().is_some_and(|before| part_of(&before.id, group).is_some());
         session.has_lost_watch |= self.watched.is_some_and(|group| !had_part(group));
-        // Extend an unknown session at once. A client that reconnects often would otherwise never stay long
-        // enough for the periodic extension.
+        // Extend the session at once, unless this router has opened or extended it. A client that reconnects
+        // often would otherwise never stay long enough for the periodic extension.
         let is_unknown = session.id != self.upkeep.1;
         self.session = Some(session);
         if is_unknown {
@@ -123,8 +123,8 @@ impl Router {
         }
     }
 
-    /// Sends the next command, a `WATCH`, to this group. A group connection that uses a session ends when its
-    /// server connection ends, so the client notices that the keys are no longer watched. If the session has
+    /// Sends the next command, a `WATCH`, to this group. A group connection that uses a session ends when the
+    /// relay loses its server, so the client notices that the keys are no longer watched. If the session has
     /// no part in the group, `WATCH` does not get `SESSIONEXPIRED`, because a transaction behind it could
     /// then run in the next session.
     pub(super) fn pass_watch(&mut self, group: u8, out: &mut Output) -> bool {
@@ -153,8 +153,8 @@ impl Router {
         }
     }
 
-    /// Handles the reply to the probe of a group that has no part in the session. Either the group serves
-    /// again, or it was down for too long.
+    /// Handles the reply to the `DBSIZE` that waits for a group in which the session has no part. Either the
+    /// group serves again, or it was down for so long that the relay has given up.
     pub(super) fn probed(&mut self, group: u8, reply: Bytes, out: &mut Output) {
         self.cannot_use(
             group,
@@ -171,10 +171,11 @@ impl Router {
         (1..=self.groups).any(|group| part_of(&session.id, group).is_none()).then(|| error(NEVER_RUN))
     }
 
-    /// Halts the session because the next command gets this refusal without reaching its group. The retry of
-    /// that command may get another answer, so the later commands must not run until `SESSION USE` shows that
-    /// the client has the refusal. Otherwise the retry could run after the later commands, or get
-    /// [`NEVER_RUN`], which would make the later commands run twice.
+    /// Halts the session, because the next command gets this refusal without reaching its group. The later
+    /// commands must not run until a `SESSION USE` shows that the client has received the refusal. If the
+    /// refusal is lost, the client retries the command, and may get another answer. Without the halt, that
+    /// retry could run after the later commands, or get [`NEVER_RUN`], which would make the later commands
+    /// run twice.
     pub(super) fn hold_back_after(&mut self, refusal: &[u8]) {
         sabotage!(hold_back());
         if let Some(session) = &mut self.session

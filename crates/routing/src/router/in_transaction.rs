@@ -106,8 +106,8 @@ impl Router {
         let transaction = self.transaction();
         let own = group.or(transaction.fallback);
         let group = *transaction.group.get_or_insert(own.unwrap_or(any));
-        // The watched keys are in another group than the transaction's own. A new connection would not know
-        // these keys, so a retry would reach a different group.
+        // The watched keys may send the transaction to another group than its own keys would. A new
+        // connection would not know the watched keys, so a retry would reach a different group.
         let is_unrepeatable = self.session.is_some() && own.is_some_and(|own| own != group);
         let refusal = self
             .session
@@ -116,7 +116,8 @@ impl Router {
             .or(is_unrepeatable.then(|| error(ErrorText::CrossSlot.text())));
         if let Some(refusal) = refusal {
             out.cross_slots.extend(CommandName::of(self.next_words()).if_cross_slot(&refusal));
-            // If the client's session has a part in that group, a retry gets the same refusal.
+            // Later commands need not be held back if the client's session exists in that group, because a
+            // retry then gets the same refusal.
             if self.lacks_part(own.unwrap_or(group)) {
                 self.hold_back_after(&refusal);
             }

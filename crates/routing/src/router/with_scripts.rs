@@ -38,7 +38,7 @@ impl Router {
             (Some(Stage::Begun(group)), ScriptUse::Runs(text) | ScriptUse::Loads(text)) => {
                 (text, Some(*group))
             }
-            // A later key decides the group.
+            // The script has no key, so a later key of the transaction decides the group.
             (Some(Stage::Open), ScriptUse::Runs(text)) if matches!(target, Target::Script(_)) => (text, None),
             (Some(Stage::Open) | None, ScriptUse::Runs(text) | ScriptUse::Loads(text)) => {
                 (text, target.group())

@@ -49,7 +49,7 @@ pub(crate) struct Client {
     pub(crate) last: &'static str,
 }
 
-/// The notice that a client wants before this server stops.
+/// The kind of notice that a client wants before this server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     /// The address of another server. All clients get the same kind of address, whatever kind they ask for.
@@ -151,7 +151,8 @@ impl Client {
     }
 }
 
-/// The client that receives the invalidation messages of this tracker; 0 without `REDIRECT`.
+/// The id of the client that receives the invalidation messages for this `CLIENT TRACKING`; 0 without
+/// `REDIRECT`.
 pub(crate) fn redirect(tracker: &Tracker) -> i64 {
     tracker.redirect.map_or(0, |id| i64::try_from(id.0).unwrap_or(i64::MAX))
 }

@@ -28,7 +28,8 @@ pub(crate) struct Connection {
     reading: Cell<Reading>,
     /// The connection is being closed, and none of its commands runs any more.
     is_killed: Cell<bool>,
-    /// The number of the client's last long write, that is, a write that kept all servers busy.
+    /// The number of the client's last long write, among all writes that this server has applied. A long
+    /// write is a write that kept all servers busy.
     pub(crate) last_long: Cell<Option<u64>>,
     /// Memory of commands that wait, and of subscriptions.
     state_bytes: Cell<usize>,
@@ -72,8 +73,8 @@ impl Connection {
         }
     }
 
-    /// The attributes of the client. A running command has them borrowed, so it must not call this for its
-    /// own connection.
+    /// The attributes of the client. A running command holds the mutable borrow of these attributes, so it
+    /// must not call this function for its own connection.
     pub(crate) fn client(&self) -> Ref<'_, Client> {
         self.client.borrow()
     }
@@ -84,7 +85,7 @@ impl Connection {
     }
 
     /// Whether the client has asked not to be disconnected for lack of memory. The client whose command runs
-    /// now has its state borrowed; it is not protected.
+    /// now cannot be borrowed, and counts as not protected.
     pub(crate) fn is_protected(&self) -> bool {
         self.client.try_borrow().is_ok_and(|client| client.is_protected)
     }

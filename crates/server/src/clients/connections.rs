@@ -26,13 +26,13 @@ pub(crate) struct Connections {
     emptied: RefCell<Option<Waker>>,
     /// `--client-memory-max`, in bytes.
     memory_bytes_max: usize,
-    /// Bytes that all connections together can still gain before their memory must be added up again.
+    /// Bytes by which all connections together can still grow before their memory must be added up again.
     growth_bytes_left: Cell<usize>,
     eviction_log: LogThrottle,
 }
 
 impl Connections {
-    /// No connections yet. Together they may use `memory_bytes_max` bytes; 0 is no limit.
+    /// Creates an empty set. All connections together may use `memory_bytes_max` bytes; 0 is no limit.
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
         let limit = usize::try_from(memory_bytes_max).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         Self {
@@ -114,7 +114,7 @@ impl Connections {
     }
 
     /// One line of `CLIENT LIST` for each client, ordered by id. The calling client is passed as `own`,
-    /// because its command has it borrowed.
+    /// because the running command holds its mutable borrow.
     pub(crate) fn describe_all(
         &self,
         own: &Client,
@@ -143,7 +143,7 @@ impl Connections {
     }
 
     /// Closes the connections that match, and returns their ids. The client `own` must close its connection
-    /// itself, because its command has it borrowed.
+    /// itself, because the running command holds its mutable borrow.
     pub(crate) fn kill(&self, own: &Client, matches: impl Fn(&Client) -> bool) -> Vec<ConnectionId> {
         let mut killed = Vec::new();
         if matches(own) {

@@ -17,7 +17,8 @@ pub(crate) struct Places {
 #[derive(Debug)]
 pub(crate) struct Place {
     all: Rc<Places>,
-    /// `None` for a connection that does not come through a TCP port: the owner's socket, or the console.
+    /// `None` for a connection that does not come through a TCP port: from the Unix socket in the data
+    /// directory, or from the console.
     address: Option<IpAddr>,
 }
 

@@ -21,7 +21,7 @@ const REMEMBERED_MAX: usize = 20_000;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Opener {
     Address(IpAddr),
-    /// Never the default user, because many clusters have no other user.
+    /// The default user is not counted, because in many clusters all clients are that user.
     User(Vec<u8>),
 }
 

@@ -40,7 +40,7 @@ const TRY_EVERY: Duration = Duration::from_millis(200);
 const NO_CLIENT: ConnectionId = ConnectionId(0);
 
 impl Call<'_> {
-    /// The hash of a password, with the cost and the salt of another hash.
+    /// Hashes a password, given as its SHA-256, with the cost and the salt of the hash `like`.
     fn hash(
         &self,
         secret: [u8; 32],

@@ -48,7 +48,7 @@ const REFUSED: &[Reason] = &[
     ),
 ];
 
-/// The commands of [`MISSING`]. The texts there are part of error replies, and too short for a page.
+/// The commands of [`MISSING`]. The texts in that list are part of error replies, and too short for the page.
 const WITHOUT_EQUIVALENT: &[Reason] = &[
     (
         &["asking", "cluster"],

@@ -323,7 +323,7 @@ pub(super) fn client_reply(call: &mut Call<'_>) -> Result<Outcome, CommandError>
     mode.map(|(_, replies)| Outcome::Ask(ClientRequest::Replies(replies))).ok_or(CommandError::Syntax)
 }
 
-/// `CLIENT NO-TOUCH`: reading a key never changes it, so both modes are the same.
+/// `CLIENT NO-TOUCH`: both modes have the same effect, because a read never changes a key.
 pub(super) fn client_no_touch(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let mode = call.argument(2);
     if is_word(mode, "on") || is_word(mode, "off") { call.ok() } else { Err(CommandError::Syntax) }

@@ -143,7 +143,7 @@ fn memory_facts(server: &Server) -> Vec<(&'static str, Result<u64, f64>)> {
     ]
 }
 
-/// `MEMORY PURGE`: memory goes back to the system by itself.
+/// `MEMORY PURGE`: does nothing, because freed memory returns to the system by itself.
 pub(super) fn memory_purge(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     call.ok()
 }

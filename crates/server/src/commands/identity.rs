@@ -72,8 +72,8 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
         ));
         return Err(CommandError::Text(NO_PASSWORDS.to_owned()));
     }
-    // A private command shows or changes something that unauthorized clients must not see. `MEMBERS` is
-    // exempt, because the leader answers that command, and the leader knows the users.
+    // Administrative commands are refused until this server knows the current users. `MEMBERS` is exempt,
+    // because the leader answers that command, and the leader knows the users.
     let is_private = spec.has(Flags::ADMIN) && !spec.has(Flags::BY_LEADER);
     if is_private && !is_owner && !call.server.replica.knows_users() {
         return Err(match call.server.replica.loading() {
@@ -152,7 +152,7 @@ pub(crate) fn check_subscribers(server: &Server, only: Option<ConnectionId>) {
     }
     let monitors = clients.monitors().iter().map(|id| (*id, "monitor"));
     let trackers = clients.tracking().clients().map(|(id, tracker)| {
-        // With prefixes, the client learns the names of all keys, as with `SCAN`.
+        // With `BCAST`, the client learns the names of all keys, as with `SCAN`.
         (id, if tracker.mode == Mode::Prefixes { "scan" } else { "client|tracking" })
     });
     for (id, name) in monitors.chain(trackers) {

@@ -10,7 +10,7 @@ use quorate_replica::machine::users::DEFAULT_USER;
 
 use super::{Call, CommandError, Outcome, acl, identity, integer, is_word, table};
 
-/// The word that stands in place of the next phase when a migration ends.
+/// `IMPORT MOVE` has this word instead of the name of the next phase when a migration ends.
 const END: &str = "end";
 
 /// `IMPORT JOIN <number> <databases>`: `databases` is a bit mask, with one bit for each database.
@@ -28,7 +28,7 @@ pub(super) fn end(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::ask(Operation::Write(LoggedWrite::EndImport { number })))
 }
 
-/// `IMPORT MOVE …`: takes one [`MigrationStep`].
+/// `IMPORT MOVE …`: performs one [`MigrationStep`].
 pub(super) fn take_step(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let words = &call.arguments[2..];
     let text = |word: &Bytes| {
@@ -124,7 +124,7 @@ fn phase(word: &Bytes) -> Result<Phase, CommandError> {
     std::str::from_utf8(word).ok().and_then(Phase::named).ok_or(CommandError::Syntax)
 }
 
-/// The session of this connection. From then on, this session writes for the import.
+/// The session of this connection, through which the import will write.
 fn session(call: &Call<'_>) -> Result<SessionId, CommandError> {
     let session = call.server.clients.states().get(call.client.id).and_then(State::session);
     session.ok_or_else(|| CommandError::err("this works only in a session, after SESSION USE"))

@@ -280,7 +280,7 @@ fn error_stats(server: &Server, _: &Status, text: &mut String) {
 }
 
 fn replication(server: &Server, status: &Status, text: &mut String) {
-    // Clients can write on every server, so each one claims to be a master.
+    // Clients can write on every server, so each server claims to be a master.
     line(text, "role", "master");
     line(text, "connected_slaves", 0);
     line(text, "master_replid", format_args!("{:024x}{}", server.process.number, status.incarnation));

@@ -14,9 +14,9 @@ use crate::clients::client::{Client, Notice};
 use crate::config::{PortKind, ServeConfig};
 use crate::server::Server;
 
-/// The time for a restart that is added to the announced time. redis-py returns to this server after the
-/// announced time, so the server must run again by then. The value is kept short, because a program that uses
-/// redis-py cannot exit before the announced time has passed.
+/// A notice announces the stop delay plus this time for the restart. redis-py returns to this server after
+/// the announced time, so the server must run again by then. The value is kept short, because a program that
+/// uses redis-py cannot exit before the announced time has passed.
 const RESTART: Duration = Duration::from_secs(30);
 
 const ENDPOINTS: [(&str, Notice); 5] = [

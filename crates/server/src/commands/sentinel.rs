@@ -1,8 +1,8 @@
 //! The commands on the port of `--sentinel-listen`, which answers like a Redis Sentinel.
 //!
-//! The port names the master that [`Topology`] has chosen. The other servers are replicas, and clients reach
-//! a replica on this port too. All commands work on this port, but `ROLE` says `slave`. On the plain port for
-//! clients, `ROLE` says `master`.
+//! The port names the master that [`Topology`] has chosen. It names the other servers as replicas, each with
+//! its Sentinel port as the address. So all ordinary commands work on this port too, and `ROLE` says `slave`.
+//! On the plain port for clients, `ROLE` says `master`.
 //!
 //! [`Topology`]: crate::topology::Topology
 
@@ -224,7 +224,8 @@ fn no_majority() -> CommandError {
 }
 
 /// The address at which a server answers as a replica. A server of an older version does not answer as a
-/// replica on its Sentinel port, so this function returns its plain port. Some clients accept that port.
+/// replica on its Sentinel port, so this function returns its ordinary port for clients. Some clients accept
+/// that port.
 fn replica_address(server: &Server, id: NodeId) -> Option<Address> {
     let has_own = id == server.config.id || server.peers.reports.has_replica_port(id);
     let address = server.topology.address(id, if has_own { PortKind::Sentinel } else { PortKind::Plain });
@@ -317,7 +318,7 @@ fn role(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `INFO`. The sections that clients name are ignored, because there is little to say.
+/// `INFO`. The reply is short, so it has all sections, whichever the client names.
 fn info(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let server = call.server;
     let port = server.config.sentinel_listen.as_ref().map_or(0, |address| address.port);

@@ -68,8 +68,8 @@ pub(super) fn role(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-/// `BGSAVE [SCHEDULE]`: takes a snapshot of this server's state, after the current one if there is one.
-/// `INFO persistence` shows its progress.
+/// `BGSAVE [SCHEDULE]`: takes a snapshot of this server's state. A snapshot that is in progress is finished
+/// first. `INFO persistence` shows its progress.
 pub(super) fn bgsave(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     let is_plain = match &call.arguments[1..] {
         [] => true,

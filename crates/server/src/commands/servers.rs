@@ -66,8 +66,8 @@ pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     }
 }
 
-/// The first word of the verdict on the cluster's health, and the address of the console. The whole verdict
-/// needs a login.
+/// `GROUP VERDICT`: the address of the console, and the beginning of the sentence on the cluster's health,
+/// such as `Not serving`. The whole sentence needs a login.
 fn short_verdict(call: &mut Call<'_>) -> Outcome {
     let (server, status) = (call.server, call.server.replica.status());
     let (sentence, _) = verdict(server, &status, &diagnose(server, &status));

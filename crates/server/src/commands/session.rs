@@ -54,8 +54,8 @@ pub(super) fn close(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
                 Operation::InSession(session.cluster, LoggedWrite::CloseSession { session: session.key });
             Ok(Outcome::Ask(ClientRequest::Ask(Box::new((operation, Then::CloseSession)))))
         }
-        // The argument is not the id of any session. That is not an error, just as closing a closed session
-        // is not.
+        // The argument is not the id of any session. The reply is `OK`, as for a session that is already
+        // closed.
         None => call.ok(),
     }
 }
@@ -80,7 +80,8 @@ pub(super) fn at(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Ask(ClientRequest::Continue(Box::new(numbering), false)))
 }
 
-/// A new cluster has reached its format level when its log has this many entries.
+/// A new cluster raises its format level within this number of log entries. Until then, a low format level
+/// may be temporary.
 const NEW_CLUSTER_ENTRIES: u64 = 16;
 
 /// `SESSION USE <session> <first> <latest> [WATCHED]`: numbers the commands of this connection.

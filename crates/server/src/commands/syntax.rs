@@ -87,7 +87,7 @@ fn sequence(words: &mut Words<'_>) -> Vec<Argument> {
             let inner = alternatives(words);
             words.next();
             if inner.last().is_some_and(|last| last.name == REPEATED) {
-                // `key value [key value ...]`: the arguments before are repeated.
+                // `key value [key value ...]`: the arguments before the bracket can be repeated.
                 let repeated = arguments.split_off(arguments.len().saturating_sub(inner.len() - 1));
                 arguments.push(Argument { is_multiple: true, ..block(repeated) });
             } else {

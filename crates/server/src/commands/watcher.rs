@@ -20,8 +20,8 @@ const NAME: &[u8] = b"sentinel-";
 /// The most bytes of a host name.
 const HOST_BYTES_MAX: usize = 255;
 
-/// The master that clients see; `None` if this server is the master. With `--sentinel-listen`, this server
-/// always is: clients that were sent here by that port expect a master, whatever other Sentinels say.
+/// The master that clients see; `None` if this server is the master. With `--sentinel-listen`, the result is
+/// always `None`: clients that were sent here by that port expect a master, whatever other Sentinels say.
 pub(super) fn master(server: &Server) -> Option<Address> {
     let role = &server.given_role;
     role.master().filter(|_| role.is_watched() && server.config.sentinel_listen.is_none())

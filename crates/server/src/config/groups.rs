@@ -52,7 +52,8 @@ impl ServeConfig {
         if self.cluster_listen.is_some() {
             return Err("with --groups, --cluster-listen is a setting of `quorate proxy`".to_owned());
         }
-        // Only group 1 has the Sentinel port. The port gets no offset, so that clients change only the host.
+        // Only group 1 has the Sentinel port. The port gets no offset, so that existing clients of Redis
+        // Sentinel can keep their port number.
         self.sentinel_listen.take_if(|_| group > 1);
         self.data.push(folder_of(group));
         let optional = [

@@ -27,7 +27,7 @@ pub(crate) async fn follow(server: Rc<Server>) {
     }
 }
 
-/// Updates the topology, and tells Sentinel clients if they must leave a master.
+/// Updates the topology, and tells Sentinel clients if they must switch to another master.
 pub(crate) fn look(server: &Server, is_regular: bool) {
     if let Some(switch) = server.topology.look(is_regular) {
         push(server, sentinel::switch_messages(server, switch));

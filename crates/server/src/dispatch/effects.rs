@@ -24,7 +24,7 @@ pub(super) fn tell(server: &Server, input: Input<'_>) -> bool {
         follow(server, output)
     };
     if looks {
-        // Nothing has changed since the last step of the replica.
+        // A client has begun to block. No key has changed since the last step of the replica.
         look_for_elements(server, Some(&[]));
     }
     asks || looks
@@ -59,8 +59,8 @@ pub(crate) fn tell_answers(
     follow(server, output);
 }
 
-/// Performs the effects in `output`. Returns whether the replica was asked, and whether a client begins to
-/// wait.
+/// Performs the effects in `output`. Returns whether the replica was asked, and whether a client has begun to
+/// wait in a blocking command.
 fn follow(server: &Server, output: &mut Output) -> (bool, bool) {
     let asks = !output.requests.is_empty();
     if asks {
@@ -140,7 +140,7 @@ pub(super) fn take_answered(server: &Server, answered: &mut Vec<ConnectionId>, n
             errors.iter().for_each(|error| note_error(server, error));
             server.figures.failures.ends(asked.name, first.starts_with("OOM "));
         }
-        // A command that has failed has no times in the Raft log by which its duration could be split.
+        // The duration of a failed command is not split into stages, such as disk and replication.
         let log = Some(&server.figures.log_times).filter(|_| !is_error);
         server.figures.slow_commands.note(&asked, (took, now), log, || {
             let connection = server.clients.connections.get(from)?;

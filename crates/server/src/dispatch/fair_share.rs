@@ -283,7 +283,7 @@ fn look_up(server: &Rc<Server>, id: ConnectionId, wait: Wait) {
     }
 }
 
-/// Lets a client continue whose commands were on hold.
+/// Resumes the commands of a client that was paused.
 fn release(server: &Rc<Server>, id: ConnectionId) {
     server.clients.states().release(id);
     serve_waiting(server);

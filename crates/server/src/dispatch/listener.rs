@@ -19,8 +19,8 @@ use crate::users::identity::Identity;
 /// The answer to a client that must use TLS and does not.
 const NOT_ENCRYPTED: &[u8] = b"-ERR this server accepts only encrypted connections: use TLS (rediss://)\r\n";
 
-/// Accepts clients as long as the server runs. Clients on one other machine get at most three quarters of the
-/// connections.
+/// Accepts clients as long as the server runs. The clients of any single remote address get at most three
+/// quarters of the connections.
 pub(crate) async fn accept(server: Rc<Server>, (kind, listener): (PortKind, TcpListener)) {
     loop {
         let (stream, address) = match listener.accept().await {

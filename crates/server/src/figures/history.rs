@@ -43,7 +43,8 @@ pub(crate) struct Event {
 pub(crate) struct History {
     samples: RefCell<VecDeque<(u64, Sample)>>,
     events: RefCell<VecDeque<(u64, Event)>>,
-    /// The last number that was given to a sample or an event. Not a time, because clocks can jump.
+    /// The last number that was given to a sample or an event. A timestamp would not do, because clocks can
+    /// jump.
     last: Cell<u64>,
 }
 

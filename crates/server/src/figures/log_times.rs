@@ -25,7 +25,7 @@ struct Mark {
     applied: u64,
 }
 
-/// The parts of the time that a write took.
+/// The consecutive stages of the time that a write took. Each stage begins when the previous stage ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Parts {
     /// The time until the write was in the log of this server. On a follower, this includes the round trip to

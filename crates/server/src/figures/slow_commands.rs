@@ -10,8 +10,8 @@ use quorate_frontend::Asked;
 
 use crate::figures::log_times::{LogTimes, Parts};
 
-/// Default of `slowlog-log-slower-than`, in microseconds. More than in Redis, which does not count the time
-/// that a write needs to become durable.
+/// Default of `slowlog-log-slower-than`, in microseconds. It is higher than in Redis, because Redis does not
+/// count the time that a write needs to become durable.
 const SLOW_US: i64 = 100_000;
 /// Default of `slowlog-max-len`.
 const COMMANDS_MAX: usize = 128;

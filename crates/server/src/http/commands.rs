@@ -124,7 +124,7 @@ fn parse(query: &str) -> Result<Vec<Words>, String> {
     Ok(commands)
 }
 
-/// Replaces `%41` by `A`.
+/// Decodes the percent-encoding of a URL, such as `%41` for `A`.
 fn decode(word: &str) -> Option<Bytes> {
     let mut parts = word.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -22,8 +22,8 @@ use crate::server::Server;
 /// Idle time after which the log is marked as synced. Later damage can then be distinguished from an
 /// unfinished write.
 const MARK_AFTER: Duration = Duration::from_millis(10);
-/// Idle time after which the next segment is prepared. That writes a segment of zeros, and no write should
-/// wait for it.
+/// Idle time after which the next segment, that is, the next file of the log, is prepared. Preparing fills
+/// the file with zeros, and no write should wait for that.
 const PREPARE_AFTER: Duration = Duration::from_millis(300);
 
 /// Time between two checks of the free space while nothing is written.
@@ -133,7 +133,7 @@ struct Writer {
     queue: DiskQueue,
     /// The identity, if it could not be stored yet because the disk is full.
     identity: Option<Identity>,
-    /// The known boots, if they could not be stored yet.
+    /// The known starts (boots) of the other servers, if they could not be stored yet.
     boots: Option<KnownBoots>,
     /// The quarantined writes, if they could not be stored yet.
     held: Option<QuarantinedWrites>,

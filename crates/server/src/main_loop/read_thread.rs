@@ -1,4 +1,5 @@
-//! The thread for reads that take long: neither other clients nor the other servers wait for them.
+//! Runs long reads on a thread of their own, so that neither other clients nor the other servers wait for
+//! these reads.
 
 use std::sync::mpsc::{self, Sender};
 

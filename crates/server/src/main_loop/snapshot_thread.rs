@@ -19,7 +19,7 @@ use crate::system_memory::{SystemMemory, resident_bytes};
 const NICENESS: i32 = 5;
 
 /// Loading a snapshot needs at most this many bytes of memory for each byte of the file. Large sorted sets,
-/// and short keys with a TTL, come closest.
+/// and short keys with a TTL, come closest to this limit.
 const STATE_PER_SNAPSHOT_BYTE: u64 = 3;
 
 /// A restart to free memory is worthwhile only if it frees more than this fraction (1/n) of the memory that
@@ -35,9 +35,9 @@ pub(crate) enum Stop {
     LacksRoom,
 }
 
-/// The main loop's handle of the thread. The replica asks for one job at a time for each server, so the
-/// queues stay short. The end of the process does not wait for this thread: an unfinished snapshot is ignored
-/// at the next start.
+/// The main loop's handle of the thread. The replica has at most one unfinished job for each server of the
+/// group, so the queues stay short. The end of the process does not wait for this thread: an unfinished
+/// snapshot is ignored at the next start.
 #[derive(Debug)]
 pub(crate) struct SnapshotThread {
     jobs: Sender<SnapshotJob>,

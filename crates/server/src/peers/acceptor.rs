@@ -37,7 +37,7 @@ const UNIDENTIFIED_MAX: usize = 64;
 /// The most batches of messages that the link thread may read ahead of the main loop. A batch comes from one
 /// poll, so its size is limited.
 const TURNS_AHEAD_MAX: usize = 16;
-/// The pause after accepting has failed, usually because there are no files or memory left.
+/// The pause after accepting has failed, usually because there are no file descriptors or no memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state that all connections to the peer port share.

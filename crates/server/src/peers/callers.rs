@@ -9,7 +9,7 @@ use quorate_storage::Incarnation;
 use tokio::sync::oneshot;
 
 /// The most connections of one node id. Above this number, the oldest is closed. Two servers may use the same
-/// id by mistake, and each may also be waiting to be added.
+/// id by mistake, and each may have a second connection for `--join`.
 const CONNECTIONS_PER_NODE_MAX: usize = 4;
 
 /// Accepted connections, by the node id in the greeting.
@@ -118,7 +118,8 @@ mod tests {
     fn a_new_connection_replaces_the_old_one_of_the_same_server() {
         let (one, mut callers) = (NodeId::new(1).unwrap(), Callers::default());
         let mut first = callers.add(one, purpose(7, true));
-        // These are not replaced: another data directory with the same id, and a search for the cluster.
+        // These are not replaced: a connection from another data directory with the same id, and a connection
+        // for `--join`.
         let mut impostor = callers.add(one, purpose(8, true));
         let mut search = callers.add(one, purpose(7, false));
         assert!(!callers.has_other_process(one, purpose(7, true)));

@@ -82,9 +82,9 @@ impl Peers {
         Ok(())
     }
 
-    /// Checks that both servers belong to the same cluster. Only servers at the addresses in `--peers` can
-    /// prove that *this* server has the wrong data directory. A server that connects to this server may just
-    /// have a wrong address.
+    /// Checks that both servers belong to the same cluster. Only servers that this server has dialled at the
+    /// addresses in `--peers` can prove that *this* server has the wrong data directory. A server that
+    /// connects to this server may just have a wrong address.
     fn check_cluster(&self, greeting: &Greeting, direction: Direction) -> Result<(), String> {
         let state = &mut *self.state.borrow_mut();
         let (Some(own), Some(other)) = (self.own_cluster(), greeting.cluster) else { return Ok(()) };

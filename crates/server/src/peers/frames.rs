@@ -59,7 +59,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
                 Poll::Ready(Ok(bytes @ 1..)) => self.read_bytes += bytes,
                 // The next call sees the end again.
                 _ if self.read_bytes > before || !messages.is_empty() => break,
-                // The link to that server reports the failure.
+                // No error is returned, because the outgoing connection to that server reports the failure.
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(Ok(None)),
                 Poll::Pending => return Poll::Pending,
             }

@@ -21,7 +21,8 @@
 //! | … | 8 | nonce of the sender's boot |
 //! | … | … | fields that later versions add |
 //!
-//! Later versions may only add fields at the end. So servers that cannot work together can still say why.
+//! Later versions may only add fields at the end. So two servers that cannot work together can still read
+//! each other's versions, and report the reason.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_basis::address::Address;
@@ -96,7 +97,8 @@ impl Greeting {
         out.put_u128_le(self.cluster.map_or(0, ClusterId::get));
         out.put_u64_le(self.incarnation.0);
         for text in [program, &self.client_address, &self.peer_address] {
-            // A text that is too long is sent as an empty one: it is only displayed, or cannot be an address.
+            // A text that is too long is sent empty. That is harmless: the version is only displayed, and no
+            // valid address is that long.
             let text = if text.len() > TEXT_BYTES_MAX { "" } else { text };
             out.put_u8(u8::try_from(text.len()).expect("at most 255"));
             out.put_slice(text.as_bytes());

@@ -26,7 +26,7 @@ const SILENT_AFTER_S: u32 = 4;
 /// For this long, the report of a member is not replaced by the report of a process with the same id that the
 /// cluster does not accept.
 const REPLACED_AFTER: Duration = Duration::from_secs(3);
-/// After a longer gap between two reports of a server, `Heard::since` starts again.
+/// `Heard::since` is reset if the gap between two reports of a server is longer than this.
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// The number of reports from which the offset of a server's clock is estimated. A single report may have
 /// been delayed.
@@ -77,7 +77,8 @@ pub(crate) struct Report {
     pub(crate) has_replica_port: bool,
 }
 
-/// A [`Problem`], perhaps of a later version.
+/// A [`Problem`] as text, because a server of a later version may report a kind that this server does not
+/// know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct ReportedProblem {
@@ -89,7 +90,7 @@ pub(crate) struct ReportedProblem {
 #[derive(Clone, Debug)]
 pub(crate) struct Heard {
     pub(crate) at: Instant,
-    /// Since when its reports have come without a gap.
+    /// Since when the server's reports have come without a gap.
     pub(crate) since: Instant,
     /// How far the server's clock was ahead of this machine's clock.
     pub(crate) clock_ahead_ms: i64,

@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(wanted(&routes), ["2=flag:2", "7=told:7"]);
         routes.gone(id(7));
         assert_eq!(wanted(&routes), ["2=flag:2"]);
-        // The guest is a member now, and its connection ends later.
+        // The guest becomes a member, and then its connection ends.
         assert!(heard(&mut routes, 7, Some(address("told:7"))));
         set_members(&mut routes, &[(2, ""), (7, "log:7")]);
         routes.gone(id(7));

@@ -29,8 +29,8 @@ const _: () = assert!(QUEUE_BYTES_MAX > PEER_FRAME_BYTES_MAX);
 #[derive(Clone, Default)]
 pub(super) struct SendQueue(Arc<Halves>);
 
-/// Two locks, so that a thread which queues does not wait for the system call of another thread. `stream` is
-/// locked first.
+/// The connection and the queue have separate locks, so that a thread which queues a message does not wait
+/// for the system call of another thread. A thread that needs both locks takes `stream` first.
 #[derive(Default)]
 struct Halves {
     /// `None` while the link is down.

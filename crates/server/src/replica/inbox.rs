@@ -1,5 +1,5 @@
-//! The queue of events for the replica, and backpressure: other servers wait here when the main loop is
-//! behind.
+//! The queue of events for the replica, and backpressure: when the main loop is behind, the connections from
+//! other servers are not read, and the commands of clients wait.
 
 use std::cell::RefCell;
 use std::task::{Context, Waker};

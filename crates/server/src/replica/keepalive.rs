@@ -16,8 +16,8 @@ use super::running_write::{RunningWrite, processor_ticks};
 
 /// Time between two checks of the running write, and between two keepalives.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Keepalives stop after `LASTS`, or when the write has used `TICKS_MAX` of processor time, in ticks of 10
-/// ms.
+/// Keepalives stop when the write has run for `LASTS`, or when the write has used `TICKS_MAX` of processor
+/// time, in ticks of 10 ms.
 const LASTS: Duration = Duration::from_secs(2);
 const TICKS_MAX: u64 = 100;
 

@@ -17,7 +17,7 @@ const WORKERS_MAX: usize = 8;
 /// The most blocks that may wait for a thread. Waiting blocks use memory besides the state.
 const BLOCKS_WAITING_MAX: usize = 4;
 
-/// A verified block, and the places of its keys.
+/// A verified block of the snapshot, and the offsets of its keys.
 struct Piece {
     buffer: Vec<u8>,
     content: Range<usize>,
@@ -34,7 +34,7 @@ pub(crate) fn load(reader: &mut SnapshotReader<'_>) -> Result<Box<Machine>, Rest
     let workers = thread::scope(|scope| {
         let threads = (0..workers).map(|_| scope.spawn(|| fill(&given, &used))).collect();
         let read = read(reader, &mut splitter, &pieces, &buffers);
-        // Ends the threads.
+        // Closing the channel ends the threads.
         drop(pieces);
         let workers = join(threads);
         read.map(|()| workers)

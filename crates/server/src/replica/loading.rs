@@ -16,7 +16,7 @@ use tracing::info;
 use crate::config::ServeConfig;
 use crate::replica::load_workers;
 
-/// The log has at least this many segments when it reaches its maximum size.
+/// The log consists of at least this number of files (segments) when it reaches its maximum size.
 const SEGMENTS_PER_LOG: u64 = 8;
 
 /// How much of the data directory has been read. The loading thread writes this, and the main thread reads
@@ -69,7 +69,7 @@ impl LoadProgress {
     }
 }
 
-/// A data directory and its state.
+/// A data directory, and the state that was read from it.
 pub(crate) struct Loaded {
     pub(crate) disk: Arc<FileDisk>,
     pub(crate) folder: Folder,

@@ -1,6 +1,6 @@
-//! Ends the process if one write runs for too long, and records which write was running when the process
-//! ended. The next process reads that record ([`quorate_storage::process_record`]), and `quorate-replica`
-//! decides whether to quarantine the write.
+//! Ends the process if a *watchdog* thread finds that one write runs for too long, and records which write
+//! was running when the process ended. The next process reads that record
+//! ([`quorate_storage::process_record`]), and `quorate-replica` decides whether to quarantine the write.
 //!
 //! Usually, a write costs two stores to memory here, and the file is written only at the start and at the end
 //! of the process. There are two exceptions:
@@ -58,7 +58,7 @@ pub(crate) struct RunningWrite {
     past: Past,
     /// This process has applied an entry that was made after its start.
     is_current: AtomicBool,
-    /// The file names a write that was slow.
+    /// The record in the file names a slow write.
     is_noted: AtomicBool,
     file: Mutex<RecordFile>,
 }
@@ -200,8 +200,8 @@ impl RunningWrite {
         let before = file.record;
         file.record.running = None;
         file.record.suspect = before.suspect.filter(|(place, _)| place.index > applied);
-        // Once the server has caught up, it shows effects without recording them, so the record can give no
-        // bound.
+        // Once the server has caught up, it shows effects without recording them, so the record cannot say up
+        // to which index effects were shown.
         let still_careful = is_careful && !is_current;
         file.record.seen = if still_careful { self.seen(applied) } else { None };
         if file.record != before {
@@ -223,7 +223,7 @@ impl RunningWrite {
         let _ = file.file.sync_data();
     }
 
-    /// Writes the final record of a process that a write crashes.
+    /// Writes the final record when a write crashes the process.
     fn finish_in_write(&self) {
         let Some(place) = self.place() else { return };
         // The thread that has the lock may be the one that panics.
@@ -315,7 +315,7 @@ pub(super) fn processor_ticks() -> Option<u64> {
 }
 
 /// Identifies the current boot of the machine. If the system provides no boot id, each process gets its own
-/// id, so no write becomes suspicious.
+/// id, so that a crash looks like a restart of the machine, and no write is blamed for it.
 pub fn machine_start() -> u128 {
     let text = read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().replace('-', "");
     u128::from_str_radix(text.trim(), 16)
@@ -341,7 +341,7 @@ mod tests {
         running.runs(place(index));
     }
 
-    /// A member of a cluster that was started this often.
+    /// The identity of a member that was started `boot_number` times.
     fn member(boot_number: u64) -> Identity {
         let id = NodeId::new(1).unwrap();
         let founding = vec![Founder { id, incarnation: Incarnation(1) }];

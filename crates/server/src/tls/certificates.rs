@@ -39,7 +39,7 @@ pub(crate) enum CertificateSource {
     Folder(PathBuf),
 }
 
-/// A certificate with its private key, and the authorities that sign those of the other servers.
+/// A certificate with its private key, and the authorities that sign the certificates of the other servers.
 pub(crate) struct Certificates {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,

@@ -1,5 +1,5 @@
-//! The key of clusters that exist only on this machine. All servers of one user share it, so nothing has to
-//! be set up, and other users of the machine stay out.
+//! The key of clusters that exist only on this machine. All servers of one Unix user share the key, so
+//! nothing has to be set up, and the servers of other users cannot connect.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -12,7 +12,7 @@ use quorate_basis::wording::shell_word;
 
 const FILE: &str = "loopback.key";
 
-/// The path of the key. Creates it if it does not exist.
+/// The path of the key file. Creates the file if it does not exist.
 pub(super) fn path() -> anyhow::Result<PathBuf> {
     let folder = state_folder()
         .context("there is no place for the key that the servers on this machine share: set HOME, or use --cluster-key")?;

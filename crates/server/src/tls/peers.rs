@@ -110,8 +110,9 @@ fn server_name(name: &str) -> ServerName<'static> {
     ServerName::try_from(name.to_owned()).expect("checked when the certificates were read")
 }
 
-/// Verifies a certificate at the current time, or when it becomes valid if that is later: a server with a
-/// slow clock must be able to connect. Certificates that have expired are refused.
+/// Verifies a certificate. A certificate that is not valid yet is verified for the time at which it becomes
+/// valid, because a server with a slow clock must be able to connect. Certificates that have expired are
+/// refused.
 fn with_slow_clock<V>(
     now: UnixTime,
     verify: impl Fn(UnixTime) -> Result<V, rustls::Error>,

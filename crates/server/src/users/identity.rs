@@ -14,7 +14,7 @@ pub(crate) struct Identity {
     caller: Caller,
     /// `None` if the login is not valid, or not any more.
     user: Option<Arc<User>>,
-    /// The number of changes to users when `user` was looked up.
+    /// The value of `Users::changes` when `user` was looked up.
     seen: Option<u64>,
     pub(crate) has_logged_in: bool,
 }

@@ -1,14 +1,15 @@
 //! Hashes passwords on a thread of its own, because each hash takes as long as thousands of commands.
 //!
-//! Passwords are stored as Argon2id over their SHA-256. Redis stores only the SHA-256, so the rules of its
-//! users can be used here, but a stolen backup does not give the passwords away.
+//! A password is stored as the Argon2id hash of its SHA-256. Redis stores only the SHA-256, so its ACL rules
+//! can be imported without the passwords. Because of Argon2id, a stolen backup does not give the passwords
+//! away.
 //!
 //! Some applications open a connection for each request. So a password that was right is remembered, and the
 //! next login with it takes microseconds. This cache exists only in the memory of this process.
 //!
-//! If many clients log in with the same password at the same time, it is hashed once. Guessing is slowed down
-//! by address and user. A stranger cannot lock a user out from elsewhere, and an application with an outdated
-//! password delays no other user at the same address.
+//! If many clients log in with the same password at the same time, it is hashed once. Wrong passwords are
+//! throttled for each pair of address and user (a *guesser*). So a stranger cannot lock a user out from
+//! elsewhere, and an application with an outdated password delays no other user at the same address.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -86,8 +87,8 @@ pub(crate) struct PasswordThread {
     // The queue is bounded by `--max-connections`, because each client waits for its answer.
     requests: Sender<Request>,
     guessers: Arc<Mutex<Guessers>>,
-    /// For the hash of each password that was right: its SHA-256, authenticated with a key that only this
-    /// process has.
+    /// The cache: for the hash of each password that was right, an HMAC of the password's SHA-256. Only this
+    /// process has the key of the HMAC.
     known: RefCell<HashMap<Arc<str>, [u8; 32]>>,
     key: ring::hmac::Key,
 }
@@ -226,7 +227,8 @@ struct Failures {
     last: Instant,
     /// When one of its passwords was last hashed.
     hashed: Instant,
-    /// The guesser is throttled. This ends when all failures have been forgiven.
+    /// The guesser is throttled. One failure is forgiven each second, and the throttling ends when no failure
+    /// is left.
     is_slowed: bool,
 }
 
@@ -402,7 +404,7 @@ mod tests {
         assert!(queues.next(now).is_err());
         assert!(guesses.pop().unwrap().try_recv().is_err_and(|error| error == TryRecvError::Closed));
         assert!(guesses.pop().unwrap().try_recv().is_err_and(|error| error == TryRecvError::Empty));
-        // The owner of this machine need not wait for those who guess.
+        // The owner of the server does not wait behind the guessers.
         let (answer, _hashed) = tokio::sync::oneshot::channel();
         queues.take(Request { job: job(99), guesser: None, answer });
         assert_eq!(queues.next(now), Ok(job(99)));

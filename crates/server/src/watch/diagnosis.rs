@@ -34,11 +34,12 @@ const FILES_NEEDED: u64 = 100;
 const CONNECTIONS_PART: (usize, usize) = (9, 10);
 /// A disk is slow if a recent sync, or the current sync, has taken at least this long.
 const SYNC_SLOW: Duration = Duration::from_millis(500);
-/// Clocks may differ by this much, in milliseconds. Reports of a busy server arrive late.
+/// Clocks may differ by this much, in milliseconds. The limit is generous, because the clocks are compared
+/// through reports, and the reports of a busy server arrive late.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5_000;
-/// The allowed difference to the clock of a server whose version is older than [`CLOCKS_DO_NOT_COUNT_SINCE`].
-/// Clocks that are synchronized over the network differ by less, and the fastest of several reports is
-/// delayed by less.
+/// The allowed difference, in milliseconds, to the clock of a server whose version is older than
+/// [`CLOCKS_DO_NOT_COUNT_SINCE`]. Clocks that are synchronized over the network stay within this limit, and
+/// so does the delay of the fastest of several reports.
 const OLD_CLOCK_DIFFERENCE_MS_MAX: u64 = 100;
 /// Before this version, TTLs followed the wall clock of the leader, so keys could expire early after a change
 /// of the leader.
@@ -120,8 +121,8 @@ fn disconnected(server: &Server, status: &Status) -> Vec<NodeId> {
     others.filter(|id| !server.peers.is_connected(**id)).copied().collect()
 }
 
-/// The other voters that take no part. A connection is not proof enough: a server that hangs keeps its
-/// connections, and a server that has lost its data also connects.
+/// The other voters that do not take part in the cluster's work. A connection is not proof enough: a server
+/// that hangs keeps its connections, and a server that has lost its data also connects.
 pub(crate) fn missing(server: &Server, status: &Status) -> Vec<NodeId> {
     let reports = &server.peers.reports;
     let is_missing = |id: NodeId| {

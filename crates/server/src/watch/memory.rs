@@ -27,7 +27,8 @@ pub(crate) async fn run(server: Rc<Server>) {
         server.process.memory_shortage.replace(memory.and_then(|memory| memory.shortage()));
         let before = server.process.memory_left.replace(left);
         server.inbox.event(Event::MemoryLeft(left));
-        // The next regular report could be too late.
+        // If the free memory has halved, tell the other servers at once. The next regular report could be too
+        // late.
         if left.zip(before).is_some_and(|(left, before)| left < before / 2) {
             monitor::report(&server);
         }

@@ -79,7 +79,8 @@ impl Reach {
         self.limit().0
     }
 
-    /// The advice if missing connections let fewer servers fail than the number of live servers would allow.
+    /// The advice for the operator if the cluster tolerates fewer failures because some live servers cannot
+    /// reach each other.
     pub(crate) fn problem(&self) -> Option<String> {
         let (may_fail, failed) = self.limit();
         if may_fail >= self.up.len().saturating_sub(quorum(self.voters)) {

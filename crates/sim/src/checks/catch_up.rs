@@ -23,7 +23,7 @@ const NEAR: u64 = 20;
 const RATE: u64 = 20_000;
 /// Time limit for catching up. At the initial rate, a snapshot of all keys takes ten seconds. Each attempt is
 /// twice as fast as the one before, so all attempts together take less than twice as long as the first. The
-/// rest is for the entries written meanwhile.
+/// rest of the limit is for the entries that are written meanwhile.
 const BOUND: Micros = 25 * SECOND;
 
 fn put(number: usize) -> (Bytes, Action) {
@@ -138,13 +138,14 @@ fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     });
     let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
     println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
-    // The limit is tight: even if the leader kept no more of its log, one of many transfers could be fast
-    // enough by luck.
+    // The time limit is tight on purpose. With more time, one of many transfers could be fast enough by luck,
+    // even if the leader did not keep more of its log.
     assert!(took < 3 * SECOND, "{took}");
 }
 
-/// The logs are only on disk, and no snapshot exists until the server needs one. Meanwhile the others write
-/// much more than they keep in memory, so they must keep the entries after that snapshot.
+/// The older entries are only on disk, and no snapshot exists until the server needs one. During the
+/// transfer, the other servers write much more than they keep in memory, so they must keep the entries after
+/// that snapshot.
 #[test]
 fn a_server_catches_up_even_if_no_snapshot_exists_at_first() {
     let result = catches_up(|host| {

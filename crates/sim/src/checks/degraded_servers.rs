@@ -97,7 +97,7 @@ impl World {
         }
         self.fall_ill(ailment, ailing, other);
         self.run_until(self.now() + NOTICED_AFTER, |_| false)?;
-        // The degraded server may lead next.
+        // Restart the leader in half of the runs, so that the degraded server may lead next.
         let leader = self.leading().filter(|leader| *leader != ailing && self.random.faults.chance(0.5));
         let restarted = if ailment == Degradation::FullDiskAndCutLink {
             other
@@ -125,7 +125,8 @@ impl World {
             | Degradation::LittleMemory => voters,
         };
         self.probe(|probe| probe.ask_at(&healthy));
-        // An election may come first, and then the wrong server could lead.
+        // Writes right after the restart prove nothing: an election may follow, and make an unsuitable server
+        // the leader.
         let since = self.now() + ELECTED_AFTER;
         let late = |world: &Self| {
             // If the distant server leads, the restarted server may need snapshots again and again, too.
@@ -228,7 +229,7 @@ impl World {
         self.probes().find_map(|probe| probe.unserved(since, counts))
     }
 
-    /// When a server last accepted a write of the probes.
+    /// When a server last accepted a write of the probe clients, which test whether each server serves.
     pub(crate) fn last_served(&self) -> Micros {
         self.probes().map(ProbeClient::last_served).max().unwrap_or_default()
     }

@@ -58,7 +58,7 @@ struct Record {
 /// The key of a command and its unique token, if it has one.
 fn named_in(command: &Command) -> Option<(Bytes, Option<Bytes>)> {
     let [call] = command.calls() else { return None };
-    // Plain clients delete a second key that never exists; its name is unique.
+    // The token is the second argument. In a `DEL`, that is the unique name of a key that never exists.
     let arguments = call.arguments();
     let copy = |argument: &&[u8]| Bytes::copy_from_slice(argument);
     Some((arguments.first().map(copy)?, arguments.get(1).map(copy)))

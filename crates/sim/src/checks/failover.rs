@@ -11,7 +11,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 
 const SEEDS: u64 = 60;
 
-/// The time from the fault to the acknowledgement of a write that is sent to another server right after it.
+/// The time from the fault to the acknowledgement of a write that is sent to another server right after the
+/// fault.
 fn outage(seed: u64, strike: impl FnOnce(&mut Service, HostIndex)) -> Result<Micros, Violation> {
     let mut service = Service::new(3, false, seed)?;
     let leader = service.leader()?;

@@ -177,7 +177,7 @@ pub struct Operation {
     #[serde(with = "text::or_none")]
     pub token: Option<Bytes>,
     pub call: Stamp,
-    /// The place of the return; `None` without a reply.
+    /// The stamp of the return; `None` without a reply.
     pub returned: Option<Stamp>,
     /// `Unknown` without a reply.
     pub outcome: Outcome,

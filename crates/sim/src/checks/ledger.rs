@@ -1,4 +1,5 @@
-//! What each server has written, and which part is durable. The invariants share this record.
+//! What each server has written, and which part is durable. Several of the simulator's invariant checks use
+//! this record.
 //!
 //! A *chain* is a hash over the beginning of a log. Two logs with the same chain at an index hold the same
 //! entries up to it. So comparing two prefixes takes one comparison.
@@ -104,7 +105,8 @@ impl LogModel {
         }
     }
 
-    /// Appends an entry, and removes what was at its index and after it. Returns false if it leaves a gap.
+    /// Appends an entry, and removes what was at its index and after it. Returns false if the entry would
+    /// leave a gap in the log.
     #[must_use]
     pub fn take(&mut self, entry: &Entry) -> bool {
         let at = entry.position.index.0.saturating_sub(self.base_index()) as usize;

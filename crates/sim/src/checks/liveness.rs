@@ -50,8 +50,8 @@ impl World {
         }
         let committed = self.invariants.committed.index();
         // If memory is full, all Clerks may be retrying a refused write until their deadline, although the
-        // cluster has a leader. So a refusal counts as service. But a new entry must also be committed,
-        // because the refusal may have been sent before the faults ended.
+        // cluster has a leader. So a refusal counts as proof that the cluster serves. But a new entry must
+        // also be committed, because the refusal may have been sent before the faults ended.
         let is_served = move |world: &Self| {
             let is_led = world.invariants.committed.index() > committed;
             world.has_served_since(operations) || world.is_short_of_memory && is_led

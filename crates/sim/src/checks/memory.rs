@@ -53,8 +53,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that the memory limit does not rise. Single writes and sessions can exceed the limit, and no
-    /// leader may take the resulting size as the next limit.
+    /// Checks that the memory limit does not rise. Single writes and sessions can push the data above the
+    /// limit, but no leader may take the resulting size as the next limit.
     fn check_that_limit_stays(&mut self, ailing: HostIndex) -> Result<(), Violation> {
         for _ in 0..WATCHED_SECONDS {
             let before = self.latest_memory_limit();

@@ -11,8 +11,9 @@ use crate::world::schedule::{MS, Micros, SECOND};
 const UNSERVED_MAX: Micros = 4 * SECOND;
 /// The longest duration of a step in which a server applies one entry.
 const SLOW_STEP: Micros = 8 * MS;
-/// The longest time that the replay of the longest log may take when the rolling restart begins. Clients keep
-/// writing, so slow steps and a long log would make each replay twice as long as the previous replay.
+/// The longest time that the replay of the longest log may take when the rolling restart begins. The steps
+/// are made faster to meet this limit. Otherwise, because clients keep writing, each replay would take twice
+/// as long as the previous replay.
 const REPLAY_MAX: Micros = 20 * SECOND;
 /// The longest pause of a client before its next operation.
 pub(super) const QUIET_PAUSE: Micros = 300 * MS;

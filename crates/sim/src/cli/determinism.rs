@@ -55,7 +55,7 @@ fn run_both(first: impl FnOnce(Ahead) + Send, second: impl FnOnce(Behind)) -> Fo
         if let Some(line) = other.borrow_mut().next_line() {
             found.borrow_mut().differs(&line, b"(end of the trace)");
         }
-        // Ends the run that is ahead if it still writes.
+        // Closing the channel ends the run that is ahead, if that run still writes.
         drop(other);
         found.take()
     })

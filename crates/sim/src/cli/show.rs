@@ -1,4 +1,4 @@
-//! Shows one run as a trace, a history or a page.
+//! Shows one run as a trace, a history or an HTML page.
 
 use std::io::{self, BufWriter, Write as _};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Runs `quorate-sim shrink`.
+//! `quorate-sim shrink`: simplifies a failing run as far as the run still fails.
 
 use std::io;
 

@@ -1,9 +1,9 @@
 //! Simulates an archiver, which fetches the log piece by piece from changing servers, and checks that the
-//! pieces together are the committed log. The pieces must include everything that was committed before the
-//! archiver requested its latest complete reply.
+//! pieces together are the committed log. A reply that reaches the end of the log must include everything
+//! that was committed before the request.
 //!
-//! The archiver (`Archivist` in the code) also reports its progress. Now and then it stops, and the operator
-//! tells the cluster to forget the archive.
+//! The archiver (`Archivist` in the code) also tells the server with each request how much it has stored (a
+//! *report*). Now and then it stops, and the operator tells the cluster to forget the archive.
 
 mod reports;
 
@@ -155,8 +155,8 @@ impl Archivist {
         Ok(())
     }
 
-    /// Follows up a request whose report may still be on its way into the log: either forgets the archive, or
-    /// begins a round (see `reports.rs`).
+    /// Called after a request whose report may still be on its way into the log. Either sends
+    /// `BACKUP FORGET`, or begins a round, which checks that the report arrives (see `reports.rs`).
     fn follow_report(&mut self, world: &mut World, connection: u64) {
         if world.now() >= self.ends_at {
             self.ends_at = world.now() + self.prng.between(MS, self.lifetime_max);

@@ -29,7 +29,7 @@ struct Known {
 /// The reader of the change feed, with its copy of the keys.
 #[derive(Debug, Default)]
 pub(super) struct Follower {
-    /// The last change that the reader knows; empty before the first one.
+    /// The id of the last change that the reader knows; empty before the first one.
     position: String,
     /// Changes were lost, so the reader has to ask for the names of all keys.
     has_lost: bool,
@@ -37,7 +37,7 @@ pub(super) struct Follower {
     keys: BTreeMap<Key, Option<Known>>,
 }
 
-/// The question that has no answer yet.
+/// What the request in flight asks for.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
     /// The changes, the names of all keys, and the values of the keys in `compared`. If `count` limits the
@@ -63,7 +63,7 @@ fn read(key: &[u8], is_string: bool) -> Call {
 }
 
 impl Follower {
-    /// The next question, and the command for it.
+    /// What the next request asks for, and the command of that request.
     pub(super) fn ask(&self, prng: &mut Prng) -> (Asked, Command) {
         let unknown = self.keys.iter().filter(|(_, known)| known.is_none()).map(|(key, _)| key.clone());
         let unknown: Vec<Key> = unknown.take(2 * COMPARED_MAX).collect();

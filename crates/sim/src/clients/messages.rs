@@ -9,8 +9,8 @@ use crate::world::{ClientIndex, World};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Messages {
     None,
-    /// The next message is not known yet. Its position is at most this number; otherwise a message since the
-    /// subscription would be missed.
+    /// The position of the next message is not known yet, but must be at most this number. Otherwise, the
+    /// subscriber would miss a message that was published after it subscribed.
     FromAtMost(usize),
     /// The next message must be the message at this position.
     From(usize),

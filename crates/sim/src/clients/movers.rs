@@ -44,8 +44,8 @@ pub struct Mover {
     connection: Option<u64>,
     asked: Option<(u64, Micros)>,
     intruder: Option<u64>,
-    /// The open requests of the application: the tag, and the number of the import during which the request
-    /// was sent. The number is 0 unless an import was certainly open.
+    /// The unanswered requests of the application: the tag, and the number of the import during which the
+    /// request was sent. The number is 0 unless an import was certainly open.
     intrusions: Vec<(u64, u64)>,
 }
 

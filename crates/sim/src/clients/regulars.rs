@@ -40,8 +40,8 @@ pub struct Regular {
     jobs: u64,
     /// Whether the client has created the consumer group, or found that it exists.
     has_group: bool,
-    /// The value of the client's own counter in each pair of counters (`SUMS`); `None` if the client no
-    /// longer knows it.
+    /// The value of the client's own counter in each pair of `SUMS`, whose other counter is shared by all
+    /// clients; `None` if the client no longer knows it.
     counted: [Option<i64>; SUMS.len()],
 }
 
@@ -49,8 +49,8 @@ pub struct Regular {
 #[derive(Debug)]
 enum Goal {
     Nothing,
-    /// The answer to the last command contains the value of the client's own counter of this pair, perhaps in
-    /// a transaction.
+    /// Increments the pair of counters with this index in `SUMS`. The last answer contains the value of the
+    /// client's own counter.
     Count(usize),
     /// Adds elements.
     Push(Vec<String>),
@@ -262,8 +262,8 @@ impl Regular {
                 continue;
             }
             if error.starts_with(b"SESSIONEXPIRED") {
-                // The session has expired, because according to their clocks all servers were down for a long
-                // time.
+                // The session has expired, because all servers were down for a long time according to their
+                // clocks.
                 self.begin_again(world);
                 return Ok(());
             }

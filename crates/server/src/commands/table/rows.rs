@@ -1,4 +1,4 @@
-//! The rows of the command table for the commands that this server answers itself, and of the commands about
+//! The rows of the command table for the commands that this server answers itself, and for the commands about
 //! the cluster.
 
 use quorate_frontend::Kind;

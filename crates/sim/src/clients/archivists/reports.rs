@@ -13,8 +13,9 @@ const ROUND_EVERY: Micros = SECOND;
 /// fault can make a server drop a report.
 const ROUNDS_MAX: u32 = 5;
 
-/// In a *round*, a server answers a request with a report, and then acknowledges a write on the same
-/// connection. The server sends its writes in order, so the report is in the log by then.
+/// Tracks the reports of the archiver. In a *round*, the archiver sends a request that contains a report, and
+/// then a write on the same connection. The server sends its writes in order, so the report is in the log
+/// when the write is acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// The replicated time until which the archiver has everything.
