@@ -233,7 +233,8 @@ struct Totals {
     served_quickly: u64,
 }
 
-/// At least this share of the seeds must be served again within two election timeouts after the faults.
+/// In at least this share of the seeds, the cluster must serve again within two election timeouts after the
+/// faults have ended.
 const SERVED_QUICKLY_MIN: f64 = 0.95;
 
 /// The fewest seeds for which `SERVED_QUICKLY_MIN` is checked.

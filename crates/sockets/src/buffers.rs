@@ -36,7 +36,7 @@ impl Buffers {
         reading
     }
 
-    /// Gives the connection the shared write buffer, if it has none.
+    /// Gives the connection the shared write buffer, if the connection has no buffer of its own.
     pub(crate) fn lend(&self, writing: &mut BytesMut) {
         if writing.capacity() == 0 {
             std::mem::swap(writing, &mut self.writing.borrow_mut());

@@ -33,8 +33,8 @@ impl ClientSocket {
         }
     }
 
-    /// Sends as much as possible. The task of this socket does the rest. Returns the client's pace if it has
-    /// changed and the [`Receiver`] will not be told.
+    /// Sends as much as possible. The task of this socket does the rest. If the client's pace has changed,
+    /// and the [`Receiver`] will not be told of that change, returns the new pace.
     #[inline]
     #[must_use]
     pub fn flush(&self) -> Option<Pace> {
@@ -52,7 +52,7 @@ impl ClientSocket {
         }
     }
 
-    /// Changes what may be read.
+    /// Sets how many commands the socket may read from the client.
     pub fn read(&self, reading: Reading) {
         match &self.0 {
             Here(socket) => socket.read(reading),
@@ -84,8 +84,8 @@ impl ClientSocket {
         }
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A value that has other holders
-    /// counts only with this socket's share.
+    /// Memory of the unfinished command and of unread answers, in bytes. The size of a shared value is
+    /// divided among its holders.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
             Here(socket) => socket.memory_bytes(),

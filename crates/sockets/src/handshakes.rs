@@ -1,5 +1,5 @@
 //! A separate thread does the TLS handshakes, because each handshake takes as long as many commands. After
-//! that, [`ClientStream`] encrypts.
+//! the handshake, [`ClientStream`] encrypts on the thread that serves the socket.
 
 use std::io;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct TlsThread {
 impl TlsThread {
     /// Starts the thread. It ends when the returned value is dropped.
     pub fn start() -> io::Result<Self> {
-        // Bounded by --max-connections: each newcomer is a client.
+        // The channel needs no bound: each item is a client, and `--max-connections` limits the clients.
         let (newcomers, receiver) = unbounded_channel();
         std::thread::Builder::new().name("tls".to_owned()).spawn(|| {
             let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());

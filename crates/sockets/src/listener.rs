@@ -41,7 +41,7 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Sets the options of a client's socket: no delay, and TCP keepalive.
+/// Sets the options of a client's socket: `TCP_NODELAY` and TCP keepalive.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     /// Idle time before the kernel checks whether the client still exists. Redis uses the same value.
     /// Together with the probes, a dead client is noticed after ten minutes.

@@ -75,7 +75,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Sends the items that are pushed. Never ends, and needs a task of its own.
+    /// Sends the items whenever some were pushed. This future never ends, and needs a task of its own.
     pub(crate) async fn run(&self) {
         poll_fn(|context| {
             self.send();
@@ -105,8 +105,8 @@ impl<T> Drop for Mailbox<T> {
 impl<T> Batches<T> {
     /// Waits for items, and puts all of them into an empty list. Returns false if none can come any more.
     ///
-    /// The other tasks of this thread run first: they finish the last batch, and a sender makes no system
-    /// call meanwhile.
+    /// The call first yields, so that the other tasks of this thread can finish the previous batch. A sender
+    /// that adds items meanwhile needs no system call to wake this thread.
     pub(crate) async fn take(&self, batch: &mut Vec<T>) -> bool {
         assert!(batch.is_empty(), "items of the last batch are left");
         batch.shrink_to(KEPT_ITEMS_MAX);

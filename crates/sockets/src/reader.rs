@@ -23,13 +23,14 @@ const READ_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_PER_TURN: usize = 64 << 10;
 /// The most bytes that are read from one client after the shutdown has begun.
 const LAST_BYTES_MAX: usize = 1 << 20;
-/// After sockets have gained this much memory, [`Receiver::grows`] is called.
+/// When the sockets' memory has grown by this many bytes, [`Receiver::grows`] is called.
 const GROWTH_TOLD_BYTES: usize = 64 << 10;
-/// A client that takes no answers for this long may want to send everything before it reads.
+/// A client that takes no answers for this long counts as not reading. Such a client may want to send all its
+/// commands before it reads.
 const NOT_READING_AFTER: Duration = Duration::from_millis(200);
 
-/// Whether this is the first line of an HTTP request. A web page can choose the method, so it could be
-/// `SET /key HTTP/1.1`.
+/// Whether this is the first line of an HTTP request. The test ignores the method, because a web page can
+/// choose any method, as in `SET /key HTTP/1.1`.
 fn is_http(command: &CommandWords) -> bool {
     command.is_inline() && command.arguments().last().is_some_and(|last| last.starts_with(b"HTTP/"))
 }
@@ -45,7 +46,7 @@ pub(crate) struct Reader<'a, R> {
     is_lent: bool,
     /// Commands were passed on since the last [`Receiver::turn_ends`].
     has_commands: bool,
-    /// When the last bytes came, since the start of the server.
+    /// When the last bytes arrived, as the time since the start of the server.
     arrived: Duration,
     /// Bytes read since the shutdown began.
     last_bytes: usize,
@@ -122,7 +123,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
             return self.end();
         }
         match self.socket.stream.poll_read_ready(context) {
-            // No command has begun to arrive.
+            // The server is shutting down and no further command has begun to arrive, so stop reading.
             Poll::Pending if is_leaving && self.input.is_empty() && !self.socket.stream.has_unread() => {
                 return self.end();
             }
@@ -131,7 +132,7 @@ impl<'a, R: Receiver> Reader<'a, R> {
             Poll::Ready(Err(_)) => return self.close(Closed::Regularly),
         }
         match self.read_socket() {
-            // The client still gets its answers.
+            // The client has closed its sending side, but still gets its answers.
             Ok(0) => self.end(),
             Ok(bytes) => {
                 self.socket.all.counts.received.add(bytes);

@@ -12,13 +12,14 @@ pub trait Receiver {
     /// are ready must be given to the socket.
     fn turn_ends(&self);
 
-    /// The client sends no more, but still reads.
+    /// No further commands come from this client. The client can still read its answers.
     fn ended(&self);
 
     /// The client has begun to read its answers faster or slower.
     fn reads(&self, pace: Pace);
 
-    /// Sockets use more memory, see [`Sockets::take_growth`](crate::Sockets::take_growth).
+    /// The memory of the sockets has grown. For the amount, call
+    /// [`Sockets::take_growth`](crate::Sockets::take_growth).
     fn grows(&self);
 }
 
@@ -30,8 +31,8 @@ pub enum Closed {
     Regularly,
     /// The client has sent an HTTP request. A web page may be trying to write to this database.
     IsBrowser,
-    /// The client left too much output unread when another message for it came. The value is the number of
-    /// unread bytes.
+    /// A push message for the client arrived while too much of its output was unread. The value is the number
+    /// of unread bytes.
     LeavesMessages(usize),
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Newcomer {
     pub(crate) is_open: oneshot::Sender<()>,
 }
 
-/// A call of a method of [`Socket`](crate::socket::Socket).
+/// A request about one client. Most variants stand for a method of [`Socket`](crate::socket::Socket).
 pub(crate) enum ClientOrder {
     Give(Part),
     Read(Reading),

@@ -59,7 +59,7 @@ pub(crate) struct Socket {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Open,
-    /// Nothing more is read.
+    /// Nothing more is read, but answers are still written.
     Ended,
     /// Nothing more is read, and the connection ends when everything was written.
     Ending,
@@ -71,9 +71,9 @@ pub(crate) enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taking {
     Lately,
-    /// The client has read nothing since too many answers became unread.
+    /// Many answers are unread, and the client has read nothing since the reader's timer started.
     NotYet,
-    /// The client has read nothing for a while.
+    /// The client has read nothing during a whole period of that timer (`NOT_READING_AFTER`).
     Nothing,
 }
 
@@ -131,7 +131,7 @@ impl Socket {
         self.new_pace()
     }
 
-    /// Changes what may be read.
+    /// Sets how many commands may be read from the client.
     pub(crate) fn read(&self, reading: Reading) {
         if self.reading.replace(reading) != Reading::All {
             self.wake();
@@ -161,8 +161,8 @@ impl Socket {
         self.wake();
     }
 
-    /// Memory of the unfinished command and of unread answers, in bytes. A value that has other holders
-    /// counts only with this socket's share.
+    /// Memory of the unfinished command and of unread answers, in bytes. The size of a shared value is
+    /// divided among its holders.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.input_bytes.get() + self.page.borrow().memory_bytes()
     }

@@ -36,7 +36,7 @@ pub struct Sockets {
     /// Bytes of memory gained since the last [`Sockets::take_growth`].
     pub(crate) growth_bytes: Cell<usize>,
     pub(crate) counts: Arc<Counts>,
-    /// The sums at the last [`Sockets::reset_counts`].
+    /// The received and sent bytes of all threads at the last [`Sockets::reset_counts`].
     uncounted: Cell<(u64, u64)>,
     threads: OnceCell<Vec<Rc<SocketThread>>>,
 }

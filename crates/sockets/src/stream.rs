@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 /// The most encrypted bytes that may wait for the socket.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 
-/// The most bytes that a client may still send after the last answer.
+/// The most bytes that `linger` reads and discards after the last answer, before the connection is closed.
 const LINGER_BYTES_MAX: usize = 16 << 20;
 /// The size of the buffer into which discarded input is read.
 const LINGER_READ_BYTES: usize = 16 << 10;
@@ -133,17 +133,17 @@ impl ClientStream {
         Ok(())
     }
 
-    /// Whether everything that was written has left.
+    /// Whether no encrypted bytes are still waiting for the socket.
     pub fn is_flushed(&self) -> bool {
         self.tls.as_ref().is_none_or(|tls| !tls.borrow().wants_write())
     }
 
-    /// Whether the socket takes more.
+    /// `Ready` if the socket can take more bytes.
     pub fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket.poll_write_ready(context)
     }
 
-    /// Whether there may be something to read.
+    /// `Ready` if there may be something to read.
     pub fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(tls) = &self.tls {
             // Decrypted bytes may be left from the last read.

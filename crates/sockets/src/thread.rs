@@ -24,8 +24,8 @@ use crate::sockets::{Counts, Sockets};
 use crate::stream::{ClientStream, is_gone};
 use crate::worker;
 
-/// The main loop waits if the thread's backlog of answers and messages is too large. The threshold lies
-/// between this number of bytes and twice this number.
+/// The main loop waits if the thread's backlog of answers and messages is too large. The loop asks for a
+/// confirmation after each `UNTAKEN_BYTES`, and waits while more than one is pending.
 const UNTAKEN_BYTES: usize = 8 << 20;
 
 /// The main loop's handle of a socket thread.
@@ -106,8 +106,8 @@ impl SocketThread {
         self.unconfirmed.borrow().len() > 1
     }
 
-    /// `Pending` while the thread is far behind with its requests. The thread never waits for the main loop
-    /// before it takes requests.
+    /// `Pending` while the thread is far behind with its requests. This wait cannot deadlock, because the
+    /// thread takes requests without waiting for the main loop.
     pub(crate) fn poll_caught_up(&self, context: &mut Context<'_>) -> Poll<()> {
         while self.may_be_behind() {
             let unconfirmed = &mut *self.unconfirmed.borrow_mut();

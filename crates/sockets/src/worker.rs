@@ -20,8 +20,8 @@ use crate::requests::{ClientNumber, ClientOrder, ClientReport, Newcomer, Report,
 use crate::socket::Socket;
 use crate::sockets::{Counts, Sockets};
 
-/// After commands of this many bytes, a client waits until the main loop has seen those commands, so that the
-/// client cannot delay other clients.
+/// After this many bytes of commands from one client, the thread stops reading from that client until the
+/// main loop has seen the commands. So one client cannot delay the others.
 const CLIENT_AHEAD_BYTES: usize = 64 << 10;
 /// After commands of this many bytes from all clients together, the thread waits for the main loop. This
 /// limits the memory of the reports.
@@ -209,7 +209,7 @@ impl Receiver for Forwarder {
     }
 
     fn grows(&self) {
-        // Each socket reports its own memory.
+        // Only reset the thread's sum, because each socket reports its own memory (`ClientReport::Holds`).
         self.worker.sockets.take_growth();
     }
 }

@@ -1,4 +1,4 @@
-//! The owner of a data directory: the server, its cluster, and how often a process was started on the
+//! The owner of a data directory: the server, its cluster, and its *boots*: the starts of a process on the
 //! directory.
 //!
 //! The content of the file (`small_file.rs`), in numbers of 8 bytes:
@@ -26,7 +26,7 @@ use crate::small_file::{FileError, SmallFile};
 /// The file with the identity.
 pub const IDENTITY_FILE: &str = "identity";
 pub(crate) const FILE: SmallFile = SmallFile { name: IDENTITY_FILE, kind: b"QRTIDENT" };
-/// The most founding members that a cluster may have. The largest cluster has 7.
+/// The most founding members that the file can store. A real cluster has at most 7.
 pub const MEMBERS_MAX: usize = 64;
 /// The most nonces that are stored. A nonce is the random number that identifies a boot.
 pub const NONCES_MAX: usize = 32;
@@ -64,7 +64,7 @@ impl ClusterId {
         self.0.get()
     }
 
-    /// The id of the cluster that these members found, in any order.
+    /// The id of the cluster with these founding members. Their order does not matter.
     ///
     /// This is the 128-bit FNV-1a hash of the text `quorate cluster 1` and, in ascending order, each node id
     /// and incarnation as 8 little-endian bytes; 0 becomes 1. It does not resist attackers, who could claim
@@ -121,8 +121,9 @@ pub struct Identity {
     /// How many processes were started on this directory. It is increased and synced before a process sends
     /// its first message, so that the other servers recognize an old copy of the directory.
     pub boot_number: u64,
-    /// The random numbers of the latest boots, newest first, at most [`NONCES_MAX`]. They prove that this
-    /// directory continues the boot that another server knows.
+    /// The random numbers of the latest boots, newest first, at most [`NONCES_MAX`]. They prove to another
+    /// server that this directory has been through the boot that the other server knows, and so is no older
+    /// copy.
     pub nonces: Vec<u64>,
 }
 

@@ -2,8 +2,8 @@
 //! earlier boot runs on an old copy of its directory, and has forgotten votes and acknowledgements.
 //!
 //! A new boot is stored before any message from that boot is used. The content of the file (`small_file.rs`),
-//! in numbers of 8 bytes: the number of directories, at most 256, and for each node id, incarnation, boot
-//! number and nonce.
+//! in numbers of 8 bytes: the number of directories, at most 256, and then four numbers for each directory:
+//! node id, incarnation, boot number and nonce.
 
 use std::collections::BTreeMap;
 
@@ -59,8 +59,9 @@ impl KnownBoots {
         }
     }
 
-    /// Whether a later boot continues the known boot. The proof is `earlier`: the nonces of the directory's
-    /// earlier boots, newest first. `None` if these nonces do not reach back far enough.
+    /// Whether a later boot runs on a directory that has been through the known boot, and not on an older
+    /// copy. The proof is `earlier`: the nonces of the directory's earlier boots, newest first. `None` if
+    /// these nonces do not reach back far enough.
     pub fn continues(
         &self,
         (node, incarnation): (NodeId, Incarnation),

@@ -71,10 +71,10 @@ pub struct Past {
 }
 
 impl Past {
-    /// The place that a process records before this write runs, if `is_careful` is set. Writing a file before
-    /// each write would make a start several times slower. So single writes are recorded only in the entry in
-    /// which the last process crashed. For all other entries, only the entry is recorded. If this process
-    /// crashes in such an entry, the next process finds the write.
+    /// The place that a process records before this write runs, if `is_careful` is set. Updating the record
+    /// before each write would make a start several times slower. So single writes are recorded only in the
+    /// entry in which the last process crashed. For all other entries, only the entry is recorded. If this
+    /// process crashes in such an entry, the next process finds the write.
     pub fn recorded(&self, place: WritePlace) -> WritePlace {
         sabotage!(recorded(place));
         if self.ended_in == Some(place.index) { place } else { WritePlace { ordinal: SOME_WRITE, ..place } }
@@ -104,8 +104,8 @@ impl ProcessRecord {
         let suspicious = suspect.filter(is_known).map(|(place, _)| place);
         let ended_in = suspect.map(|(place, _)| place.index);
         let past = Past { seen: previous.seen, suspicious, is_careful, ended_in, is_recorded };
-        // Without `is_careful`, a process shows effects and runs the suspicious write without updating its
-        // record. So such a process must not inherit `seen` and `suspect`.
+        // Without `is_careful`, a process does not update its record when it applies entries, including the
+        // suspicious write. So such a process must not inherit `seen` and `suspect`.
         match is_careful {
             true => (Self { seen: previous.seen, suspect, ..fresh }, past),
             false => (fresh, past),

@@ -1,9 +1,9 @@
 //! Quarantined writes: writes that this server must not run, because they have crashed or blocked servers. A
 //! *promise* is this server's commitment not to run a write until the group has decided about that write.
 //!
-//! The content of the file (`small_file.rs`), in numbers of 8 bytes: the number of promises, and for each the
-//! index, the ordinal and 1 if this server has certainly never run that entry; then the number of skipped
-//! writes, and for each the index and the ordinal.
+//! The content of the file (`small_file.rs`), in numbers of 8 bytes: first the number of promises. Each
+//! promise has an index, an ordinal, and its flag (1 or 0) in `QuarantinedWrites::promised`. Then comes the
+//! number of skipped writes, each with its index and its ordinal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

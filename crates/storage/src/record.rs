@@ -37,7 +37,7 @@
 //!
 //! If the first entry of a write has an index that the log already contains, the write replaces the log from
 //! there on. A write above the limit of a payload needs several records. A crash may leave only some of them,
-//! which is harmless, because nothing was promised yet.
+//! which is harmless, because the server has not acknowledged that write yet.
 
 use std::fmt;
 

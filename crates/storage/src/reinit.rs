@@ -17,8 +17,8 @@ use crate::small_file::SmallFile;
 pub const REINIT_FILE: &str = "reinit";
 const FILE: SmallFile = SmallFile { name: REINIT_FILE, kind: b"QRTIDENT" };
 
-/// Lets the next process replace the content of the directory by this identity. Only the known boots of the
-/// other servers stay. The result is durable on return.
+/// Asks the next process to empty the directory, and to give it this new identity. Only the known boots of
+/// the other servers stay. The result is durable on return.
 ///
 /// # Panics
 /// If the new identity belongs to a cluster: the server must not have voted with it.

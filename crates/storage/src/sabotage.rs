@@ -62,7 +62,7 @@ pub(crate) fn recorded(place: WritePlace) -> Option<WritePlace> {
     is_on("first-write-blamed").then_some(WritePlace { ordinal: 1, ..place })
 }
 
-/// Does not sync the directory, so that a power failure can take back the boot number.
+/// Does not sync the directory, so that a power failure can undo the increase of the boot number.
 pub(crate) fn store_boot(disk: &dyn Disk, identity: &Identity) -> Option<Result<(), DiskError>> {
     is_on("start-not-synced").then(|| identity::FILE.rename_new(disk, &identity::encode(identity)))
 }

@@ -27,7 +27,7 @@ pub struct SimDisk {
 /// A deliberate bug. The disk behaves as if the storage code had this bug, to prove that the tests find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskBug {
-    /// Files are not synced, for example before a promise or before the next segment is used.
+    /// Files are not synced, for example before an acknowledgement or before the next segment is used.
     SkipsFileSyncs,
     /// The directory is not synced after a file is created or renamed.
     SkipsFolderSyncs,
@@ -462,8 +462,8 @@ impl State {
     }
 
     fn free_bytes(&self) -> u64 {
-        // The simulator calls this at every write. A simulated disk has hundreds of files, and usually no
-        // limit.
+        // The simulator calls this at every write. So return early if there is no limit, which is usual,
+        // instead of adding up hundreds of files.
         let Some(capacity_bytes) = self.capacity_bytes else { return FREE_BYTES_UNLIMITED };
         capacity_bytes.saturating_sub(self.used_bytes())
     }

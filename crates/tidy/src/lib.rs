@@ -107,7 +107,8 @@ mod tests {
                 continue;
             };
             let code = text.split("\n#[cfg(test)]\nmod tests").next().expect("at least one piece");
-            // Both would let a part use a higher one without an import that names it.
+            // A path of `super::` up to the crate's root, or an `impl Server` block, would let a part use a
+            // higher part without an import that names it.
             let to_root = "super::".repeat(inside.components().count());
             assert!(!code.contains(&to_root), "{}: name other parts with crate::", path.display());
             assert!(
@@ -145,7 +146,8 @@ mod tests {
     }
 
     /// Each version with the newest format level that it writes. A row never changes after its version is
-    /// released. (Two binaries were released as 0.2.0, with the format levels 10 and 11, and two as 0.1.0.)
+    /// released. (Two different binaries were released as 0.2.0, with the format levels 10 and 11. That also
+    /// happened with 0.1.0.)
     const LEVELS_OF_VERSIONS: [(&str, u16); 3] = [("0.1.0", 9), ("0.2.0", 11), ("0.3.0", 12)];
 
     #[test]

@@ -7,7 +7,8 @@ use super::{TextFile, text_files};
 /// The width of the code, as in `rustfmt.toml`.
 const COMMENT_COLUMNS_MAX: usize = 110;
 
-/// Phrases that must not return, and what to write instead. Letter case counts only inside `(?-i:…)`.
+/// Retired phrases, which the text must not use, and what to write instead. Letter case counts only inside
+/// `(?-i:…)`.
 const RETIRED: &[(&str, &str)] = &[
     (r"\bsee the module\b", "the fact itself"),
     (r"^(?-i:The same)( for| with| in| as|[.,:])", "the fact itself"),

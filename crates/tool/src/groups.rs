@@ -18,8 +18,9 @@ pub fn parser() -> RangedI64ValueParser<u8> {
 }
 
 impl Access {
-    /// The access to one group on these machines. After this call, a connection to one of the resulting
-    /// addresses fails if its server belongs to another group.
+    /// Derives the addresses of one group from the addresses of the machines, by adding the group's port
+    /// offset. After this call, a connection to one of the resulting addresses fails if its server belongs to
+    /// another group.
     pub fn of_group(&self, group: u8) -> anyhow::Result<Self> {
         let servers = self.servers.iter().map(|machine| machine.of_group(group).map_err(|why| anyhow!(why)));
         let servers: Vec<_> = servers.collect::<anyhow::Result<_>>()?;
@@ -58,7 +59,7 @@ impl Target {
         (1..=count).map(|group| Ok(Self { access: all.of_group(group)?, timeout: self.timeout })).collect()
     }
 
-    /// Each group that the command concerns.
+    /// A target for each group that the command concerns.
     pub fn each_group(&self) -> anyhow::Result<Vec<Self>> {
         self.each_of(self.count_groups())
     }

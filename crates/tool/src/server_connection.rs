@@ -174,11 +174,13 @@ impl ServerConnection {
         Ok(connection)
     }
 
-    /// Connects as the owner to the server that runs with this data directory.
+    /// Connects to the server that runs with this data directory, through the Unix socket for the directory's
+    /// owner.
     pub fn open_as_owner(data: &Path) -> io::Result<Self> {
         let owner = OwnerPath::new(data)?;
         let stream = UnixStream::connect(&owner.path)?;
-        // A connected socket is read and written in the same way, whatever its kind.
+        // The Unix socket can be wrapped in a `TcpStream`, because all connected sockets are read and written
+        // in the same way.
         Ok(Self::new(Stream::Plain(TcpStream::from(OwnedFd::from(stream)))))
     }
 
@@ -211,7 +213,8 @@ impl ServerConnection {
         self.receive(&mut left)
     }
 
-    /// Sends commands in one pipeline, and waits for their replies. All replies but the last must be small.
+    /// Sends commands in one pipeline, and waits for their replies. All replies but the last must be small,
+    /// because no reply is read until all commands are written.
     pub fn call_all<A: AsRef<[u8]>>(
         &mut self,
         commands: &[Vec<A>],
@@ -225,7 +228,7 @@ impl ServerConnection {
     }
 
     fn send(&mut self, bytes: &[u8], wait: Duration) -> io::Result<()> {
-        // With TLS, writing includes the handshake.
+        // The read timeout is needed here too, because with TLS the first write performs the handshake.
         self.stream.socket().set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;
         self.stream.write_all(bytes).map_err(|error| if is_late(&error) { late() } else { error })
     }
@@ -285,8 +288,8 @@ fn late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "no answer in time")
 }
 
-/// Converts an error reply. The kind is [`io::ErrorKind::PermissionDenied`] if all servers would give the
-/// same reply.
+/// Converts an error reply. The kind is [`io::ErrorKind::PermissionDenied`] if the login or a permission has
+/// failed, because all servers would give the same reply then.
 pub fn refusal(text: &[u8]) -> io::Error {
     let is_about_user =
         ["NOAUTH ", "WRONGPASS ", "NOPERM "].iter().any(|class| text.starts_with(class.as_bytes()));

@@ -23,7 +23,7 @@ use crate::world::schedule::{MS, Micros, SECOND};
 use crate::world::subscribers::NEWS;
 use crate::world::{ClientIndex, Phase, SimEvent, World};
 
-/// The number of databases, and of keys in each, that hold the application's counters.
+/// The application's counters are `KEYS` keys in each of `DATABASES` databases.
 const DATABASES: u64 = 2;
 const KEYS: u64 = 2;
 
@@ -71,7 +71,7 @@ enum Expected {
         increments: i64,
         has_watched: bool,
     },
-    /// The entry that is added after the command.
+    /// The stream entry that the second connection adds after the `XREAD` was sent.
     Entry,
     /// The value of a counter that other clients increase. The application caches it.
     Keep,
@@ -83,7 +83,7 @@ enum Expected {
 #[derive(Clone, Copy, Debug, Default)]
 struct Counter {
     value: i64,
-    /// Further increments that may have run, or may still run.
+    /// The number of increments that `value` does not include, and that may have run or may still run.
     unsure: i64,
 }
 
@@ -221,8 +221,8 @@ impl Relayed {
                 self.say(world, &["incr", &name]);
                 self.expect(world, Expected::Next(next), &["incr", &name]);
             }
-            // The previous entry may still be on its way, although the command that waited for it has ended.
-            // So the second connection must be idle.
+            // The `XADD` of the previous stream entry may still be on its way, although the `XREAD` that
+            // waited for it has ended. So the next `XREAD` begins only if the second connection is idle.
             5 if database == 0 && self.other.relay().is_idle() => {
                 self.entries += 1;
                 self.has_added = false;
@@ -319,8 +319,9 @@ impl Relayed {
         if let Frame::Error(error) = &frame {
             self.database = None;
             if error.starts_with(b"SESSIONEXPIRED") || error.starts_with(b"INDOUBT") {
-                // Either the session has expired, because according to their clocks all servers were down for
-                // a long time. Or the servers had no memory left to settle which commands have run.
+                // The command may have run. A session expires if the clocks say that all servers were down
+                // for a long time. `INDOUBT` comes if the servers had no memory left to settle which commands
+                // have run.
                 if let Some((counter, increments)) = expected.increments() {
                     self.counters[counter].unsure += increments;
                 }
@@ -372,8 +373,8 @@ impl Expected {
 }
 
 impl Counter {
-    /// Takes `value` as the new value of the counter. Returns whether that value is possible after this
-    /// number of increments.
+    /// Takes `value` as the new value of the counter. Returns whether that value is possible after
+    /// `increments` increments.
     fn is_next(&mut self, value: i64, increments: i64) -> bool {
         let others = value - self.value - increments;
         let is_right = (0..=self.unsure).contains(&others);

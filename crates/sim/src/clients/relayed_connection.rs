@@ -1,5 +1,6 @@
-//! Simulates an application's connection through the proxy. The connection never ends, because a real
-//! [`Relay`] continues it on other servers. `relayed.rs` sends the commands and checks the replies.
+//! Simulates an application's connection through the proxy. The connection survives the failure of a server,
+//! because a real [`Relay`] continues it on another server. `relayed.rs` sends the commands and checks the
+//! replies.
 
 use std::mem::take;
 
@@ -16,7 +17,7 @@ use crate::world::prng::Prng;
 use crate::world::schedule::{Micros, SECOND};
 use crate::world::{ClientIndex, Phase, World};
 
-/// How long a server may be silent.
+/// How long the proxy waits for a reply before it leaves a silent server.
 const PATIENCE: Micros = 5 * SECOND;
 
 /// An application's connection, with its relay and the relay's current connection to a server.

@@ -40,7 +40,7 @@ const LEASE: &str = "lease";
 /// For each kind of counter: the key of the shared counter, and the prefix of the clients' own keys.
 pub(super) const SUMS: [(&str, &str); 3] =
     [("counted", "counted."), ("watched", "watched."), (SCRIPTED, "scripted.")];
-/// The shared counter of the scripts.
+/// The key of the shared counter that the script increments.
 pub(crate) const SCRIPTED: &str = "scripted";
 /// Increments two counters.
 const SCRIPT: &str = "

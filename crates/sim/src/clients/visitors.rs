@@ -24,7 +24,7 @@ use crate::world::{ClientIndex, Phase, SimEvent, World};
 /// How long the client waits for a reply; longer than a server keeps a request open, and than a blocking read
 /// waits.
 const PATIENCE: Micros = 14 * SECOND;
-/// For how many milliseconds the client pauses the writes of a server's clients.
+/// The duration of this client's `CLIENT PAUSE … WRITE`, in milliseconds.
 const PAUSE_MS: &str = "50";
 /// The longest timeout of a blocking read, in milliseconds.
 const WAIT_MS_MAX: u64 = 2_000;
@@ -281,7 +281,8 @@ impl Visitor {
         Ok(())
     }
 
-    /// Handles a refused connection. No command has reached the server, so no job was taken.
+    /// Handles a refused connection. No command has reached the server, so no `BLPOP` has taken a list
+    /// element.
     pub(crate) fn refused(&mut self, world: &mut World, connection: u64) {
         if self.connection == Some(connection) {
             let takes = self.asked.iter().filter(|(question, _)| matches!(question, Question::Take));

@@ -1,6 +1,6 @@
-//! Draws the operations of Clerks and pipelines, for the history checks. The operations use few keys, and
-//! some keys are only for appends. Every write carries a unique token, so that a lost, duplicated or
-//! misplaced effect is visible.
+//! Draws the operations of Clerks and pipelining clients, for the history checks. The operations use few
+//! keys, and some keys are only for appends. Every write carries a unique token, so that a lost, duplicated
+//! or misplaced effect is visible.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
-//! Stores each state of a node, each message and each history once, and gives each such *item* a number. So
-//! the state of the whole cluster is a few numbers. The numbers stand for complete values, not hashes. Each
-//! step of a node is executed only once, and its result is cached.
+//! Stores each state of a node, each message and each `History` (the past leaders and commits) once, and
+//! gives each such *item* a number. So the state of the whole cluster is a few numbers. The numbers stand for
+//! complete values, not hashes. Each step of a node is executed only once, and its result is cached.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,13 @@ use super::Sabotage;
 use super::judge::History;
 use super::local::{Act, Local, NODES, Outcome, Packet, node_id, place_of};
 
-/// All permutations of the three nodes, as the new place of each node. The first permutation changes nothing.
+/// All permutations of the three nodes, as the new index of each node. Such a *renaming* swaps node ids. The
+/// first renaming changes nothing.
 pub(super) const RENAMINGS: [[usize; NODES]; 6] =
     [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// The *names* of an item: one number for each renaming. Equal names mean equal items.
+/// The *names* of an item: for each renaming, a number that identifies the renamed item. Two items are equal
+/// after their renamings if these numbers are equal.
 pub(super) type Names = [u32; RENAMINGS.len()];
 
 /// An event of one node.
@@ -80,7 +82,7 @@ impl<T> Table<T> {
     }
 }
 
-/// Everything that was found so far.
+/// All items that the search has found, and the cached results of steps.
 pub(super) struct Catalog {
     sabotage: Option<Sabotage>,
     grants: bool,

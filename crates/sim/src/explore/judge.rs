@@ -35,7 +35,7 @@ impl History {
         self.read = Some((of, Index(self.committed.len() as u64)));
     }
 
-    /// Records the crash of a node. A read of that node gets no reply.
+    /// Records the crash of a node. A read in progress on that node gets no reply.
     pub(super) fn crashed(&mut self, node: NodeId) {
         if self.read.is_some_and(|(reader, _)| reader == node) {
             self.read = None;
@@ -56,7 +56,7 @@ impl History {
         }
     }
 
-    /// Checks all nodes after an event at `changed`.
+    /// Checks all nodes after an event at the node with the index `changed`.
     pub(super) fn judge(&mut self, nodes: [&Node; 3], changed: usize) -> Result<(), String> {
         let [one, two, three] = nodes;
         for (one, other) in [(one, two), (one, three), (two, three)] {
@@ -91,7 +91,8 @@ impl History {
     fn leader_completeness(&self, node: &Node) -> Result<(), String> {
         for (entry, term) in self.committed.iter().zip(&self.committed_in) {
             let Entry { position, .. } = entry;
-            // Entries up to the base were committed; `state_machine_safety` checks that.
+            // Entries up to the base (the end of the compacted part of the log) were committed;
+            // `state_machine_safety` checks that.
             let is_here = position.index <= node.base().index || node.entry(position.index) == Some(entry);
             if *term < node.term() && !is_here {
                 let (id, led) = (node.id(), node.term());

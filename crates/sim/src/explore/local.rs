@@ -86,7 +86,7 @@ impl Disk {
 pub(super) enum Act {
     /// The election timer expires.
     TimeOut,
-    /// The node receives a granted pre-vote that no other node has sent.
+    /// The node is granted a pre-vote. The search invents this reply (`Bounds::granted_pre_votes`).
     GrantPreVote,
     Heartbeat,
     Sync,
@@ -98,13 +98,13 @@ pub(super) enum Act {
     Install,
 }
 
-/// A node with its own data.
+/// A node with its disk and its queued writes.
 #[derive(Clone, Debug)]
 pub(super) struct Local {
     pub(super) node: Node,
     pub(super) disk: Disk,
     pub(super) pending: VecDeque<Persist>,
-    /// The snapshot that the node was told to request last.
+    /// The position of the snapshot that the node has requested most recently, until it arrives.
     fetched: Option<Position>,
 }
 
@@ -215,7 +215,8 @@ impl Local {
         let input = Input::Message { from: packet.from, message: packet.message.clone() };
         let outcome = self.steps([input], sabotage)?;
         if sabotage.is_some() {
-            // With a bug, a peer may really be broken. The properties must show it.
+            // With a deliberate bug, another node may really violate the protocol. The checks of the Raft
+            // properties must find that bug, so the check below is skipped.
             return Ok(outcome);
         }
         let (before, after) = (self.node.dropped(), outcome.local.node.dropped());
@@ -334,8 +335,8 @@ impl Packet {
         words
     }
 
-    /// Whether the receiver will ignore the message, now and after any crash, because its term or the request
-    /// that it answers is over.
+    /// Whether the receiver will ignore the message, now and after any crash, because the message's term has
+    /// passed, or the receiver no longer waits for this reply.
     pub(super) fn is_dead_at(&self, receiver: &Local, bounds: &Bounds) -> bool {
         let term = self.message.term;
         let durable = receiver.disk.hard_state.term;

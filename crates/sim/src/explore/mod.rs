@@ -1,9 +1,9 @@
 //! Exhaustive search: three real `quorate_raft::Node`s, and **every** order in which timeouts, messages,
 //! syncs, crashes and proposals can happen within bounds. A *node* is the Raft state machine of one server.
 //!
-//! `world` draws single random runs; this module tries all runs, but only for elections and replication. In
-//! searches that were started by hand, up to 7 million states (three terms) were explored without a
-//! violation. Figure 8 of the Raft paper takes four terms, so only the random runs reach it.
+//! The module `world` draws single random runs; this module tries all runs, but only for elections and
+//! replication. In searches that were started by hand, up to 7 million states (three terms) were explored
+//! without a violation. Figure 8 of the Raft paper takes four terms, so only the random runs reach it.
 //!
 //! # Events
 //!
@@ -19,18 +19,18 @@
 //!
 //! - [`Bounds`] limits terms, crashes, proposals, heartbeats, duplicates, reads and compactions.
 //! - Equal messages in flight count as one.
-//! - The search decides when an election timeout expires. A leader's memory of when it heard from its
-//!   followers only counts as far as it affects a decision ([`quorate_raft::Node::encode_state`]).
-//! - States that differ only in the names of the nodes are one. (A `Node` depends on the order of ids only
-//!   for the order of the messages of one step, and messages have no order here.)
+//! - The search decides when an election timeout expires. The times at which a leader has heard from its
+//!   followers distinguish two states only if they affect a decision ([`quorate_raft::Node::encode_state`]).
+//! - States that differ only in the ids of the nodes count as one state. (A `Node` depends on the order of
+//!   ids only for the order of the messages of one step, and messages have no order here.)
 //! - A message that its receiver will certainly ignore is removed.
-//! - With [`Bounds::granted_pre_votes`], a node can get its pre-votes at any time. That allows more than can
-//!   really happen, because a pre-vote does not change the node that grants it. So it hides no violation.
+//! - With [`Bounds::granted_pre_votes`], a node can get its pre-votes at any time. A pre-vote does not change
+//!   the node that grants it, so this shortcut only adds runs, and hides no violation.
 //!
 //! # Checks after every event
 //!
 //! The five properties of figure 3 of the Raft paper (`judge`), no stale reads, no message that a correct
-//! node considers broken, and the assertions of the nodes.
+//! node drops as a violation of the protocol, and the assertions of the nodes.
 
 mod catalog;
 mod judge;
@@ -56,14 +56,15 @@ pub struct Bounds {
     pub in_flight: usize,
     /// The most unsynced writes of a node. If there are more, the oldest are synced at once.
     pub writes_waiting: usize,
-    /// Nodes get their pre-votes at any time.
+    /// If set, a node can be granted its pre-votes at any time, without an exchange of messages.
     pub granted_pre_votes: bool,
     /// The search stops after this many states.
     pub states_max: usize,
 }
 
 impl Bounds {
-    /// Two terms, immediate syncs, and nothing else. Each search adds the events that it is about.
+    /// Two terms and immediate syncs, without crashes, proposals or other optional events. Each search adds
+    /// the events that it examines.
     pub const CALM: Self = Self {
         terms: 2,
         crashes: 0,
@@ -107,7 +108,7 @@ pub enum Sabotage {
     ReportsBeforeSync,
 }
 
-/// A violated property and the shortest way to it.
+/// A violated property and the shortest sequence of events that leads to it.
 #[derive(Clone, Debug)]
 pub struct Violation {
     pub claim: String,
@@ -117,15 +118,15 @@ pub struct Violation {
 
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Different states of the whole cluster, apart from the names of the nodes.
+    /// The number of distinct states of the whole cluster. States that differ only in node ids count once.
     pub states: usize,
     /// Events tried.
     pub transitions: u64,
     /// The largest number of events from the start to a state.
     pub depth: usize,
-    /// Different states of a single node, including its disk and queued writes.
+    /// The number of distinct states of a single node, including its disk and queued writes.
     pub node_states: usize,
-    /// Different messages.
+    /// The number of distinct messages.
     pub messages: usize,
     /// States that were not searched because of [`Bounds::in_flight`] or because a node was beyond
     /// [`Bounds::terms`].

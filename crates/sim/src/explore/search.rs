@@ -22,7 +22,7 @@ struct Left {
     compactions: u8,
 }
 
-/// A state of the whole cluster, as numbers of the catalog.
+/// A state of the whole cluster, as the numbers under which the `Catalog` stores its parts.
 #[derive(Clone, Debug)]
 struct World {
     locals: [u32; NODES],
@@ -275,7 +275,8 @@ impl Search<'_> {
                 Ok(Some(after)) => world = after,
                 Ok(None) => {}
                 Err(_) => {
-                    // The node may be correct although the whole state is not.
+                    // This event violates a property. The node's own step may still succeed, and then the
+                    // trace shows the node's state after that step.
                     if let Ok(step) = self.catalog.step(world.locals[usize::from(event.place)], event.event) {
                         world.locals[usize::from(event.place)] = step.local;
                     }

@@ -1,5 +1,5 @@
-//! Fuzzes point-in-time recovery: parts of an archive with arbitrary content and correct checksums. The
-//! target `state` covers the content of an archive's snapshots.
+//! Fuzzes point-in-time recovery with *parts*, the files of an archive that hold log entries. The parts have
+//! arbitrary content and correct checksums. The target `state` covers the content of an archive's snapshots.
 
 #![allow(clippy::disallowed_methods, reason = "an archive is a directory of real files")]
 
@@ -27,9 +27,9 @@ const CORPUS_BEGINS_MS: u64 = 0x01a2_a404_dd91;
 /// The most parts in one input.
 const PARTS_MAX: usize = 4;
 
-/// Three bytes choose the point in time. Each part follows as a byte that is odd if its entries are already
-/// compressed, a length of two bytes, and the content of its file. The archive is verified and restored, and
-/// a restored state must survive a snapshot.
+/// The first three bytes of the input choose the point in time. Each part follows in three fields: a byte
+/// that is odd if the entries are already compressed, a length of two bytes, and the content of the file. The
+/// archive is verified and restored, and a restored state must survive a snapshot.
 pub fn archive(data: &[u8]) {
     if let Ok(machine) = restored(data) {
         check_snapshot(&machine);

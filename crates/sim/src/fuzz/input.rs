@@ -1,4 +1,5 @@
-//! Takes decisions from bytes. After the end every decision is zero, so an input can be short.
+//! Reads the input of a fuzz target as a series of choices. Reading past the end gives zeros, so an input can
+//! be short.
 
 /// The remaining bytes.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);

@@ -4,8 +4,9 @@ use quorate_keyspace::Reply;
 
 use super::database::{Database, check_snapshot};
 
-/// The input is a script, or a library with the function `f` if it begins with `#!lua name`. The budget must
-/// end every script. Two servers must get the same reply and the same state, which must survive a snapshot.
+/// Runs the input as a script. An input that begins with `#!lua name` is loaded as a library, and its
+/// function `f` is called. The budget must end every script. Two servers must get the same reply and the same
+/// state, which must survive a snapshot.
 pub fn lua(data: &[u8]) {
     let (mut first, mut second) = (Database::new(), Database::new());
     assert_eq!(run(&mut first, data), run(&mut second, data));

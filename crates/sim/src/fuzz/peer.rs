@@ -21,9 +21,9 @@ const TICKS_MAX: u8 = 64;
 const NOW_MS: u64 = 1_700_000_000_000;
 const NOW: Now = Now { wall_ms: NOW_MS, steady_us: NOW_MS };
 
-/// A server between two hostile ones. Each byte of the input is a decision: time passes, a write is synced, a
-/// client sends a request, or a message arrives, whose bytes follow. Every message must have exactly one
-/// encoding.
+/// Runs one server of a group whose two other servers are hostile. Each byte of the input is a decision: time
+/// passes, a write is synced, a client sends a request, or a message arrives, whose bytes follow. Every
+/// message must have exactly one encoding.
 pub fn peer(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     let _ = wire::decode(&bytes);
@@ -56,7 +56,7 @@ fn identity() -> Identity {
     Identity::new(id(1), incarnation(id(1))).founded(&members)
 }
 
-/// The known boots of the other servers.
+/// The boots (process starts) of the two other servers, as this server has recorded them.
 fn starts() -> KnownBoots {
     let mut starts = KnownBoots::default();
     for from in [2, 3].map(id) {
@@ -135,7 +135,7 @@ impl Server {
         }));
     }
 
-    /// A message with a correct header, so that its body is what matters.
+    /// Delivers a message with a correct header, so that the arbitrary bytes reach the decoder of the body.
     fn honest_looking(&mut self, kind: u8, input: &mut Input<'_>) {
         let from = id(2 + u64::from(kind & 1));
         let length = usize::from(input.byte());
@@ -151,7 +151,7 @@ impl Server {
         self.frame(&body);
     }
 
-    /// Adds the checksum.
+    /// Adds a correct checksum, and delivers the message if it can be decoded.
     fn frame(&mut self, body: &[u8]) {
         let mut frame = BytesMut::new();
         frame.put_u32_le(crc32c::crc32c(body));

@@ -5,8 +5,8 @@ use quorate_rdb::{Item, Key, RdbError, Reader, Writer};
 use super::restore::restore_and_use;
 
 /// The input is an RDB file. Its keys go to `RESTORE`, as in an import. They are also written to a second
-/// file, which must contain the same values. Keys before a damaged place count too, so a wrong checksum at
-/// the end hides nothing.
+/// file, which must contain the same values. If the file is damaged, the keys before the damage are still
+/// used, so the fuzzer need not guess the checksum at the end.
 pub fn rdb(data: &[u8]) {
     let mut keys = Vec::new();
     let _ = read(data, &mut keys);

@@ -18,9 +18,9 @@ const IDENTITY_FILE: &str = "identity";
 const CHANGES_MAX: usize = 8;
 const STEPS_MAX: u8 = 48;
 
-/// Opens a directory with any bytes, or a valid directory with changes, with or without correct checksums.
-/// Recovery must return a state that was really written, with everything that the intact part proves to be
-/// synced, and the log must be usable.
+/// Opens a directory with any bytes, or a valid directory with changes, with or without correct checksums. A
+/// recovered log must be usable. Unless checksums were forged, recovery must also return a state that was
+/// really written, with every write that an intact record reports as synced.
 pub fn recovery(data: &[u8]) {
     let mut input = Input(data);
     match input.byte() % 4 {
@@ -82,7 +82,8 @@ fn go_on(disk: &SimDisk, folder: Folder) {
     assert_eq!(again.entries, entries);
 }
 
-/// `Err` at the ends of the number ranges, which only forged files reach.
+/// The entry that follows `last`. Fails if the index or term would reach `u64::MAX`, which happens only with
+/// forged files.
 fn next_entry(last: Position, term: Term) -> Result<Entry, ()> {
     let index = last.index.0.checked_add(1).filter(|index| *index < u64::MAX).ok_or(())?;
     let term = term.max(last.term).max(Term(1));
@@ -161,7 +162,7 @@ fn contents(disk: &SimDisk) -> BTreeMap<String, Vec<u8>> {
     names.filter_map(|name| disk.content(&name).map(|content| (name, content))).collect()
 }
 
-/// Flipped bits, lost sectors, missing files, files of another length, misplaced bytes.
+/// Damages the files: flips bits, zeroes or misplaces bytes, changes the length of a file, or removes it.
 fn change(disk: &SimDisk, input: &mut Input<'_>) {
     for _ in 0..CHANGES_MAX {
         if input.is_empty() {
@@ -215,7 +216,7 @@ struct Content {
     entries: Vec<Entry>,
 }
 
-/// A part of a segment whose last record states how many writes are synced.
+/// A range of bytes in a segment file. Its last record proves that the first `writes` writes are synced.
 struct Claim {
     segment: u64,
     bytes: Vec<u8>,
@@ -226,7 +227,7 @@ struct Claim {
 /// A log that was written, and what is known about it.
 struct Written {
     disk: SimDisk,
-    /// The content after each write; the first one is empty.
+    /// The content of the log after each write, beginning with the empty log.
     states: Vec<Content>,
     /// How many writes are synced.
     synced: usize,
@@ -333,7 +334,7 @@ impl Written {
         (hard_state, entries.collect())
     }
 
-    /// The records between two ends of the log state what was synced before them.
+    /// Notes that the records from `before` to `after` prove that the first `writes` writes are synced.
     fn claim(&mut self, before: LogOffset, after: LogOffset, writes: usize) {
         let from = if before.segment == after.segment { before.offset } else { 0 };
         if from >= after.offset {
@@ -345,7 +346,7 @@ impl Written {
         self.claims.push(Claim { segment: after.segment, bytes, from, writes });
     }
 
-    /// The process was killed and has lost its memory.
+    /// Checks the log that was recovered after a crash of the process, and forgets the writes that were lost.
     fn restart(&mut self, restored: &Restored) {
         self.check(restored, self.synced);
         let found = Content { hard_state: restored.hard_state, entries: restored.entries.clone() };
@@ -354,7 +355,7 @@ impl Written {
         self.synced = last;
     }
 
-    /// How many writes the intact part proves to be synced.
+    /// How many writes the undamaged records in `files` prove to be synced.
     fn proven(&self, files: &BTreeMap<String, Vec<u8>>) -> usize {
         let is_intact = |claim: &&Claim| {
             let file = LogOffset { segment: claim.segment, offset: 0 }.file();
@@ -364,7 +365,8 @@ impl Written {
         self.claims.iter().filter(is_intact).map(|claim| claim.writes).max().unwrap_or(0)
     }
 
-    /// The state must be that after one of the writes, and not an earlier one than `synced_min`.
+    /// Asserts that the recovered state is the state after some write, and includes the first `synced_min`
+    /// writes.
     fn check(&self, restored: &Restored, synced_min: usize) {
         let found = Content { hard_state: restored.hard_state, entries: restored.entries.clone() };
         let is_one = self.states.iter().skip(synced_min).any(|state| *state == found);
@@ -376,7 +378,8 @@ impl Written {
     }
 }
 
-/// Makes the chain and the checksums of all records correct, as a malicious program would.
+/// Corrects each record's checksum, and its copy of the previous record's checksum, as a malicious program
+/// would.
 fn repair(bytes: &mut [u8]) {
     let (mut at, mut previous) = (0, [0; 4]);
     while let Some(head) = bytes.get(at..at + 48).filter(|head| head[8] != 0) {

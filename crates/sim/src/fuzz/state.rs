@@ -47,7 +47,8 @@ pub fn state(data: &[u8]) {
     go_on(&mut machine);
 }
 
-/// Commands of servers and sessions with low numbers, as in the corpus, and then the highest possible time.
+/// Uses the loaded state: applies writes in gateway and client sessions with low numbers, as the corpus has
+/// them, and then advances the replicated time to its maximum.
 fn go_on(machine: &mut Machine) {
     let command = Command::of(&[&b"set"[..], b"k", b"", b"get"]).expect("a valid command");
     for index in 0..8 {

@@ -1,4 +1,4 @@
-//! Fuzzes the rules of users: each change either fails, or leaves users that survive a snapshot.
+//! Fuzzes the ACL rules of users: each change either fails, or leaves users that survive a snapshot.
 
 use bytes::Bytes;
 use quorate_keyspace::Command;

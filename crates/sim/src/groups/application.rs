@@ -46,7 +46,7 @@ pub(super) struct Application {
     pub(super) database: u8,
     pub(super) user: String,
     listens: bool,
-    /// The application has not asked to end its subscription.
+    /// The application has asked to subscribe, and has not asked to unsubscribe since.
     stays: bool,
     /// The last answer says that a `SELECT` or a login was given up, so the router must disconnect the
     /// application.

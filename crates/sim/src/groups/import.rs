@@ -4,7 +4,7 @@
 //! group.
 //!
 //! Checks that the source and a group never both accept writes, that the last cutover opens all groups, and
-//! that the groups have each acknowledged number exactly once.
+//! that each acknowledged number is stored in the groups exactly once.
 
 mod actor;
 
@@ -30,8 +30,8 @@ struct Clusters {
 }
 
 impl Clusters {
-    /// Performs [`MigrationStep::Exit`] on the source. Returns the run that controls the source afterwards,
-    /// and whether the source is closed for writes.
+    /// Performs [`MigrationStep::Exit`] on the source. Returns the run that controls the source after the
+    /// step, and whether the source is closed for writes.
     fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> (u64, bool) {
         let reply = self.old.step(self.now_ms, MigrationStep::Exit { after, run, closes });
         let Reply::Data(Data::Array(items)) = reply else { unreachable!("the old cluster has no import") };

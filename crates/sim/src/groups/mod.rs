@@ -25,7 +25,8 @@ use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 
 use crate::sabotage::SEEDS;
 
-/// A scene runs a seed, and returns the number of writes that have run, or the violated property.
+/// A scene is a function that simulates one seed. It returns the number of writes that have run, or the
+/// violated property.
 type Scene = fn(u64) -> Result<u64, String>;
 
 const ROUTING: Scene = |seed| scene::Scene::new(seed).run();

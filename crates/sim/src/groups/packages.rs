@@ -43,7 +43,7 @@ struct Application {
     relay: Relay,
     out: relay::Output<Frame>,
     connection: Option<Connection>,
-    /// For each missing answer, the write that it confirms.
+    /// For each outstanding answer, the number of the write that the answer confirms, if any.
     expected: VecDeque<Option<u64>>,
     /// The group that gets most of the application's writes.
     usual: usize,
@@ -174,8 +174,8 @@ impl Scene {
         relay.lost(false, out);
     }
 
-    /// Crashes a server of this group. The relay of the group connection hides that, unless the client
-    /// numbers its commands itself.
+    /// Crashes a server of this group. The proxy's relay hides the crash from the router. But if the client
+    /// numbers its commands itself, the router's connection to the group ends.
     fn end_line(&mut self, group: usize) {
         let Some(Connection { router, lines, .. }) = &mut self.application.connection else { return };
         if lines[group].is_numbered() {

@@ -1,5 +1,6 @@
 //! An operator restores backups of a group, perhaps the wrong backups, and perhaps while the group is
-//! running. Two proxies start and write meanwhile.
+//! running. Two proxies start and write meanwhile. Checks that no server serves the data of another group,
+//! and that no proxy writes to both a group and its restored copy.
 
 use bytes::Bytes;
 use quorate_keyspace::Placement;
@@ -13,7 +14,7 @@ const EVENTS: u64 = 200;
 /// A server at the address of group 1.
 struct Server {
     cluster: Bytes,
-    /// The placement that is stored in the server's state.
+    /// The group to which the server's data belongs, as stored in its state.
     placement: Placement,
     is_up: bool,
 }

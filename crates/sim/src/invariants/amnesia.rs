@@ -1,7 +1,8 @@
 //! A server with an empty data directory, or with an older copy of its data directory, has forgotten its
-//! promises. So no other server may count its replies (thesis §3.8), unless a membership names its new
-//! directory. And no server that remembers its promises is refused. (A server may wrongly consider itself
-//! removed for a while; [`crate::checks::liveness`] checks that it serves in the end.)
+//! *promises*: its votes and acknowledgements. So no other server may count its replies (thesis §3.8), unless
+//! a membership names its new directory. Conversely, the group must not refuse a server that remembers its
+//! promises. (A server may wrongly consider itself removed for a while; [`crate::checks::liveness`] checks
+//! that it serves in the end.)
 
 use std::collections::BTreeMap;
 
@@ -15,12 +16,12 @@ use super::{Violation, violation};
 use crate::world::host::{Host, Process, host_of};
 use crate::world::network::HostIndex;
 
-/// A reply of another server that consensus has counted.
+/// A reply of another server that Raft has counted towards a majority.
 pub struct Counted {
     from: HostIndex,
     incarnation: Incarnation,
     start: Boot,
-    /// Whether a membership that applied during this step names the sender's data directory.
+    /// Whether a membership that was in effect during this step names the sender's data directory.
     is_named: bool,
 }
 
@@ -76,9 +77,9 @@ pub fn check(hosts: &[Host], host: HostIndex, counted: &[Counted]) -> Result<(),
         let has_forgotten = amnesia.is_some_and(|amnesia| {
             amnesia.nonces.contains(&start.nonce) && (*incarnation == amnesia.incarnation || !is_named)
         });
-        // Older copies that start together do not know of each other's later boots, so they may count each
-        // other's replies. That is harmless: they are fewer than half of every membership that can take
-        // effect (`members_tolerate`), and servers that remember do not help them.
+        // Older copies that start together do not know of each other's later boots (process starts), so they
+        // may count each other's replies. That is harmless: they are fewer than half of every membership that
+        // can take effect (`members_tolerate`), and servers that remember do not help them.
         let (who, what) = match (forgets, has_forgotten) {
             (false, true) => ("amnesiac helps", "which has forgotten what it promised"),
             (true, false) => ("amnesiac is helped", "and has itself forgotten what it promised"),

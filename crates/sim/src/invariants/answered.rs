@@ -7,7 +7,7 @@ use crate::world::host::Accepted;
 use crate::world::network::HostIndex;
 
 /// The most ticks that a request may wait. The server's own limit is 5 s. But a read that has waited for 5 s
-/// can be attached to a later write on its connection, and then waits for another 5 s.
+/// can be attached to a later write on its connection, and then waits for another 5 s. A tick is 10 ms.
 const TICKS_MAX: u64 = 1_050;
 
 pub fn check(host: HostIndex, ticks: u64, connection: u64, accepted: &Accepted) -> Result<(), Violation> {

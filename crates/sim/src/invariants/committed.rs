@@ -55,9 +55,9 @@ impl Committed {
             };
             self.chains.push(chain);
         }
-        // A membership decides about its own entry and about the entries up to the next membership. (The next
-        // membership may already be in the log, because a leader appends it in the step in which the previous
-        // membership is committed.)
+        // A majority of a membership commits that membership's own entry, and the entries up to the next
+        // membership. (The next membership may already be in the log, because a leader appends it in the step
+        // in which the previous membership is committed.)
         let fresh = log.memberships().iter().filter(|(index, _)| *index > before && *index <= view.commit);
         for (index, membership) in fresh {
             self.check_decided(view, *index, &[membership], ledger, members)?;
@@ -71,8 +71,8 @@ impl Committed {
         self.check_decided(view, view.commit, &may_decide, ledger, members)
     }
 
-    /// Checks that at least one of these memberships has a majority whose disks hold the log up to `index`.
-    /// Lost disks count, too: they are few, and their servers may have acknowledged the entry.
+    /// Checks that at least one of these memberships has a majority whose disks hold the log up to `index`. A
+    /// disk that a fault has destroyed counts too, because its server may have acknowledged the entry before.
     fn check_decided(
         &self,
         view: View,

@@ -2,10 +2,11 @@
 //! (`docs/guides/guarantees.md`, *In order*).
 //!
 //! A linearizability check does not find a violation of this, because pipelined operations overlap in time.
-//! So each connection is compared with the order of effects. Its writes must have taken effect in the order
-//! sent. For each read there must be a point in time between the surrounding writes, and not before the
-//! previous read, at which the key had the value that was read. The check always takes the earliest such
-//! point, which leaves the most room for later reads.
+//! So each connection is compared with the *order of effects*: the order in which the state machine has
+//! applied the writes. The connection's writes must have taken effect in the order sent. For each read there
+//! must be a point in time between the surrounding writes, and not before the previous read, at which the key
+//! had the value that was read. The check always takes the earliest such point, which leaves the most room
+//! for later reads.
 //!
 //! A write with an unknown outcome may take effect after later reads, but never after a later write.
 
@@ -69,7 +70,7 @@ enum Place {
     At(EffectNumber),
     /// The operation had no effect, or no reply.
     Free,
-    /// No position is possible.
+    /// No point in the order of effects explains the reply.
     Nowhere,
 }
 
@@ -86,7 +87,7 @@ fn read_place(operation: &Operation, effects: &Effects, floor: EffectNumber) -> 
     if versions.is_empty() {
         return if shows(operation, None) { Place::Free } else { Place::Nowhere };
     }
-    // Search the value that the key had at the floor, and all later values.
+    // Search the value that the key had after the effect `floor`, and all its later values.
     let first = versions.partition_point(|(from, _)| *from <= floor).saturating_sub(1);
     let fitting = versions[first..].iter().find(|(_, print)| shows(operation, *print));
     fitting.map_or(Place::Nowhere, |(from, _)| Place::At((*from).max(floor)))

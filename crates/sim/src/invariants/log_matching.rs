@@ -9,7 +9,7 @@ use super::{Violation, violation};
 use crate::checks::ledger::{Chain, LogModel};
 use crate::world::network::HostIndex;
 
-/// The log prefix that each position identifies.
+/// For each position: the hash of the log up to that position, and the server that wrote it first.
 #[derive(Debug, Default)]
 pub struct LogMatching {
     prefixes: BTreeMap<Position, (Chain, HostIndex)>,

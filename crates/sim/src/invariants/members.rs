@@ -1,6 +1,7 @@
-//! Membership changes, judged by the logs (thesis §4): all majorities of two successive memberships have a
-//! common voter; a leader has at most one uncommitted change; each server uses the latest membership of its
-//! snapshot and log; and leadership is transferred only to a server with the complete log.
+//! Checks membership changes in the servers' logs (Raft thesis §4): each majority of a membership shares a
+//! voter with each majority of the next membership; a leader has at most one uncommitted change; each server
+//! uses the latest membership of its snapshot and log; and leadership is transferred only to a server with
+//! the complete log.
 //!
 //! A voter is an id **and** the data directory named for it. With a new data directory, the id names a
 //! different voter.
@@ -30,7 +31,8 @@ pub struct Members {
     written: Vec<Arc<Membership>>,
     /// The position of each written membership.
     seen: BTreeSet<Position>,
-    /// The membership that has just ended a joint configuration, and the term of its entry.
+    /// The membership that has just replaced a joint configuration (old and new voters together), and the
+    /// term of its entry.
     settled: Option<(Term, Arc<Membership>)>,
 }
 
@@ -238,7 +240,8 @@ pub fn overlap(one: &Membership, other: &Membership) -> bool {
     !(0..=everybody).any(|agree| decides(&one, agree) && decides(&other, everybody & !agree))
 }
 
-/// A membership as text: `1 2 3 | from 1 2 | learners 4+`.
+/// A membership as text: `1 2 3 | from 1 2 | learners 4+`. `from` lists the old voters of a joint
+/// configuration, and `+` marks a server that is joining.
 pub struct Named<'a>(pub &'a Membership);
 
 impl std::fmt::Display for Named<'_> {

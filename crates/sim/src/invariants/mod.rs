@@ -1,5 +1,5 @@
 //! The properties that must hold after every event, one per file. After an event, only the properties that it
-//! can have affected are checked.
+//! can have affected are checked. "Thesis" is Ongaro's dissertation on Raft.
 //!
 //! | file | property |
 //! |---|---|

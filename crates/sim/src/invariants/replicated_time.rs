@@ -1,6 +1,6 @@
-//! Replicated time passes as true time does, whatever the wall clocks show. So no deadline is early, and none
-//! is late by more than an election and the drift of one clock: a deadline is a timestamp plus a TTL. Wall
-//! clocks may slow the time down a little, but never speed it up.
+//! Replicated time passes as true time does, whatever the wall clocks show. A deadline is the timestamp of an
+//! entry plus a TTL. So no deadline comes early, and none is late by more than the duration of an election
+//! and the drift of one clock. Wall clocks may slow the time down a little, but never speed it up.
 //!
 //! The exception: if a majority of the servers has just started, only the wall clocks know for how long the
 //! servers were down. Then the time may jump, but not beyond what a majority of these clocks has reached, so
@@ -35,8 +35,9 @@ const ELECTION: Micros = 1_000 * MS;
 pub struct ReplicatedTime {
     /// The most by which the servers' monotonic clocks differ from true time, in microseconds per second.
     drift_ppm: u64,
-    /// The latest time that each server's wall clock has shown, and when. A clock keeps running while the
-    /// server is off. A clock can jump back, but its earlier time may already have been sent.
+    /// The highest time that each server's wall clock has shown, and the true time at which it did. A clock
+    /// keeps running while the server is off. The highest time matters even after a clock has jumped back,
+    /// because the server may already have reported it.
     shown: Vec<(u64, Micros)>,
     /// Each server's wall clock at its last step: the time that it reports to a leader. 0 before the server's
     /// first step.
@@ -47,7 +48,7 @@ pub struct ReplicatedTime {
     is_unknown: bool,
     /// When a majority last did not know the elapsed time.
     unknown_at: Micros,
-    /// The terms since the latest timestamp.
+    /// The beginning of each term since the latest committed timestamp.
     terms: BTreeMap<Term, Began>,
     /// For each uncommitted entry: when its leader wrote it, in the step that created the entry, and when
     /// another server last wrote it.
@@ -62,7 +63,7 @@ pub struct ReplicatedTime {
 #[derive(Clone, Copy, Debug)]
 struct Began {
     at: Micros,
-    /// The lowest time that any server could report since then.
+    /// The lowest wall-clock time that any server can have reported since the term began.
     lowest_ms: u64,
 }
 
@@ -120,8 +121,9 @@ impl ReplicatedTime {
         let is_lost = |knows: &[bool], membership: &Membership| {
             membership.reached(|id| knows.get(host_of(id)).is_none_or(|knows| !knows))
         };
-        // A membership that is not committed may take effect after a crash. But if writing such a membership
-        // alone makes the elapsed time unknown, that is no excuse for a jump.
+        // A membership that is not committed may take effect after a crash. So it counts too, with one
+        // exception: if a majority knew the elapsed time until that membership was written, the new
+        // membership does not justify a jump.
         let latest = members.written().last();
         let latest = latest.filter(|latest| self.is_unknown || !is_lost(&self.knows, latest));
         self.knows[host] = knows;
@@ -218,8 +220,8 @@ impl ReplicatedTime {
     }
 
     /// Checks that the time continues as before, or has jumped to a value that the wall clocks of a majority
-    /// have reached. Some membership must have had such a majority: time continues from an earlier
-    /// membership, even if the clocks of newer members are behind.
+    /// have reached. A majority of any membership that was ever written suffices, because an earlier
+    /// membership may have chosen the time, and the clocks of newer members may be behind.
     fn check_wall_clocks(
         &self,
         stamp: Stamp,

@@ -8,17 +8,18 @@ use super::{View, Violation, violation};
 use crate::run::options::{FaultOptions, Options};
 use crate::world::schedule::{MS, Micros, SECOND};
 
-/// A new leader may still be replaced during this time, because of earlier events.
+/// For this time after its election, a leader may still be replaced because of earlier events.
 const SETTLED_AFTER: Micros = 2 * SECOND;
-/// The longest wait of a step for the processor that is no reason for an election.
+/// If a step can wait longer than this for the processor, an election is justified, and the run is not
+/// checked.
 const WAKE_MAX: Micros = 5 * MS;
-/// The longest delay of a message that is no reason for an election.
+/// If a message can be delayed for longer than this, an election is justified, and the run is not checked.
 const DELAY_MAX: Micros = 20 * MS;
 /// Broken links between servers are harmless if they are at least this far apart on average. Otherwise both
 /// links of a leader may break at once.
 const RESETS_APART: Micros = 4 * SECOND;
 
-/// The current leader, and since when it leads.
+/// The term of the current leader, and since when that leader has led.
 #[derive(Debug, Default)]
 pub struct Steady {
     is_watched: bool,
@@ -26,7 +27,7 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// Watches a run if its options give no reason for an election.
+    /// Creates the check. It is active only if the run's options give no reason for an election.
     pub fn of(options: &Options) -> Self {
         Self { is_watched: has_no_reason(options), since: None }
     }

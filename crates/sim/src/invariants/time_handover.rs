@@ -1,9 +1,10 @@
 //! A leader that knows the replicated time does not remove itself before a majority of the remaining voters
-//! knows that time, too.
+//! knows that time, too. A server *knows* the time if it can tell how much time has passed since the latest
+//! entry. A server that has just started cannot.
 //!
-//! Otherwise their wall clocks would decide, and the time could jump although a server knew it all along.
-//! [`super::replicated_time`] cannot see this, because it allows a jump whenever a majority of the members
-//! does not know the time.
+//! Otherwise the wall clocks of those voters would decide, and the time could jump although a server knew it
+//! all along. [`super::replicated_time`] cannot see this, because it allows a jump whenever a majority of the
+//! members does not know the time.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! The tests of the MIT course (6.824 / 6.5840) in virtual time. Each has its servers, clients, faults and
-//! limits, and our own stricter limits. The tests follow a script; the seed only decides what the script
-//! leaves open.
+//! The lab tests of MIT's distributed systems course (6.824 / 6.5840), in virtual time. Each test has the
+//! servers, clients, faults and limits of the original, and also our own stricter limits. The tests follow a
+//! script; the seed only decides what the script leaves open.
 //!
 //! - `raft`: parts 2A to 2D, with real consensus nodes on the network of the course
 //! - `service`: parts 3A and 3B and the additions of 2025, with whole servers and Clerks of the
@@ -14,13 +14,13 @@
 //! - **Crashes** in parts 2A to 2D lose what was not synced. In the course, nothing that was saved is lost.
 //! - **Counting.** The no-op entry of a new leader has no index in these tests. An RPC is a request with its
 //!   reply. Bytes include all headers.
-//! - **Clients** in parts 3A, 3B and `rsm` use real connections. If the course loses a message between client
-//!   and server, here the connection breaks, before the request arrives or after it has run.
+//! - **Clients** in parts 3A, 3B and `rsm` use real connections. Instead of losing a message between client
+//!   and server, as the course does, the connection breaks, before the request arrives or after it has run.
 //! - **Log size** in part 3B and `rsm` counts the records that no snapshot covers. The course measures it at
 //!   the end of a round. Our limit applies to the longest log at any time.
-//! - **`rsm` submits** survive the loss of a leader, because the server resends them to the next one. So in
-//!   `rsm-LeaderPartition4A` no submit returns while its server is cut off, and all return soon afterwards,
-//!   each executed once.
+//! - **Submits**, the requests of the `rsm` (replicated state machine) tests, survive the loss of a leader,
+//!   because the server resends them to the next leader. So in `rsm-LeaderPartition4A` no submit returns
+//!   while its server is cut off, and all return soon afterwards, each executed once.
 
 mod figures;
 mod list;
@@ -42,7 +42,7 @@ pub(crate) type Verdict = Result<Figures, Violation>;
 #[derive(Debug, Default)]
 pub struct Figures {
     pub list: Vec<Figure>,
-    /// Virtual time.
+    /// How long the test took, in virtual time.
     pub took: Micros,
 }
 

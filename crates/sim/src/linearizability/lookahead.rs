@@ -1,10 +1,11 @@
 //! Uses later replies to reject impossible states early.
 //!
 //! A value consists of a first write, its *beginning*, and of later appends. So a reply that shows a value
-//! also shows which write began that value. If appends cannot turn the present state into the value, the
-//! search must still *place* that write (add it to the order that the search builds), and the write must have
-//! been called before the reply. If no such write is left, the present state is wrong. Without this check the
-//! search would only notice the contradiction at that reply, after trying everything in between.
+//! also shows which write began that value. Suppose that appends cannot turn the present state into that
+//! value. Then the beginning must be a write that was called before the reply, and that the search has not
+//! *placed* yet (added to the order that it builds). If no such write is left, the present state is wrong.
+//! Without this check the search would only notice the contradiction at that reply, after trying everything
+//! in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +93,7 @@ impl Lookahead {
         self.left.iter().take(ANSWERS_AHEAD).filter_map(|at| self.shown[at])
     }
 
-    /// Whether a value that is seen soon can grow from this state.
+    /// Whether appends can turn this state into a value that one of the next replies shows.
     pub(super) fn hints_at(&self, state: State) -> bool {
         self.ahead().any(|shown| shown.value.is_some_and(|value| state.leads_to(value)))
     }

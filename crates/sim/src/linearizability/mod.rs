@@ -5,18 +5,18 @@
 //! The search builds an order from the front. The next operation can be any that was called before the first
 //! return among the remaining ones. These rules keep it fast and never lose an order:
 //!
-//! - An operation that, with its reply, changes nothing in any state is placed as soon as its reply fits.
-//!   Placing it later would not allow anything new.
+//! - If an operation changes nothing, such as a read or a failed conditional write, it is *placed* (added to
+//!   the order) as soon as its reply fits. Placing it later would not allow anything new.
 //! - States that no reply of the history can distinguish are one state (`values`).
-//! - A value that is read must have grown from the present one, or begin with a write that is still to come
-//!   (`lookahead`).
+//! - A value that is read later must result from appends to the present value, or begin with a write that is
+//!   not placed yet (`lookahead`).
 //! - An operation with an unknown outcome is placed only if it changes the state, and only after all others
 //!   were tried, because it may never have run. Such operations are *hinted* if they lead to a value that is
-//!   seen later. The search is repeated with a growing allowance of unhinted operations in a row. It rejects
-//!   a history only if the allowance made no difference.
+//!   seen later. The *allowance* is the most unhinted operations that may be placed in a row. The search is
+//!   repeated with a growing allowance, and rejects a history only if the allowance has excluded no branch.
 //! - Of open operations that are interchangeable, only the first is tried. If no reply can show the value
-//!   after an append, the search prefers an append whose bytes occur in no reply to an append of the same
-//!   length whose bytes do.
+//!   after an append, only the append's length matters. The search then prefers an append whose bytes occur
+//!   in no reply.
 //! - Of two branches with the same state and the same completed operations, the branch that has used fewer
 //!   open operations can do everything that the other branch can.
 //!

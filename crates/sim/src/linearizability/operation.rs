@@ -21,7 +21,7 @@ pub(super) enum Answer {
     Ok,
     Nil,
     Integer(usize),
-    /// The index of the value; `None` if no reply of the history contains it.
+    /// The index of the value in `Values`; `None` if no reply of the history contains the value.
     Value(Option<usize>),
     /// A reply that no operation gives.
     Absurd,
@@ -65,8 +65,8 @@ impl Effect {
         }
     }
 
-    /// Whether the operation, with this reply, changes nothing in **any** state. (A `Put` of the value that
-    /// is already there does not count: it may belong to a later state.)
+    /// Whether the operation, with this reply, changes nothing in **any** state. (A `Put` of the present
+    /// value does not count, because it would change other states.)
     pub(super) fn is_observation(&self, answer: Answer) -> bool {
         match self {
             Self::Put { condition: Condition::Always, .. } | Self::Append { .. } => false,
@@ -77,7 +77,7 @@ impl Effect {
         }
     }
 
-    /// The beginning of a value that starts with this operation.
+    /// The state that this operation produces if it is the first write of a value; `None` for a read.
     pub(super) fn begins(&self, values: &Values) -> Option<State> {
         match self {
             Self::Put { value, .. } => Some(*value),
@@ -107,7 +107,8 @@ pub(super) fn answer_of(outcome: &Outcome, values: &Values) -> Option<Answer> {
     }
 }
 
-/// An operation with a place in the order, as an index into the known or the open operations.
+/// An operation that the search adds to its order, as an index into the completed (`Known`) or the `Open`
+/// operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Placed {
     Known(usize),
@@ -124,7 +125,7 @@ pub(super) struct Known {
     pub(super) answer: Answer,
     /// The suggested position.
     pub(super) rank: Option<u64>,
-    /// Identifies the operation in the XOR that identifies a set of placed operations.
+    /// A random number. The XOR of the marks of a set of operations identifies that set.
     pub(super) mark: u128,
 }
 

@@ -1,8 +1,9 @@
 //! The remaining items of a numbered list, in order. Removing and restoring an item take constant time.
 
-/// Items must be restored in the opposite order of their removal.
+/// A circular doubly linked list of indexes. Items must be restored in the opposite order of their removal.
 pub(super) struct Ring {
-    /// The extra last item of each list marks both the start and the end.
+    /// `next` and `previous` have one extra item at their end: the sentinel, which marks both the start and
+    /// the end of the ring.
     next: Vec<usize>,
     previous: Vec<usize>,
 }

@@ -1,4 +1,7 @@
-//! The depth-first search for an order of one key's operations that explains every reply.
+//! The depth-first search for an order of one key's operations that explains every reply. To *place* an
+//! operation is to add it to that order. An *open* operation is a write with an unknown outcome; it is
+//! *hinted* if it leads to a value that a later reply shows. A *rank* is the position that the caller
+//! suggests for an operation. `mod.rs` explains the rules of the search.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,8 +169,9 @@ impl Search {
         }
         match (self.is_new(), step) {
             (true, _) => self.candidates(),
-            // The ranks may lead through a known state (for example, a value is set and deleted again). The
-            // search must follow them, but it need not try anything else twice.
+            // The ranks may lead through a state that was already visited (for example, a value is set and
+            // deleted again). The search must keep following the ranks, but need not try the other open
+            // operations again.
             (false, Step::Suggested(_)) => {
                 let mut steps = self.candidates();
                 steps.retain(|step| *step != Step::LookForOpen);

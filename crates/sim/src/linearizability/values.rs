@@ -1,10 +1,9 @@
 //! The value of a key, as far as any reply of the history can show it.
 //!
 //! All values in the replies are in one sorted list. The values that begin with the present value are next to
-//! each other, so a range of the list and a length describe the present value. If no reply begins with the
-//! present value, nothing can distinguish it from another such value of the same length, now or after any
-//! appends. So only its length matters. This makes indistinguishable states equal, and an append needs only a
-//! search in the list.
+//! each other, so a range of the list and a length describe the present value. If no value in the list begins
+//! with the present value, no reply can show its bytes, now or after any appends. Then only its length
+//! matters. This makes indistinguishable states equal, and an append needs only a search in the list.
 
 use bytes::Bytes;
 
@@ -12,7 +11,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum State {
     Absent,
-    /// The values from `first` to before `end` begin with the key's value.
+    /// The key's value has the length `bytes`, and the values at `first..end` of the list begin with it.
     Seen {
         first: usize,
         end: usize,
@@ -94,8 +93,8 @@ impl Values {
             .any(|at| self.0[at].windows(bytes.len()).any(|part| part == bytes))
     }
 
-    /// The values from `first` to before `end`, which agree in the first `bytes` bytes, that continue with
-    /// `suffix`.
+    /// Narrows the range `first..end` to the values that continue with `suffix` after their first `bytes`
+    /// bytes. All values of the range must agree in those first bytes.
     fn narrowed(&self, first: usize, end: usize, bytes: usize, suffix: &[u8]) -> State {
         let range = &self.0[first..end];
         let from = range.partition_point(|value| &value[bytes..] < suffix);

@@ -9,7 +9,7 @@ use super::source::Pair;
 #[derive(Debug, Default)]
 pub(super) struct Applications {
     last: u64,
-    /// Numbers that the source has, but no replica has yet.
+    /// The numbers that the source has but no replica has yet, each with its position in the source's log.
     open: Vec<(u64, usize)>,
     pub(super) confirmed: BTreeSet<u64>,
 }
@@ -40,7 +40,8 @@ impl Applications {
         !done.is_empty()
     }
 
-    /// Confirms the numbers that a replica has, as `WAIT 1` does. `imported` is the position of an import.
+    /// Confirms the numbers that a replica has, as `WAIT 1` does. `imported` is the position up to which an
+    /// import has received the source's log.
     pub(super) fn confirm(&mut self, old: &Pair, imported: usize) {
         let end = old.confirmed(imported);
         let confirmed = &mut self.confirmed;

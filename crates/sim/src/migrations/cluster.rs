@@ -108,7 +108,7 @@ impl Cluster {
         self.write(now_ms, &LoggedWrite::Migration(Box::new(step)))
     }
 
-    /// The only migration.
+    /// The latest migration. Most simulations have only one.
     pub(crate) fn state(&self) -> Option<Migration> {
         self.machine.moves().last().cloned()
     }
@@ -148,7 +148,8 @@ impl Cluster {
         numbers.iter().filter_map(number).collect()
     }
 
-    /// The import's stored progress: the name of the source's history, and the position in that history.
+    /// The import's stored progress: the source's replication id (its *history*), and the position in that
+    /// history.
     pub(crate) fn record(&self) -> Option<(u64, usize)> {
         let Data::Value(value) = self.read(call(&["get", RECORD])) else { return None };
         let text = String::from_utf8_lossy(&value.to_bytes()).into_owned();
@@ -156,7 +157,7 @@ impl Cluster {
         Some((history.parse().ok()?, position.parse().ok()?))
     }
 
-    /// An application writes a number. Returns whether that is confirmed.
+    /// Writes a number for an application. Returns whether the cluster has confirmed the write.
     pub(crate) fn push(&mut self, now_ms: u64, number: u64) -> bool {
         matches!(
             self.write(now_ms, &LoggedWrite::Plain(Command::Single(push(number)))),

@@ -1,12 +1,14 @@
 //! Simulates migrations between a source and a cluster, and checks that no confirmed write is lost or
-//! duplicated. The commands `quorate import` and `quorate export` crash, sleep, come late and are repeated at
-//! every step. Meanwhile, applications write unique numbers to the side that accepts writes.
+//! duplicated. At every step, `quorate import` and `quorate export` can crash, sleep or be started again, and
+//! their requests can arrive late. Meanwhile, applications write unique numbers to the side that accepts
+//! writes.
 //!
 //! The order of steps is the real one ([`quorate_cutover`]), and so is the state machine of the cluster. The
 //! source, its replica and the copying of data are simulated. After each event, at most one side may accept
 //! writes. At the end, each confirmed number is there once.
 //!
-//! A second scenario ([`run_shared`]) has two sources that compete for the same databases, and users.
+//! A second scenario ([`run_shared`]) has two sources that compete for the same databases. It also migrates
+//! their users.
 
 mod applications;
 pub(crate) mod cluster;

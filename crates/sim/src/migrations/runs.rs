@@ -16,7 +16,7 @@ const SOURCE: &str = "old:6379";
 /// The longest wait for the last change to reach the source when migrating back.
 const LAST_CHANGE_MS: u64 = 10_000;
 
-/// Why a step has failed, and whether it may run later.
+/// Why an act has failed, and whether it may still take effect later.
 pub(super) type Failure = (&'static str, bool);
 
 #[derive(Debug)]
@@ -28,7 +28,8 @@ pub(super) struct Actor {
     seq: u64,
     connection: Option<(usize, ConnectionId)>,
     process: u64,
-    /// What the run has received from the source: the name of the history, and the position.
+    /// What the run has received from the source: the replication id (history), and the position in that
+    /// history.
     stream: (u64, usize),
     snapshot: Vec<u64>,
     end: usize,
@@ -37,12 +38,12 @@ pub(super) struct Actor {
     pub(super) asleep_until_ms: u64,
 }
 
-/// A step on its way.
+/// An act on its way to the cluster or the source.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     pub(super) actor: usize,
     pub(super) act: Act,
-    /// The request for the cluster, if the step has one.
+    /// The request for the cluster, if the act has one.
     pub(super) step: Option<MigrationStep>,
 }
 
@@ -54,7 +55,7 @@ pub(super) struct Sides<'a> {
     /// The source has a setting that refuses writes.
     pub(super) can_refuse: bool,
     pub(super) next_connection: &'a mut ConnectionId,
-    /// The source follows the cluster.
+    /// The source replicates from the cluster, to migrate back.
     pub(super) mirrors: &'a mut bool,
 }
 

@@ -261,7 +261,7 @@ impl Scene {
             && self.cluster.numbers().len() > 4
     }
 
-    /// Ends the faults. The operator repeats the last command until one side accepts writes.
+    /// Ends the faults. The operator then repeats the cutover until the cluster has taken over.
     fn end_faults(&mut self) {
         self.outage_until_ms = 0;
         for actor in &mut self.actors {
@@ -323,7 +323,7 @@ impl Scene {
             Err(ending) => return self.end(actor, &ending),
         };
         it.begins(now_ms);
-        // Some operators always ask to replace the data.
+        // Two of three runs ask to replace the data that the cluster already has.
         let (step, replaces) = (it.command, !actor.is_multiple_of(3));
         let sent = Sent { actor, act, step: it.step(act, replaces) };
         if !matches!(act, Act::Look | Act::Wait) {
@@ -364,7 +364,7 @@ impl Scene {
         self.actors[actor].note(act, &mut sides);
         let is_switching = self.cluster.state().is_some_and(|now| now.phase == Phase::Switching);
         if act == Act::ReadEnd && is_switching && !self.can_refuse && self.prng.chance(0.03) {
-            // A restart ends the source's pause.
+            // The source only pauses its writes, and a restart ends that pause.
             self.old.master().restart();
             self.applications.disconnect();
             self.note("the source restarts during the cutover");

@@ -1,7 +1,7 @@
 //! Simulates two sources that migrate into one cluster and back, and compete for three databases.
 //! Applications fill and empty lists, so a database is often free for the other migration. Administrators
-//! change and delete users on the side that is in use. Commands die, sleep and are repeated, and their steps
-//! come late.
+//! change and delete users on the side that is in use. The *commands*, `quorate import` and `quorate export`,
+//! crash, sleep and are started again, and their steps reach the cluster late.
 //!
 //! After each event, the side that is in use must have exactly the numbers and the users that were confirmed:
 //! none is lost, and none comes back.
@@ -285,7 +285,7 @@ impl Scene {
                 confirmed.is_in_cluster = false;
                 self.summary.given_back += 1;
             }
-            // An abort leaves the users in the cluster. The next import names them, and an administrator
+            // An abort leaves the users in the cluster. The next import reports them, and an administrator
             // deletes them.
             None if !confirmed.is_in_cluster => {
                 for name in self.sides.users_of(source).into_keys() {

@@ -3,7 +3,8 @@
 
 use quorate_raft::sabotage::is_on;
 
-/// For how long a closed server pauses writes. After the pause, its setting refuses them.
+/// For how long a server pauses writes when the cutover closes it. After the pause, the setting
+/// `min-replicas-to-write` refuses them.
 const PAUSE_MS: u64 = 20_000;
 
 /// Names a connection over which a run changes a server.
@@ -13,8 +14,8 @@ pub(super) type ConnectionId = u64;
 pub(super) struct Server {
     /// All numbers that were written, in their order.
     pub(super) log: Vec<u64>,
-    /// The name of the history. It changes when another server continues without the end of the log, or when
-    /// the data is lost.
+    /// The name of the history, like the replication id of Redis. It changes when another server continues
+    /// without the end of the log, or when the data is lost.
     pub(super) history: u64,
     /// The previous name of the history, and the length of the log that both histories share.
     pub(super) before: Option<(u64, usize)>,
@@ -89,7 +90,7 @@ impl Server {
     }
 }
 
-/// The two servers, and the one to which applications write.
+/// The two servers of the source. `master` is the index of the server to which applications write.
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) servers: [Server; 2],
@@ -122,8 +123,8 @@ impl Pair {
         }
     }
 
-    /// The position up to which `WAIT 1` confirms writes. `imported` is the position of an import, which must
-    /// not count as a replica.
+    /// The position up to which `WAIT 1` confirms writes. `imported` is the position that an import has
+    /// reached. Only a deliberate bug counts the import as a replica.
     pub(super) fn confirmed(&self, imported: usize) -> usize {
         let replicated = self.servers[1 - self.master].log.len();
         if is_on("counted-by-wait") { replicated.max(imported) } else { replicated }

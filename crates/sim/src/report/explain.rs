@@ -3,8 +3,9 @@
 //!
 //! To *ignore* an operation means to treat its outcome as unknown: then a read shows nothing, and a write may
 //! take effect at any time. Ignoring operations never makes a valid history invalid. So if a history is still
-//! rejected with most operations ignored, the few others contradict each other. And if everything that
-//! returned later is ignored, the last return that makes a difference is the first impossible reply.
+//! rejected with most operations ignored, the few others contradict each other. To find the first impossible
+//! reply, all operations that returned after some time are ignored. The earliest time for which the history
+//! is still rejected is the time of that reply.
 //!
 //! Early operations are dropped with the help of a *known state*: when a value was set or read, the key had
 //! that value, whatever came before. Only that operation and those called after its return are needed. Writes

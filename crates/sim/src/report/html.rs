@@ -78,7 +78,7 @@ fn drawn(operation: &Operation, role: Option<usize>, is_culprit: bool) -> Value 
         (Action::Get | Action::Length, _) => "read",
         (Action::Put { .. } | Action::Append { .. } | Action::Delete { .. }, _) => "write",
     };
-    // The simulator itself reads all keys at the end.
+    // The client number `u32::MAX` stands for the simulator itself, which reads all keys at the end.
     let client = (operation.client != u32::MAX).then_some(operation.client);
     let is_known = operation.returned.is_some() && operation.outcome != Outcome::Unknown;
     let mut drawn = json!({

@@ -1,5 +1,5 @@
-//! What happened to the servers over time: which one led, which ones were down or cut off. Only for people;
-//! no check reads it.
+//! Records over time which server led, and which servers were down or cut off. The timeline is only for
+//! people; no check reads it.
 
 use quorate_raft::Role;
 

@@ -19,7 +19,7 @@ pub const LEGEND: &str = "\
 #   ‼ …                                a fault begins or ends;  ✗ …  an invariant is violated
 ";
 
-/// The additional lines of a complete trace.
+/// The legend of the lines that only a complete trace has (`Trace::with_all`).
 pub const LEGEND_OF_ALL: &str = "\
 #   n1 → n2 …                          a message is sent
 #   n2 ⇓ w7 2@1..4@1                   a write starts
@@ -53,8 +53,8 @@ impl Trace {
         Self { sink: Sink::Kept(String::new()), has_all: true, ..Self::default() }
     }
 
-    /// Writes each line at once and keeps nothing. Leaves out heartbeats, and messages whose arrival is
-    /// printed.
+    /// Writes each line at once and keeps nothing. Leaves out heartbeats, and shows a delivered message only
+    /// when it arrives, not when it is sent.
     pub fn streamed(to: impl io::Write + 'static) -> Self {
         Self { sink: Sink::Streamed(Box::new(to)), ..Self::default() }
     }

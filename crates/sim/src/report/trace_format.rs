@@ -79,7 +79,7 @@ impl fmt::Display for PeerText<'_> {
     }
 }
 
-/// A message of consensus.
+/// Formats a Raft message.
 pub(crate) struct BodyText<'a>(pub(crate) &'a Body);
 
 impl fmt::Display for BodyText<'_> {
@@ -111,7 +111,7 @@ impl fmt::Display for BodyText<'_> {
     }
 }
 
-/// A Clerk's request. The trace shows its call separately.
+/// Formats a Clerk's request. The command of a write is left out, because the trace has shown it at the call.
 pub(crate) struct RequestText<'a>(pub(crate) &'a Request);
 
 impl fmt::Display for RequestText<'_> {

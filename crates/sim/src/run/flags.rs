@@ -13,7 +13,7 @@ pub struct Flags {
     /// The shortest and the longest election timeout, in ticks.
     pub election_ticks: Option<(u32, u32)>,
     pub append_bytes_max: Option<usize>,
-    /// A server takes a snapshot when applying its log again would need this amount of work.
+    /// A server takes a snapshot when replaying its log after a restart would need this amount of work.
     #[serde(default)]
     pub replay_work_max: Option<u64>,
     /// Each boot of a server configures different limits for the state. The limits in the founding entry must
@@ -21,13 +21,13 @@ pub struct Flags {
     pub limits_differ: bool,
     /// Each boot of a server draws a memory limit: none, or between half of this value and this value.
     pub memory_bytes_max: Option<u64>,
-    /// Keys that expire are evicted at the memory limit. Each boot of a server draws an eviction policy.
+    /// Keys with a TTL are evicted at the memory limit. Each boot of a server draws an eviction policy.
     #[serde(default)]
     pub evicts: bool,
     /// No server has room for a snapshot beside its state, so a server restarts to load a snapshot.
     #[serde(default)]
     pub restarts_for_snapshots: bool,
-    /// The servers have a socket thread, whose reports take up to this time.
+    /// The servers have a socket thread, whose reports need up to this time to reach the main loop.
     #[serde(with = "duration::or_off", default)]
     pub socket_thread_delay: Option<Micros>,
     /// The probability that a message of the first server contains an impossible value.

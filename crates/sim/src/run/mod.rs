@@ -24,11 +24,11 @@ use crate::world::{Counts, World};
 #[derive(Debug)]
 pub struct Report {
     pub seed: u64,
-    /// Virtual time.
+    /// How long the run lasted, in virtual time.
     pub simulated: Micros,
     /// The time from the end of the faults to the first operation that was served.
     pub served_after: Option<Micros>,
-    /// All operations, and those with a known outcome.
+    /// The number of all operations, and the number of operations with a known outcome.
     pub operations: (usize, usize),
     pub counts: Counts,
     pub violation: Option<Violation>,

@@ -15,10 +15,10 @@ use crate::world::schedule::{MS, Micros, SECOND};
 /// The longest time that a slow processor takes to process an event.
 pub const SLOW_WAKE_MAX: Micros = 60 * MS;
 
-/// More bytes than the log of any run has.
+/// A value of `log_bytes_max` that no run's log reaches, so that the log's size triggers no snapshot.
 pub const NO_SNAPSHOTS: u64 = 1 << 40;
 
-/// With the 3 seconds after the faults, a run is never shorter than 30 s.
+/// The shortest fault phase, in seconds. With the 3 s after the faults, a run lasts at least 30 s.
 const FAULTS_LAST_MIN: u64 = 27;
 
 /// Constants from which further random streams are derived.
@@ -192,11 +192,11 @@ pub struct FaultOptions {
     #[serde(with = "duration::or_off")]
     pub wipe: Option<Micros>,
     /// A server returns with a copy of its data directory from the start of its current process, on a
-    /// minority at most. All other servers must know that process. The server has lost newer promises and
-    /// must not vote.
+    /// minority at most. The fault happens only if all other servers have recorded that start. The server has
+    /// forgotten its later votes and acknowledgements, and must not vote.
     #[serde(with = "duration::or_off", default)]
     pub put_back: Option<Micros>,
-    /// Servers that never return when the faults end, a minority at most.
+    /// The number of servers that never return after the faults. They are a minority at most.
     pub lost: u64,
     /// The probability that a server processes new requests before new messages of servers. Separate
     /// connections have no common order.
@@ -251,9 +251,9 @@ pub struct WorkloadOptions {
     /// The longest pause before a client's next operation.
     #[serde(with = "duration")]
     pub think_max: Micros,
-    /// Keys that are only appended to, at any time.
+    /// The number of append-only keys that are in use at one time.
     pub append_keys: u32,
-    /// Keys for all operations.
+    /// The number of keys that get all kinds of operations.
     pub mixed_keys: u32,
     /// The probability that a Clerk's caller waits for at most half a second instead of 20 s.
     pub impatient: f64,
@@ -329,7 +329,7 @@ impl Options {
             options.faults.leave = every(leaves, 0.7, 6 * SECOND, SECOND);
             options.change_members(&mut Prng::new(prng.clone().draw() ^ MEMBERS));
             let ailments = &mut Prng::new(prng.clone().draw() ^ DEGRADATIONS);
-            // Full memory is another reason to refuse writes.
+            // No server is degraded under a memory limit, because full memory would also refuse writes.
             if ailments.chance(0.3) && options.faults.flags.memory_bytes_max.is_none() {
                 let choice = ailments.below(Degradation::ALL.len() as u64) as usize;
                 options.faults.ailment = Some(Degradation::ALL[choice]);
@@ -345,7 +345,7 @@ impl Options {
         options.workload.relayed = Prng::new(prng.clone().draw() ^ RELAYED).below(3) as u32;
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
         options.host.log_memory_bytes = log_memory(&mut Prng::new(prng.clone().draw() ^ FORGETS));
-        // This gives each run many checks.
+        // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options
     }
@@ -354,7 +354,8 @@ impl Options {
     fn change_members(&mut self, prng: &mut Prng) {
         self.faults.change = every(prng, 0.5, 2 * SECOND, 400 * MS);
         if self.faults.change.is_some() {
-            // A server that joins later has not heard of the boot that exposes an older copy.
+            // A server that joins later could not recognize an older copy of a data directory, because it has
+            // not recorded the later start that the copy lacks.
             self.faults.put_back = None;
             self.spares = prng.below(3);
         }
@@ -469,8 +470,8 @@ impl HostOptions {
     }
 }
 
-/// The mean time between two faults. The fault is off in the share `off` of the seeds, and otherwise rare or
-/// frequent.
+/// Draws the mean time between two faults. The fault is off in the share `off` of the seeds, and otherwise
+/// rare or frequent.
 fn every(prng: &mut Prng, off: f64, rare: Micros, wild: Micros) -> Option<Micros> {
     if prng.chance(off) {
         None

@@ -82,7 +82,7 @@ impl Override {
         };
         let mut changed: Options = serde_json::from_value(tree)
             .map_err(|why| Refused(format!("{path} cannot be {value}: {why} (it is {was})")))?;
-        // Deliberate bugs are not set as options.
+        // The JSON form lacks the deliberate bug of the disks, so it is carried over.
         changed.faults.disk_bug = options.faults.disk_bug;
         *options = changed;
         Ok(())

@@ -17,8 +17,9 @@ use crate::world::schedule::{MS, SECOND};
 
 pub const ATTEMPTS: u64 = 300;
 
-/// How many variations of the same options are tried for each step. A changed run draws different events, so
-/// the first variation may pass by accident. A step that makes the run much smaller is worth more tries.
+/// How many runs, each with another `Options::variation`, are tried for one change of the options. A changed
+/// run draws different events, so the first variation may pass by accident. A change that removes servers
+/// gets `COURSES_MANY` runs, because it makes the run much smaller.
 const COURSES_MANY: u64 = 8;
 const COURSES: u64 = 3;
 
@@ -244,7 +245,7 @@ fn smaller(path: &str, options: &Options) -> Vec<Value> {
             let rarer = number.as_f64().unwrap_or_default() / 4.0;
             if rarer > 0.000_001 { vec![Value::from(rarer)] } else { Vec::new() }
         }
-        // Counts: clients, keys, commands in flight, padding.
+        // These options are amounts: of clients, keys, commands in flight, or padding.
         Value::Number(number) if path.starts_with("workload.") && path != "workload.operations_max" => {
             let number = number.as_u64().unwrap_or_default();
             let mut fewer = vec![0, 1, number / 2, number.saturating_sub(1)];

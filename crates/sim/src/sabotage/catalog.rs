@@ -7,7 +7,7 @@ use super::{Bug, Sabotage, conditions, costly_writes};
 use crate::run::options::Options;
 use crate::world::prng::Prng;
 
-/// A bug that the code under test switches on by checking this name, unlike a bug of the simulated disk.
+/// A bug in the code under test. That code asks at run time whether the bug with this name is switched on.
 const fn named(name: &'static str, about: &'static str, conditions: fn(&mut Options, &mut Prng)) -> Sabotage {
     Sabotage { name, about, bug: Bug::Named, conditions }
 }

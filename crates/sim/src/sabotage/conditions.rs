@@ -1,4 +1,5 @@
-//! The conditions under which each deliberate bug can show, as changes of the options of a seed.
+//! The conditions under which each deliberate bug can show. Each function changes a seed's options, and its
+//! comment describes the resulting runs.
 
 mod clients;
 mod clocks;
@@ -127,7 +128,7 @@ pub(super) fn late_reads(options: &mut Options, prng: &mut Prng) {
     options.workload.clerks = 12;
 }
 
-/// Processes that live for a short time and receive late messages for their predecessor.
+/// Processes that live for a short time and receive late messages that were meant for the previous process.
 pub(super) fn short_lives(options: &mut Options, prng: &mut Prng) {
     late_reads(options, prng);
     options.faults.partition = None;
@@ -340,7 +341,7 @@ pub(super) fn no_room_for_snapshots(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.restarts_for_snapshots = true;
 }
 
-/// Each server needs long to apply its log after a start.
+/// Each server takes a long time to apply its log after a start.
 pub(super) fn long_replay(options: &mut Options, _: &mut Prng) {
     ailing(options, Degradation::LongReplay);
     options.host.log_bytes_max = NO_SNAPSHOTS;
@@ -350,7 +351,7 @@ pub(super) fn long_replay(options: &mut Options, _: &mut Prng) {
     options.workload.reads = 0.0;
 }
 
-/// Reading a list of a few elements takes as long as reading a million.
+/// Reads are so slow that a list of a few elements takes as long as a real list of a million.
 pub(super) fn long_reads(options: &mut Options, prng: &mut Prng) {
     calm(options, prng);
     options.host.read_unit = 50 * MS;
@@ -496,7 +497,7 @@ pub(super) fn slow_transfers(options: &mut Options, prng: &mut Prng) {
 }
 
 /// Small snapshots are stored on slow disks. Meanwhile, the leadership passes to a server with a longer log,
-/// which sends the follower what it is missing.
+/// which sends the missing entries to the follower that is still storing a snapshot.
 pub(super) fn overtaken_snapshots(options: &mut Options, prng: &mut Prng) {
     light(options, prng);
     options.nodes = 5;
@@ -581,7 +582,8 @@ pub(super) fn few_members(options: &mut Options, prng: &mut Prng) {
     options.host.slow_sync = 0.1;
 }
 
-/// Membership changes with frequent snapshots, so that the entries about the members are gone.
+/// Membership changes with frequent snapshots, so that compaction removes the membership entries from the
+/// logs.
 pub(super) fn members_in_snapshots(options: &mut Options, prng: &mut Prng) {
     snapshots(options, prng);
     options.faults.change = Some(prng.between(200, 1_000) * MS);

@@ -26,7 +26,7 @@ pub(super) fn poison_for_some(options: &mut Options, prng: &mut Prng) {
         Some(Poison { from, to: from + 100, every: 50, blocks: false, spares_from: 3, old_program_on: None });
 }
 
-/// Some writes crash every server, and several clients share the entries with them.
+/// Some writes crash every server, and the entries with these writes also hold writes of other clients.
 pub(super) fn poison_for_all(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.workload.pipelined_clients = 6;
@@ -44,7 +44,8 @@ pub(super) fn poison_and_old_program(options: &mut Options, prng: &mut Prng) {
     options.faults.flags.poison.iter_mut().for_each(|poison| poison.old_program_on = Some(3));
 }
 
-/// Some writes crash every server, and one server never returns, so the operator decides.
+/// Some writes crash every server, and one server never returns, so the operator must decide to skip those
+/// writes.
 pub(super) fn poison_and_loss(options: &mut Options, prng: &mut Prng) {
     poison_for_some(options, prng);
     options.faults.lost = 1;
@@ -64,7 +65,7 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.nodes = 3;
     options.faults_last = 10 * SECOND;
     options.host.script_lasts = 100 * MS;
-    // Together, these scripts run longer than a server sends keepalives.
+    // Together, these scripts outlast the longest time for which a busy server sends keepalives.
     options.workload.transactions = 60;
     options.workload.clerks = 1;
     options.workload.pipelined_clients = 0;

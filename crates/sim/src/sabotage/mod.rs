@@ -25,7 +25,7 @@ pub const SEEDS: u64 = 1_000;
 /// How a bug is switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// By its name in the catalogue.
+    /// The code under test checks for the bug's name.
     Named,
     /// A bug of the log that the simulated disk imitates.
     Disk(DiskBug),

@@ -8,7 +8,7 @@ use quorate_replica::wire::{PeerEnvelope, PeerMessage};
 use crate::world::network::HostIndex;
 use crate::world::{Phase, World};
 
-/// The server whose memory is bad. It is one of at least three.
+/// The server whose memory is bad. The cluster must have at least three servers.
 const HOST: HostIndex = 0;
 
 impl World {

@@ -51,7 +51,7 @@ pub struct Connection {
     life: Option<u64>,
     client_open: bool,
     server_open: bool,
-    /// Requests from before the connection was established.
+    /// Requests that wait until the connection is established.
     waiting: Vec<Sent>,
     is_established: bool,
     /// Nothing that is sent from now on arrives, but neither end may know it yet.
@@ -83,7 +83,7 @@ impl ClientLinks {
         self.connections.get(&connection).is_some_and(|connection| connection.server_open)
     }
 
-    /// The server and its process, if the process considers the connection open.
+    /// The server and the number of its process (`Host::life`), if the process considers the connection open.
     pub(super) fn server_of(&self, connection: u64) -> Option<(HostIndex, u64)> {
         let connection = self.connections.get(&connection).filter(|connection| connection.server_open)?;
         Some((connection.host, connection.life?))

@@ -2,7 +2,7 @@
 //! real server does.
 //!
 //! Also checks that blocked clients are served in the order of their arrival. That order is well defined
-//! here, because all clients wait for the same lists.
+//! here, because all clients wait for elements of the same lists (`BLPOP`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +58,8 @@ impl ClientSide {
 
     /// Checks that the frontend's requests to the replica serve the waiting clients in order.
     fn check_order(&mut self, host: HostIndex, output: &Output) -> Result<(), Violation> {
-        // With a socket thread, the frontend can notice a closed connection before it hears of the close.
+        // With a socket thread, the frontend can notice a closed connection before the thread has reported
+        // it.
         for (connection, _) in &output.closed {
             self.turns.remove(connection);
         }
@@ -165,7 +166,7 @@ impl World {
                 self.execute(host, from, &command.words.expect("the simulator sends no faulty commands"))?;
             }
             if let Some(clients) = clients(self, host) {
-                // The simulator never stops reading.
+                // The result is ignored, because the simulator never stops reading from a client.
                 clients.end_turn(from);
             }
         }
@@ -254,7 +255,8 @@ impl World {
     fn write_answers(&mut self, host: HostIndex, to: ConnectionId) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let mut page = Page::default();
-        // A client that has gone is forgotten at once.
+        // The result matters only for a client that has closed one direction of its connection. Here a client
+        // that has gone is forgotten at once.
         let _ = process.client_side.clients.send(to, |part| page.put(part));
         let bytes = page.read();
         if !bytes.is_empty() {
@@ -281,8 +283,8 @@ impl World {
         }
         let gone = side.mailbox.gone();
         let is_connected = &|it: ConnectionId| self.client_links.is_open(it.0) && !gone.contains(&it);
-        // A retry goes to the replica at once, because it may have a stored reply. A replica without a state
-        // refuses all requests.
+        // `check_gone` leaves out two cases. A retry goes to the replica at once, because it may have a
+        // stored reply. A replica without a state refuses all requests.
         let waits = |it: &ConnectionId| {
             side.clients.is_waiting(*it) && side.turns.get(it).is_some_and(|turn| !turn.is_over)
         };

@@ -21,7 +21,7 @@ const KEY: &[u8] = b"\0altered";
 
 /// Time limit for a new cluster to serve a request and to compare its states.
 const STARTS_WITHIN: Micros = 20 * SECOND;
-/// Time limit for asking again for lost reports.
+/// The extra time that servers get to ask again for digests that the network has lost.
 const REPORTS_WITHIN: Micros = 5 * SECOND;
 /// Time limit for the other servers to serve, and for a restarted server to rejoin them.
 const RECOVERS_WITHIN: Micros = 15 * SECOND;
@@ -41,8 +41,8 @@ impl Corruption {
         options.network = swarm.network;
         options.network.delay_cap = options.network.delay_cap.min(200 * MS);
         options.network.corruption = 0.0;
-        // A corrupted server also gives wrong versions to `WATCH`, so an update can be lost before the states
-        // are compared.
+        // A corrupted server also gives wrong versions to `WATCH`, so an update could be lost before the
+        // states are compared. So the clients that use `WATCH` are off.
         options.workload.transactions = 0;
         options.workload.regulars = 0;
         options.workload.relayed = 0;

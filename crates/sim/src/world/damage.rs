@@ -80,8 +80,8 @@ impl World {
         self.schedule.after(down, SimEvent::Start { host });
     }
 
-    /// A member starts on an older copy of its data directory. All other servers must have stored the boot
-    /// that the copy lacks; otherwise no server could know that the copy is old.
+    /// A member starts on an older copy of its data directory. All other servers must have recorded the boot
+    /// (process start) that the copy lacks; otherwise no server could know that the copy is old.
     pub(crate) fn put_back(&mut self, host: HostIndex) {
         let Some(copy) = &self.hosts[host].copy else { return };
         let (id, incarnation, number) = (node_id(host), copy.incarnation, copy.boot_number);
@@ -173,7 +173,7 @@ impl World {
             (sound > 0).then_some((name, sound))
         });
         let mut files: Vec<(String, u64)> = files.collect();
-        // Otherwise the few snapshots would rarely be hit among the many segments.
+        // Prefer snapshots, because they would rarely be hit among the many log segments.
         let prefers_snapshots = self.random.faults.chance(0.5) || self.options.faults.flags.rot_hits_leader;
         if prefers_snapshots && files.iter().any(|(name, _)| is_complete(name)) {
             files.retain(|(name, _)| is_complete(name));

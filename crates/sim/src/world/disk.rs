@@ -16,7 +16,7 @@ use crate::world::{ProcessEvent, SimEvent, World};
 
 /// How long a write without disk space waits before the next attempt.
 const RETRY_MS: u64 = 100;
-/// How long a disk must be idle before the synced end of the log is marked.
+/// How long a disk must be idle before the log gets a record that marks its end as synced.
 const IDLE_MS: u64 = 10;
 
 impl World {

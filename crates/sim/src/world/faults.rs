@@ -330,7 +330,8 @@ impl World {
                 3 => from == 0 && to == 1,
                 _ => {
                     let apart = from.abs_diff(to);
-                    // A ring. Among three servers a ring would cut nothing, so it is a chain.
+                    // Each server reaches only its neighbours in a ring. Among three servers a ring would cut
+                    // nothing, so three servers form a chain.
                     if count == 3 { apart > 1 } else { apart.min(count - apart) > count / 4 }
                 }
             }

@@ -98,8 +98,8 @@ pub struct Process {
     pub is_snapshot_work_scheduled: bool,
     /// An identity that is about to be written.
     pub storing: Option<Identity>,
-    /// The next message for the server's subscribers, as a place in the order of the log. `None` before the
-    /// first, and after a gap.
+    /// The index, among all published messages, of the next message that the server's subscribers must get.
+    /// `None` before the first message, and after a gap.
     pub heard: Option<usize>,
     /// The boots of other servers that are about to be written.
     pub storing_boots: Option<KnownBoots>,
@@ -122,10 +122,10 @@ pub struct FolderCopy {
     pub boot_number: u64,
 }
 
-/// What a server with lost data has forgotten.
+/// Identifies the processes and the data directory of a server that has lost data.
 #[derive(Clone)]
 pub struct Amnesia {
-    /// The nonces of all processes that run on the remaining data.
+    /// The boot nonces (random ids) of all processes that have started since the loss.
     pub nonces: BTreeSet<u64>,
     /// The incarnation of the data directory that made the forgotten promises (votes and acknowledgements).
     pub incarnation: Incarnation,
@@ -163,7 +163,7 @@ pub struct Host {
     /// The server runs the older version that
     /// [`Poison::old_program_on`](crate::world::poison::Poison::old_program_on) describes.
     pub has_old_program: bool,
-    /// The server has joined the cluster and has stored that.
+    /// The server has joined the cluster, and has stored its membership on disk.
     pub was_member: bool,
     /// A bit on the disk has flipped. If the server notices it, it never starts again.
     pub is_rotten: bool,
@@ -176,13 +176,13 @@ pub struct Host {
     pub incarnation: Incarnation,
     /// The incarnation of the new data directory with which the server has asked to join.
     pub announced: Option<Incarnation>,
-    /// The process and the membership entry that were checked last.
+    /// The process (`life`) and the index of its membership at the last check of that membership.
     pub acted_by: Option<(u64, Index)>,
     /// The other servers must manage without this server.
     pub is_lost: bool,
     /// The server never comes back.
     pub is_gone: bool,
-    /// The process record that the server's processes leave in the data directory.
+    /// The record in the data directory from which a new process learns how the previous process ended.
     pub record: Option<ProcessRecord>,
     /// How often the machine was started.
     pub machine_starts: u64,
@@ -219,7 +219,8 @@ impl Host {
         let begins_anew = ![Incarnation::default(), incarnation].contains(&self.incarnation);
         (self.incarnation, self.announced) = (incarnation, None);
         if self.amnesia.as_ref().is_some_and(|amnesia| amnesia.incarnation != incarnation) {
-            // Another directory made the forgotten promises.
+            // The new data directory has made no promises that it could forget, so the server is no longer
+            // lost.
             self.is_lost = self.is_gone;
         }
         begins_anew

@@ -24,8 +24,9 @@ impl World {
         amnesia.is_some() || !was_member || joins || info != Some(*incarnation)
     }
 
-    /// Applies the committed entries to the simulator's state machine. If the servers may skip a write of an
-    /// entry, the first server that applies the entry shows whether the write is skipped.
+    /// Applies the committed entries to the simulator's state machine. An entry with a write that crashes
+    /// servers (`poison.rs`) waits until a server has applied it, because only that shows whether the servers
+    /// skip the write.
     fn take_effect(&mut self, host: HostIndex, applied: Index) -> Result<(), Violation> {
         let Some(process) = &self.hosts[host].process else { return Ok(()) };
         while let Some(entry) = self.undecided.front() {

@@ -147,7 +147,7 @@ pub enum ProcessEvent {
     /// A long write has run.
     Finished,
     Synced,
-    /// The disk may have been idle since this operation.
+    /// Checks whether the disk has stayed idle: `Process::disk_turns` must still equal `turn`.
     Idle {
         turn: u64,
     },
@@ -186,7 +186,7 @@ pub struct Counts {
     pub crashes: u64,
     /// Servers that shut down cleanly.
     pub left: u64,
-    /// Errors caused by the cluster, after all servers have joined.
+    /// Error replies such as `CLUSTERDOWN` and `INDOUBT`, counted after all servers have joined.
     pub errors: u64,
     pub partitions: u64,
     pub faults: u64,
@@ -227,8 +227,8 @@ pub struct World {
     pub(crate) is_short_of_memory: bool,
     pub(crate) invariants: Invariants,
     pub(crate) effects: Option<Effects>,
-    /// Committed entries that [`Self::effects`] lacks: no server has applied the first of them yet, and the
-    /// servers may skip a write of that entry.
+    /// Committed entries that are not in [`Self::effects`] yet. The first entry may have a write that the
+    /// servers skip, so these entries wait until a server has applied it.
     pub(crate) undecided: VecDeque<Entry>,
     pub(crate) leases: Leases,
     pub(crate) jobs: Jobs,

@@ -39,7 +39,7 @@ pub struct Network {
     far: Option<HostIndex>,
 }
 
-/// The one-way delay to the other side of the world.
+/// The one-way delay to a server on another continent.
 const FAR: Micros = 100 * MS;
 
 impl Network {

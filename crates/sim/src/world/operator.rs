@@ -115,7 +115,7 @@ impl World {
             rebuilding: rebuilding.into_iter().filter(waits).collect(),
         };
         let address = self.operator.addresses + 1;
-        // Many random changes are already in place or too risky.
+        // Draw several changes, because many are already in effect or would risk the majority.
         let wanted = (0..TRIES).find_map(|_| {
             let change = change(&mut self.random.operator, &membership, &known, address)?;
             let target = self.target(&membership, &change).filter(|target| self.tolerates(target, None))?;
@@ -195,7 +195,7 @@ struct Known {
     members: Vec<NodeId>,
     /// Servers that wait to be added.
     others: Vec<NodeId>,
-    /// Servers that wait to be rebuilt.
+    /// Members that have a new data directory, and wait until the membership names it.
     rebuilding: Vec<NodeId>,
 }
 

@@ -1,6 +1,7 @@
 //! Simulates writes that crash or block the servers that run them, as a command with a bug does. The process
-//! crashes at the same point as a real process would, and leaves the same record behind. Some writes crash
-//! the process so quickly that it leaves only what was recorded before they ran.
+//! crashes at the same point as a real process would, and leaves the same record behind. That `ProcessRecord`
+//! tells the next process which write was running. Some writes crash the process so quickly that the record
+//! has only what was stored before they ran.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -31,10 +32,10 @@ pub struct Poison {
     pub every: u64,
     /// The write never ends, so the watchdog ends the process. Otherwise, it panics or runs out of memory.
     pub blocks: bool,
-    /// Servers with this number or a higher one have enough memory for the write.
+    /// Servers with this node id or a higher one have enough memory for the write, and survive it.
     pub spares_from: u64,
-    /// Until the faults end, the server with this number runs an older version, which can neither stop before
-    /// a write nor promise not to run the write.
+    /// Until the faults end, the server with this node id runs an older version, which can neither stop
+    /// before a write nor promise not to run the write.
     #[serde(default)]
     pub old_program_on: Option<u64>,
 }
@@ -69,7 +70,7 @@ pub(crate) fn without_poison(entry: &Entry) -> Option<Entry> {
     Some(Entry { position: entry.position, payload: Payload::Data(entry::without(payload, [place])) })
 }
 
-/// Notes where the process has crashed.
+/// Notes the first poison write that the process runs, which is the write in which it crashes.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     poison: Option<Poison>,
@@ -131,7 +132,7 @@ impl World {
         let (host, identity) = (&mut self.hosts[host], &folder.identity);
         host.asleep_until = 0;
         if std::mem::replace(&mut host.has_old_program, is_old) {
-            // The previous process has left no record.
+            // The previous process ran the older version, which leaves no record.
             host.record = None;
         }
         config.level_max -= u16::from(is_old);

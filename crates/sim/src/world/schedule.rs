@@ -14,8 +14,8 @@ pub const SECOND: Micros = 1_000_000;
 pub struct Schedule<T> {
     now: Micros,
     number: u64,
-    /// Time, number, and the place in `waiting`. The events stay outside the heap, because they are large and
-    /// the heap moves its items.
+    /// For each event: its time, its serial number, and its index in `waiting`. The events stay outside the
+    /// heap, because they are large and the heap moves its items.
     queue: BinaryHeap<Reverse<(Micros, u64, usize)>>,
     waiting: Vec<Option<T>>,
     free: Vec<usize>,

@@ -42,13 +42,15 @@ const LOOK_TICKS: u64 = 25;
 /// Ticks between two reports of a server about itself.
 const REPORT_TICKS: u64 = 100;
 
-/// What clients are told after a step: messages and answers, and the keys that have changed.
+/// What the frontend is told after a step: news from other servers, published messages, answers, and the keys
+/// that have changed.
 type Told = (Vec<Heard>, Published, Vec<Answer>, Option<Vec<ChangedKey>>);
 
 /// The number of groups of actions in one step (sends, writes and replies). The groups may run in any order.
 const PARTS: usize = 3;
 
-/// These policies evict only keys with a TTL. The clients that check counters and values use no such keys.
+/// The eviction policies that a server may use. They evict only keys with a TTL. The clients that check
+/// counters and values use no such keys.
 const VOLATILE_POLICIES: [EvictionPolicy; 3] =
     [EvictionPolicy::VolatileLru, EvictionPolicy::VolatileRandom, EvictionPolicy::VolatileTtl];
 
@@ -173,14 +175,15 @@ impl World {
         config.disk_reserve_bytes =
             self.options.host.segment_bytes * [0, 1, 2, 4][(self.starts % 4) as usize];
         config.folder = format!("n{}", host + 1).into();
-        // On some servers, most reads are long.
+        // On some servers, most reads count as long, and so run outside the replica's step.
         let most_are_long = self.options.host.read_unit > 0 || self.starts % 2 == 1;
         config.quick_read_work_max = if most_are_long { 1 } else { QUICK_READ_WORK_MAX };
         if self.options.host.script_lasts > 0 {
-            // The small scripts of the simulator count as long.
+            // With the smallest apply slice, even the small scripts of the simulator count as long writes.
             config.apply_bytes_max = 1;
         } else if self.options.faults.ailment == Some(Degradation::LongReplay) {
-            // One entry in each step. No entry is so large that the next step must pause.
+            // An apply slice then holds one entry, but no entry exceeds the slice by so much that the next
+            // step must pause.
             config.apply_bytes_max = 64;
         }
         let flags = &self.options.faults.flags;
@@ -471,7 +474,8 @@ impl World {
         self.line(format_args!("n{} logs: {text}", host + 1));
     }
 
-    /// Writes the boots of other servers, and the identity of the directory, a little later.
+    /// Schedules the writes of the small files: the identity, the boots of other servers, the quarantined
+    /// writes, and the request to reinitialize the data directory.
     fn store_soon(
         &mut self,
         host: HostIndex,

@@ -39,7 +39,7 @@ impl World {
         self.schedule_in_process(host, delay, ProcessEvent::SnapshotWork);
     }
 
-    /// Does one piece of work.
+    /// Does the snapshot worker's next piece of work.
     pub(crate) fn do_snapshot_work(&mut self, host: HostIndex) -> Result<(), Violation> {
         self.draw_crash_at_an_operation(host);
         let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };

@@ -1,5 +1,5 @@
 //! Checks the messages that servers pass on to subscribers: each server passes on the messages of a
-//! contiguous part of the log, unless it says that it has skipped something.
+//! contiguous part of the log, unless it reports a gap.
 
 use quorate_frontend::Kind;
 use quorate_keyspace::{Message, Published};
@@ -40,7 +40,7 @@ impl World {
         counts.iter().all(|(_, counted)| *counted == all)
     }
 
-    /// For each member how many subscribers it has, and how many it believes all members to have.
+    /// For each member: the number of its own subscribers, and its count of the subscribers of all members.
     pub(crate) fn counted_subscribers(&self) -> Vec<(usize, usize)> {
         let sides = self.living_members().filter_map(|(_, host)| Some(&host.process.as_ref()?.client_side));
         let count = |side: &ClientSide| {

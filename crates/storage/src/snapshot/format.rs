@@ -270,8 +270,8 @@ impl Walk {
     }
 }
 
-/// The cluster and the position in a header that is not verified yet. Cluster 0 is invalid and becomes 1,
-/// which matches no cluster either.
+/// The cluster and the position in a header that is not verified yet. The invalid cluster id 0 is returned as
+/// 1, so that the verification rejects the header.
 pub(crate) fn claims(header: &[u8; HEADER_BYTES]) -> (ClusterId, Position) {
     let position = Position::new(Term(u64_at(header, 32)), Index(u64_at(header, 40)));
     let cluster = ClusterId::new(cluster_in(header).max(1)).expect("not 0");

@@ -122,8 +122,8 @@ fn next_block(file: &SnapshotFile, walk: &mut Walk, part: &mut Vec<u8>) -> Resul
     Ok(false)
 }
 
-/// Reads the next part (the header, a block or the trailer); returns false if the file ends within it.
-/// [`Walk::take`] rejects an invalid length.
+/// Reads the next part (the header, a block or the trailer); returns false if the file ends within it. An
+/// invalid length is an error.
 pub(super) fn read_part(file: &SnapshotFile, walk: &Walk, part: &mut Vec<u8>) -> Result<bool, SnapshotError> {
     part.clear();
     loop {

@@ -22,7 +22,7 @@ pub struct SnapshotReceiver {
     synced: u64,
     /// The bytes that have arrived of the next part (the header, a block or the trailer).
     buffer: Vec<u8>,
-    /// The place at which a part was last rejected.
+    /// The offset in the file at which a part was last rejected.
     refused_at: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ impl SnapshotReceiver {
     /// partly received snapshots of other positions.
     ///
     /// # Panics
-    /// If the position is before the log.
+    /// If no log entry can have this position.
     pub fn open(disk: Arc<dyn Disk>, cluster: ClusterId, position: Position) -> Result<Self, SnapshotError> {
         assert!(is_possible(position), "a snapshot of nothing");
         let name = received_name(position);

@@ -1,4 +1,4 @@
-//! Verifies a snapshot while it is streamed to another place than a data directory. Keeps one block in
+//! Verifies a snapshot while it is streamed to a destination outside a data directory. Keeps one block in
 //! memory.
 
 use quorate_raft::Position;

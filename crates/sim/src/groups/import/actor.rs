@@ -32,7 +32,8 @@ pub(super) struct Actor {
     sessions: [(SessionKey, u64); 2],
     /// The run that controlled the source when this run connected, and this run's number at the source.
     exit: (u64, u64),
-    /// The position up to which both groups have everything, and whether the keys must be read again.
+    /// The position in the source's list of numbers up to which both groups have their numbers, and whether
+    /// the next write must replace all numbers, because one group is ahead.
     position: (usize, bool),
     end: Option<usize>,
 }

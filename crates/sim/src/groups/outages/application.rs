@@ -246,8 +246,9 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // The timeout of a blocking command restarts if the command is retried. A proxy also disconnects a
-        // client library when it gives up an idle connection to another group.
+        // The timeout of a blocking command restarts if the command is retried. The failure of any group can
+        // cause a retry: a proxy that gives up its idle connection to that group disconnects the client
+        // library.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {

@@ -11,8 +11,8 @@ use quorate_replica::machine::entry::LoggedWrite;
 
 use crate::groups::text;
 
-/// The TTL of a session is divided by this factor, and proxies extend sessions more often by the same factor.
-/// So an outage that is longer than the TTL needs few ticks.
+/// In this simulation, the TTL of a session is divided by this factor, and proxies extend sessions more often
+/// by the same factor. So an outage that is longer than the TTL needs few ticks.
 pub(super) const SESSION_FACTOR: u64 = 20;
 
 pub(super) enum Handling {

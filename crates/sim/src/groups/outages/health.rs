@@ -1,5 +1,6 @@
-//! Health checks, each a single command on a separate connection, and how a proxy chooses a server with them.
-//! This is a model of `upstream.rs` in `quorate-client`, and of `health.rs` in `quorate-proxy`.
+//! Sends health checks, and chooses a proxy's server by their results. A health check is a single command on
+//! a separate connection. This is a model of `upstream.rs` in `quorate-client`, and of `health.rs` in
+//! `quorate-proxy`.
 
 use bytes::BytesMut;
 use quorate_client::relay::{RawReplies, Relay, Reply as _};
@@ -14,7 +15,7 @@ use crate::world::schedule::{MS, Micros};
 pub(super) const SILENCE: Micros = upstream::SILENCE.as_micros() as Micros;
 /// The time between two health checks by a proxy.
 const CHECK_EVERY: Micros = 500 * MS;
-/// How long the server in use may take before a proxy checks all servers.
+/// How long the server in use may take to answer a health check before the proxy checks all servers.
 const PATIENCE: Micros = 400 * MS;
 /// The command of a health check. A server needs a majority to answer it, and a proxy that cannot reach one
 /// of its groups answers at once with an error.

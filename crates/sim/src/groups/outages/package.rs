@@ -1,6 +1,6 @@
-//! A client library of Quorate: a model of its sockets and health checks, around the real relay and the real
-//! time limit. Like the client library for Python, the model reads its socket only while the application
-//! waits for an answer.
+//! A client library of Quorate (`Package`): a model of its sockets and health checks, around the real relay
+//! and the real time limit. Like the client library for Python, the model reads its socket only while the
+//! application waits for an answer.
 
 use bytes::Bytes;
 use quorate_raft::sabotage::is_on;
@@ -15,8 +15,8 @@ pub(super) struct Package {
     uplink: Uplink,
     /// The proxies, or the servers of the only group. The first peer is in use.
     peers: Vec<Process>,
-    /// Since when the peer in use has owed an answer and has sent nothing, or when its last health check
-    /// began.
+    /// The time since which the peer in use has been silent although it owes an answer. The start of a health
+    /// check resets this time.
     silent_since: Micros,
     /// The health checks in progress: first the check of the silent peer, then the checks of the other peers.
     probes: Vec<Probe>,
@@ -123,7 +123,8 @@ impl Package {
             Some(_) if self.uplink.limit.is_over(now / MS) && !is_on("package-waits-for-frozen-servers") => {
                 self.leave(End::Left, network);
             }
-            // After slow checks, the next ones begin at once.
+            // No other peer is better. If this round of health checks took longer than `SILENCE`, the next
+            // round begins at once.
             Some(_) => self.condition = None,
         }
     }

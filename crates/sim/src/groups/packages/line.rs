@@ -1,5 +1,5 @@
-//! A group with its real state machine, and a group connection whose server numbers the commands by counting
-//! them.
+//! A group with its real state machine, and a *group connection*: a router's connection to that group. After
+//! `SESSION USE`, the server counts the commands of the connection to get their sequence numbers.
 
 use std::collections::VecDeque;
 
@@ -36,7 +36,7 @@ pub(super) struct Ran {
 pub(super) struct GroupConnection {
     pub(super) commands: VecDeque<Vec<String>>,
     pub(super) replies: VecDeque<Bytes>,
-    /// The session, the sequence number before the first number, and the next sequence number.
+    /// The session, the highest acknowledged sequence number, and the sequence number of the next command.
     numbering: Option<(SessionKey, u64, u64)>,
     /// After `MULTI`, the queued write.
     transaction: Option<Vec<u64>>,

@@ -45,7 +45,8 @@ pub(crate) struct Agreement {
 }
 
 impl Agreement {
-    /// Waits until `servers` servers have applied `command`. With `retry`, proposes it again if necessary.
+    /// Begins an agreement, which is complete when `servers` servers have applied `command`. With `retry`,
+    /// the command is proposed again if necessary.
     pub(crate) fn new(cluster: &Cluster, command: Bytes, servers: usize, retry: bool) -> Self {
         let began = cluster.now();
         Self { command, servers, retry, began, started: None, try_again_at: began }
@@ -214,7 +215,8 @@ impl Cluster {
         demand(count == 0, || format!("{count} servers applied command {index} without a majority"))
     }
 
-    /// The values of a test, including the slowest agreement.
+    /// Adds the slowest election and the slowest agreement to the measured values in `list`. `agreement_ms`
+    /// is our limit for an agreement.
     pub(crate) fn figures(&self, agreement_ms: u64, mut list: Vec<Figure>) -> Figures {
         if self.slowest_agreement > 0 {
             list.insert(0, Figure::ms("slowest agreement, ms", self.slowest_agreement, 10_000, agreement_ms));

@@ -31,7 +31,7 @@ pub(crate) struct Started {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traffic {
-    /// Requests; each is an RPC, with or without a reply.
+    /// The number of requests. Each counts as one RPC of the course, whether or not it gets a reply.
     pub(crate) requests: u64,
     /// The requests that belong to elections.
     pub(crate) campaigns: u64,
@@ -244,7 +244,7 @@ impl Cluster {
         self.servers[server].node.as_ref().map(|node| (node.role(), node.term()))
     }
 
-    /// `Start()`: proposes a command to one server, which accepts it only as leader.
+    /// The course's `Start()`: proposes a command to one server, which accepts it only as leader.
     pub(crate) fn propose(&mut self, server: usize, command: &Bytes) -> Result<Option<Started>, Violation> {
         let proposed = self.step(server, Input::Propose { payload: command.clone() })?;
         let Some(Ok(position)) = proposed else { return Ok(None) };
@@ -252,7 +252,7 @@ impl Cluster {
         let base = node.base().index;
         let upto = node.entries_after(base).take((position.index.0 - base.0) as usize);
         let commands = upto.filter(|entry| matches!(entry.payload, Payload::Data(_))).count();
-        // Entries that are no longer in the log were applied here.
+        // This server has applied the entries that it has compacted, so `commands_upto` covers them.
         let index = self.commands_upto[base.0 as usize] + commands;
         Ok(Some(Started { index, term: position.term }))
     }
@@ -476,7 +476,7 @@ impl Cluster {
 
 /// The normal limits, but followers learn of a commit at once, because the course waits for all servers.
 fn default_limits() -> Limits {
-    // One step may apply many entries, because applying costs these servers no work.
+    // One step may apply many entries, because applying takes no time in this simulation.
     Limits { notice_ticks: u32::MAX, apply_bytes_max: 64 << 10, ..ReplicaConfig::default_limits() }
 }
 

@@ -19,8 +19,8 @@ const REORDERED: f64 = 2.0 / 3.0;
 /// The least delay of a reordered reply.
 const REORDER_DELAY: Micros = 200 * MS;
 
-/// The most that is added to the delay of a reordered reply. It is drawn twice, as in the course, so most
-/// delays are short.
+/// The most that is added to the delay of a reordered reply. As in the course, a random bound up to this
+/// value is drawn first, and then the delay below that bound. So most delays are short.
 const REORDER_SPREAD_MS: u64 = 2_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,7 +27,8 @@ pub(crate) fn initial_election(seed: u64) -> Verdict {
     finished(&cluster, vec![Figure::of_ours("campaign messages", campaigns, 8)])
 }
 
-/// Leaders are disconnected and return without an election. Without a majority there is no leader.
+/// A leader is disconnected and replaced, and its return causes no further election. Without a majority there
+/// is no leader.
 pub(crate) fn re_election(seed: u64) -> Verdict {
     let mut cluster = Cluster::new(3, seed)?;
     let first = cluster.one_leader()?;
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
     use crate::invariants::Violation;
 
-    /// The test must be able to fail.
+    /// Proves that the checks for a leader and for an agreement can fail.
     #[test]
     fn a_cluster_without_a_majority_has_no_leader() -> Result<(), Violation> {
         let mut cluster = Cluster::new(3, 1)?;

@@ -8,11 +8,12 @@ use crate::lab::raft::cluster::Cluster;
 use crate::lab::{Figure, Verdict};
 use crate::world::schedule::SECOND;
 
-/// Our limit without failures. An append and its reply take 1 ms each, a sync 0.1 ms, the news of the commit
-/// 1 ms, and polling 1 ms. The first command of a test waits for the first election.
+/// Our time limit for an agreement without failures. An append and its reply take 1 ms each, a sync 0.1 ms,
+/// the news of the commit 1 ms, and polling 1 ms. The first command of a test waits for the first election.
 pub(crate) const FIRST_AGREEMENT_MS: u64 = 1_010;
 
-/// Our limit if a leader is lost while the command waits: one more election with a split vote.
+/// Our time limit for an agreement if the leader is lost meanwhile. It allows for one more election with a
+/// split vote.
 const ELECTION_AGREEMENT_MS: u64 = 1_100;
 
 /// Three commands get the indexes 1 to 3, none before it was proposed.
@@ -96,7 +97,7 @@ pub(crate) fn fail_no_agree(seed: u64) -> Verdict {
     cluster.run_for(2 * ELECTION)?;
     cluster.nothing_at(2)?;
     (1..4).for_each(|other| cluster.connect(leader + other));
-    // The three servers may have elected a leader without the command at 2.
+    // The three servers may have elected a leader that lacks the command at index 2.
     let second = cluster.one_leader()?;
     let started = cluster.must_propose(second)?;
     demand((2..=3).contains(&started.index), || format!("the command got index {}", started.index))?;

@@ -25,10 +25,11 @@ pub(crate) fn rpc_bytes(seed: u64) -> Verdict {
         demand(at == index, || format!("a command came to stand at {at}, not at {index}"))?;
     }
     let bytes = cluster.traffic.bytes - before;
-    // Only the two followers count, not all servers. For each command and follower: an append, its reply, the
-    // message that announces the commit, and its reply. Without the command, these messages have 110, 77, 85
-    // and 93 bytes. One heartbeat and its reply (85 and 93 bytes) may fall into the 50 ms of the test.
-    // Nothing else is sent, so our limit is the exact value.
+    // The course's limit allows a copy of each command for all three servers; ours only for the two
+    // followers. For each command and follower: an append, its reply, the message that announces the commit,
+    // and its reply. Without the command, these messages have 110, 77, 85 and 93 bytes. One heartbeat and its
+    // reply (85 and 93 bytes) may fall into the 50 ms of the test. Nothing else is sent, so our limit is the
+    // exact value.
     let ours = (SERVERS - 1) * (sent + COMMANDS * (110 + 77 + 85 + 93) + (85 + 93));
     let figure = Figure::new("bytes", bytes, SERVERS * sent + 50_000, ours).at_least((SERVERS - 1) * sent);
     Ok(cluster.figures(1_010, vec![figure]))

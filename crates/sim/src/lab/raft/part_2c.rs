@@ -6,7 +6,8 @@ use crate::lab::raft::checks::{Agreement, ELECTION};
 use crate::lab::raft::cluster::Cluster;
 use crate::world::schedule::MS;
 
-/// Our limit: a restart costs one election with a split vote, and the first poll.
+/// Our time limit for an agreement after a restart. It allows for one election with a split vote, and for the
+/// delay until the test driver tries again.
 const RESTART_AGREEMENT_MS: u64 = 1_100;
 
 fn restart(cluster: &mut Cluster, server: usize) -> Result<(), Violation> {
@@ -92,8 +93,8 @@ pub(crate) fn figure_8(seed: u64) -> Verdict {
                 leader = Some(server);
             }
         }
-        // The MIT course waits for whole milliseconds. Here a message takes only 1 ms, so shorter times
-        // matter.
+        // The pauses of the MIT course are whole milliseconds. Here they are drawn in microseconds, because a
+        // message takes only 1 ms.
         let pause = if cluster.prng.chance(0.1) { ELECTION / 2 } else { 13 * MS };
         let pause = cluster.prng.below(pause);
         cluster.run_for(pause)?;
@@ -138,8 +139,8 @@ pub(crate) fn unreliable_agree(seed: u64) -> Verdict {
         look_after(&mut cluster, &mut open)?;
     }
     cluster.one(SERVERS, true)?;
-    // An append to the only follower that completes the majority may be lost. The second heartbeat after that
-    // append detects the loss.
+    // Our limit allows for the loss of an append to a follower that is needed for the majority. The second
+    // heartbeat after that append detects the loss.
     Ok(cluster.figures(1_500, Vec::new()))
 }
 

@@ -71,19 +71,20 @@ fn rounds(seed: u64, victims: Victim, is_unreliable: bool) -> Verdict {
     finished(&cluster, agreement_ms, snapshots)
 }
 
-/// Our limit: an election with a split vote, and the missing snapshot or entries.
+/// Our time limit for an agreement. It allows for an election with a split vote, and for sending the missing
+/// snapshot or entries.
 const AGREEMENT_MS: u64 = 1_100;
 
-/// Our limit if the messages about a snapshot can be lost.
+/// Our time limit for an agreement if the messages about a snapshot can be lost.
 const UNRELIABLE_AGREEMENT_MS: u64 = 2_100;
 
-/// Our limit if the driver may propose to a leader that was disconnected and is about to learn that it was
-/// replaced. Then the command is proposed again after 2 s.
+/// Our time limit for an agreement if the test driver may propose to a leader that was disconnected and is
+/// about to learn that it was replaced. Then the command is proposed again after 2 s.
 const DEPOSED_AGREEMENT_MS: u64 = 3_100;
 
 fn finished(cluster: &Cluster, agreement_ms: u64, mut list: Vec<Figure>) -> Verdict {
-    // The limit of the course is exclusive. Ours allows the commands of one round, those before the snapshot,
-    // and no-ops.
+    // The course demands less than 2,000 bytes. Our limit has room for the commands of one round, the
+    // commands before the next snapshot, and no-ops.
     list.insert(0, Figure::new("largest log, bytes", cluster.largest_log, 1_999, 1_200).at_least(1));
     Ok(cluster.figures(agreement_ms, list))
 }
@@ -176,7 +177,7 @@ pub(crate) fn init(seed: u64) -> Verdict {
 mod tests {
     use super::*;
 
-    /// The limit of the log must be able to fail.
+    /// Proves that the check of the log's size can fail.
     #[test]
     fn a_log_without_snapshots_exceeds_the_limit() -> Result<(), Violation> {
         let mut cluster = Cluster::of_snapshots(SERVERS, 1_000, 1)?;

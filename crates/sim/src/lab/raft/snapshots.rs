@@ -38,7 +38,7 @@ pub(super) struct SnapshotStore {
     kept: Vec<Snapshot>,
     writing: VecDeque<Writing>,
     fetching: Option<(Fetch, Micros)>,
-    /// The disk may compact its log up to this index once this write is synced.
+    /// The disk may compact its log up to the `Index` once the write with the `WriteId` is synced.
     compaction: Option<(Index, WriteId)>,
     /// How often a snapshot replaced the state machine.
     pub(super) installed: u64,
@@ -102,7 +102,8 @@ impl Server {
             self.base = snapshot;
             self.entries.clear();
             if snapshot.term > self.hard_state.term {
-                // The write of this term was lost, so the node has not voted in it.
+                // The crash has lost the write that stored the snapshot's term, so the node has not voted in
+                // it.
                 self.hard_state.term = snapshot.term;
                 self.hard_state.vote = None;
             }

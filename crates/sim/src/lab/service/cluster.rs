@@ -50,13 +50,13 @@ pub(crate) struct Service {
     pub(crate) prng: Prng,
     tokens: u64,
     log_limits: Option<LogLimits>,
-    /// The longest log so far, if there are limits.
+    /// The size of the longest log so far, in bytes. It is measured only if `log_limits` is set.
     longest_log: Cell<u64>,
     /// The longest log at the points at which the course measures the log.
     longest_seen: u64,
 }
 
-/// When servers take snapshots, and how many bytes of records without a snapshot their logs may have.
+/// When servers take snapshots, and how many bytes of their logs may be newer than the snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogLimits {
     /// A server takes a snapshot after this many bytes of entries.
@@ -72,7 +72,7 @@ pub(crate) struct LogLimits {
 fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
     let (delay_max, lost) = if is_unreliable { (WAY + DELAY_MAX, LOST) } else { (WAY, 0.0) };
     // After a restart the log in memory begins at the start of a segment, and a leader sends entries from
-    // there.
+    // there. So with snapshots, segments are small.
     let segment_bytes = if log_bytes_max == NO_SNAPSHOTS { 256 << 10 } else { 2 << 10 };
     Options {
         variation: 0,
@@ -139,7 +139,7 @@ fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
             delay_min: WAY,
             delay_max,
             death: None,
-            // Clients use streams. If the course loses a message, here the connection breaks.
+            // Clients use TCP, so a message that the course would lose breaks the connection instead.
             request_loss: lost,
             answer_loss: lost,
         },
@@ -418,7 +418,7 @@ fn ready_leader(world: &World) -> Option<HostIndex> {
     (0..world.hosts.len()).filter_map(leads).max().map(|(_, host)| host)
 }
 
-/// The most bytes of records without a snapshot on any server.
+/// The largest size, among all servers, of the log records that no snapshot covers.
 fn longest_log(world: &World) -> u64 {
     let processes = world.hosts.iter().filter_map(|host| host.process.as_ref());
     processes.map(|process| process.wal.log_bytes()).max().unwrap_or_default()

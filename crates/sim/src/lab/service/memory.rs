@@ -19,10 +19,10 @@ use crate::world::host::node_id;
 
 const CLIENTS: u64 = 100_000;
 
-/// Clients whose writes are in the same entry.
+/// The number of clients whose writes share one entry.
 const CLIENTS_AN_ENTRY: u64 = 1_000;
 
-/// The memory of this process. It is measured, so this value does not depend only on the seed.
+/// The memory of this process. This is a real measurement, so the same seed can give different values.
 fn resident_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
@@ -96,7 +96,8 @@ pub(crate) fn many_clients(_: u64) -> Verdict {
     let open = server.machine.sessions().clients();
     demand(open == CLIENTS, || format!("{open} sessions are open"))?;
     let a_client = after.saturating_sub(before) / (CLIENTS - CLIENTS_AN_ENTRY);
-    // About 176 bytes were measured: an item in each of two trees, which are half empty if keys come in order
-    // (49 each), and the session with one reply (80). The overhead of the allocator differs between systems.
+    // About 176 bytes per client were measured. The session with one reply takes 80 bytes. Its item in each
+    // of two B-trees takes 49 bytes, because the trees are half empty if keys come in order. The overhead of
+    // the allocator differs between systems.
     Ok(Figures { list: vec![Figure::new("bytes a client", a_client, 200, 199).at_least(1)], took: 0 })
 }

@@ -77,11 +77,11 @@ pub(crate) fn thousand_appends(mut service: Service) -> Verdict {
     let took = service.finish(&[clerk], 60 * SECOND)?;
     let messages = service.world.counts().messages - messages;
     let list = vec![
-        // 1 ms each for: request, forward, append, acknowledgement, news of the commit, reply. Then the sync,
-        // and up to 1 ms until the next call.
+        // Our limit allows 1 ms each for request, forward, append, acknowledgement, news of the commit,
+        // reply. Then the sync, and up to 1 ms until the next call.
         Figure::ms("1000 appends, ms", took, 33_300, 7_500),
-        // Forward (1), appends and acknowledgements (4), news of the commit and its replies (4), and a few
-        // heartbeats.
+        // Each call needs these messages: the forwarded write (1), appends and acknowledgements (4), news of
+        // the commit and its replies (4), and a few heartbeats.
         Figure::of_ours("messages between servers", messages, 10 * APPENDS),
     ];
     service.check(list)
@@ -110,7 +110,7 @@ pub(crate) fn unreliable_one_key(seed: u64) -> Verdict {
         let is_in_order = numbers.len() == APPENDS && numbers.is_sorted_by(|a, b| a < b);
         demand(is_in_order, || format!("client {clerk}'s appends: {numbers:?}"))?;
     }
-    // Ten calls of about 100 ms, a fifth of which are lost and retried.
+    // Our limit allows for ten calls of about 100 ms, a fifth of which are lost and retried.
     service.check(vec![Figure::ms("all appends, ms", took, 120_000, 12_000)])
 }
 

@@ -18,7 +18,8 @@ use crate::world::schedule::SECOND;
 /// The course allows a log of eight times its `maxraftstate`.
 const LOG_LAB_MAX: u64 = 8_000;
 
-/// Our limits: half of the course's limit when the course checks, and `ever` at any time.
+/// The limits of the log's size. Ours are half of the course's limit at the points at which the course
+/// measures, and `ever` bytes at any time.
 const fn logs(ever: u64) -> LogLimits {
     LogLimits { log_bytes_max: LOG_BYTES_MAX, lab: LOG_LAB_MAX, ours: LOG_LAB_MAX / 2, ever }
 }
@@ -78,7 +79,7 @@ pub(crate) fn rpc(seed: u64) -> Verdict {
     for (key, value) in [("c", &c), ("e", &e), ("1", &numbers[1])] {
         must_read(&mut service, all, key, value)?;
     }
-    // An election with a split vote, and the transfer of the snapshot.
+    // Our limit allows for an election with a split vote, and the transfer of the snapshot.
     service.check(vec![Figure::ms("served by the lagging server after, ms", served, 10_000, 1_500)])
 }
 
@@ -135,7 +136,7 @@ pub(crate) fn unreliable_recover_partition_linearizable(seed: u64) -> Verdict {
 mod tests {
     use super::*;
 
-    /// The limit of the log must be able to fail.
+    /// Proves that the check of the log's size can fail.
     #[test]
     fn a_log_without_snapshots_exceeds_the_limit() -> Result<(), Violation> {
         let limits = LogLimits { log_bytes_max: u64::MAX, ..logs(LOG_LAB_MAX) };

@@ -99,7 +99,7 @@ pub(crate) fn leader_failure(seed: u64) -> Verdict {
     let third = service.plain();
     submit_all(&mut service, third, leader, 1)?;
     must_count(&mut service, 3)?;
-    // One election with a split vote, and the submit.
+    // Our limit allows for one election with a split vote, and the submit.
     service.check(vec![Figure::ms("served without its leader after, ms", took, 10_000, 1_020)])
 }
 

@@ -32,7 +32,7 @@ pub(in crate::sabotage) fn socket_threads(options: &mut Options, prng: &mut Prng
 pub(in crate::sabotage) fn lost_subscribers(options: &mut Options, prng: &mut Prng) {
     visitors(options, prng);
     options.nodes = 5;
-    // Each new subscription would show that the server no longer answers.
+    // Clients are few and slow, because each new subscription would reveal that a server no longer answers.
     options.workload.visitors = 4;
     options.workload.think_max = 200 * MS;
     options.faults_last = 5 * SECOND;

@@ -5,7 +5,7 @@ use crate::run::options::{FaultOptions, Options};
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
 
-/// The clocks are far apart, and the sessions of servers are short.
+/// The clocks are far apart, and the sessions of the servers' gateways have a short TTL.
 pub(in crate::sabotage) fn wrong_clocks(options: &mut Options, prng: &mut Prng) {
     elections(options, prng);
     options.host.clock_offset_ms = 3_600_000;
