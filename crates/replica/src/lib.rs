@@ -1,5 +1,5 @@
-//! The replicated key/value server as a deterministic state machine: events in, actions out. Knows no
-//! network, disk or clock.
+//! The replicated key/value server as a deterministic state machine: events in, actions out. This crate uses
+//! no network, disk or clock.
 //!
 //! [`Replica`] is one server. It combines consensus (`quorate-raft`) with the state machine ([`Machine`]),
 //! the table of client sessions, and the gateway that gives clients exactly-once writes.

@@ -199,9 +199,9 @@ impl Machine {
         }
     }
 
-    /// 1 if the millisecond of the latest timestamp counts as the current one, and not as past. So a key
-    /// still exists at its deadline, as in Redis: a TTL that began late in a millisecond must not end
-    /// early in a later millisecond.
+    /// By how many ms the keyspace's time lags the replicated time: 1, or 0 at old format levels. With this
+    /// lag, a key still exists during the millisecond of its deadline, as in Redis. Otherwise a TTL that
+    /// began late in a millisecond would end up to 1 ms early.
     fn current_ms(&self) -> u64 {
         u64::from(self.level >= LEVEL_OF_DATA_BUDGETS)
     }
@@ -252,7 +252,7 @@ impl Machine {
         }
     }
 
-    /// Takes over the change feed of a snapshot, as far as its changes belong to this cluster.
+    /// Loads the change feed from a snapshot, without the changes that belong to another cluster.
     pub(crate) fn remember(&mut self, changes: Vec<Chunk>) {
         let cluster = mix(self.cluster.get() as u64 ^ (self.cluster.get() >> 64) as u64) as u32;
         *self.keyspace.history_mut() = History::loaded(cluster, self.applied.index.0, changes);
@@ -544,7 +544,7 @@ impl Machine {
         }
     }
 
-    /// Runs a command. All that it depends on comes from the log.
+    /// Runs a command. The result depends only on the state and on the log entry.
     pub(crate) fn run(
         &mut self,
         batch: &mut Batch,
@@ -588,7 +588,7 @@ pub(crate) fn denied(caller: &Caller) -> Reply {
 
 #[cfg(feature = "sabotage")]
 impl Machine {
-    /// Changes a value behind the log's back, as a faulty server would. For the simulator.
+    /// Changes a value without a log entry, as a faulty server would. For the simulator.
     pub fn alter(&mut self, key: &[u8], value: &[u8]) {
         let set = Command::of(&[b"set", key, value]).expect("a valid command");
         let mut batch = Batch::new(self.applied(), 0);

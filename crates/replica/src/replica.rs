@@ -103,7 +103,7 @@ pub struct Replica {
     dropped_messages: u64,
     /// [`Event::Leave`] has happened.
     is_leaving: bool,
-    /// The senders of the consensus replies that have counted, for [`Replica::take_counted`].
+    /// The senders of the Raft replies that were accepted, for [`Replica::take_counted`].
     #[cfg(feature = "sabotage")]
     counted: Vec<(NodeId, Incarnation, Boot)>,
     /// The cluster was founded since this process started.
@@ -153,8 +153,8 @@ enum Stage {
 }
 
 impl Replica {
-    /// Starts from the durable content of a data directory: its identity, the known boots of the other
-    /// servers, the log, and the state of the latest snapshot, if there is one.
+    /// Starts from the durable content of a data directory: its identity, the known boots (process starts) of
+    /// the other servers, the log, and the state of the latest snapshot, if there is one.
     ///
     /// # Panics
     /// If the state is not that of `restored.snapshot`.
@@ -405,8 +405,8 @@ impl Replica {
             Stage::Member(member) => {
                 member.tick(&mut self.outbox);
                 let age_ticks = self.ticks - self.entered_tick;
-                // A new member sends `Started` more often, because the other servers ignore this boot until
-                // they have stored it.
+                // A new member sends `Started` more often, because the other servers ignore this process
+                // until they have stored its boot.
                 let interval = if age_ticks < STARTED_TICKS { ANNOUNCE_TICKS } else { STARTED_TICKS };
                 if age_ticks % interval == 1 {
                     self.tell_started();

@@ -24,9 +24,9 @@ const CEILING_LASTS_MS: u64 = 5_000;
 #[derive(Clone, Copy, Debug)]
 struct Ceiling {
     left_bytes: u64,
-    /// The ceiling in bytes. `None` unless this server leads and has applied the entries of earlier leaders.
-    /// Before that, its accounted memory may be far too low, and a ceiling based on it would evict keys
-    /// needlessly.
+    /// The ceiling in bytes. `None` unless the local server leads and has applied the entries of earlier
+    /// leaders. Before that, the local accounted memory may be far too low, and a ceiling based on it would
+    /// evict keys needlessly.
     fixed_bytes: Option<u64>,
     heard_ms: u64,
 }
@@ -34,7 +34,8 @@ struct Ceiling {
 impl Ceiling {
     /// The ceiling in bytes. `used` is the accounted memory on this server.
     fn bytes(&self, used: u64) -> u64 {
-        // A write is refused only above the limit, and 0 would be no limit.
+        // Subtract 1, because a write is refused only above the limit. The result is at least 1, because 0
+        // would mean no limit.
         let allowed = used.saturating_add(self.left_bytes / LEFT_PART.1 * LEFT_PART.0).saturating_sub(1);
         self.fixed_bytes.unwrap_or(allowed.max(1))
     }
@@ -115,7 +116,7 @@ impl Group {
         if let Some(left_bytes) = left_bytes.filter(|_| membership.contains(node)) {
             let mut new = Ceiling { left_bytes, fixed_bytes: None, heard_ms };
             // One write can exceed a ceiling. If the next ceiling included that excess, the data could grow
-            // without end.
+            // without end. So a ceiling does not rise while its server has no memory left.
             let kept = before.and_then(|before| before.fixed_bytes).filter(|_| keeps_ceiling(left_bytes));
             new.fixed_bytes = kept.map(|kept| kept.min(new.bytes(used)));
             ceilings.insert(node, new);

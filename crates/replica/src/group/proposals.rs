@@ -23,9 +23,9 @@ const TIME_ENTRY_MS: u64 = 1_000;
 /// The most extra entries that only evict keys, before the writes of one step.
 const EVICTION_ENTRIES_MAX: u32 = 4;
 
-/// The most potentially long writes in one entry, if they have always been short. A write that has been long
-/// before, or whose duration is unknown, counts as this whole limit. So an entry has at most one such write,
-/// because no heartbeat can leave while a server applies an entry.
+/// Limits the potentially long writes, such as scripts, in one entry, because no heartbeat can leave while a
+/// server applies an entry. Such a write counts as 1 if it has always been short. If it has been long before,
+/// or its duration is unknown, it counts as this whole limit.
 const LONG_WRITES_MAX: usize = 16;
 
 /// Items of a gateway that wait to be proposed.
@@ -48,7 +48,7 @@ pub(crate) struct Proposals {
     /// commit.
     servers_waiting: BTreeSet<NodeId>,
     uncommitted_bytes_max: usize,
-    /// When the last entry was proposed that advances the replicated time.
+    /// When this leader last proposed an entry that advances the replicated time.
     pub(super) latest_ms: u64,
     /// Whether this leader has confirmed reads since the last entry.
     pub(super) has_read: bool,
@@ -257,7 +257,7 @@ impl Group {
         // One entry removes only some of the expired keys.
         let has_expired_keys = keyspace.next_deadline_ms().is_some_and(|due| due <= keyspace.now_ms());
         let is_read = self.proposals.has_read && keyspace.next_expiry_ms().is_some_and(|due| due < clock_ms);
-        // The limit was lowered, so keys must go even without writes.
+        // If the memory limit was lowered, keys must be evicted even without writes.
         let is_idle = self.node.commit() == self.node.last().index;
         let must_evict = is_idle && !self.evictions(0).items.is_empty();
         if (is_due || self.has_memory_again()) && is_quiet || has_expired_keys || is_read || must_evict {

@@ -15,8 +15,9 @@
 //! effect. Any server that has collected all promises knows the verdict, so it does not matter which servers
 //! die in between.
 //!
-//! Promises and verdicts count only once they are on disk. No member can be overlooked: a stopped server adds
-//! no members, and a promise counts only if the members have not changed since the entry.
+//! Promises and verdicts count only once they are on disk. No member can be overlooked: a server that has
+//! stopped applying adds no members, and a promise counts only if the members have not changed since the
+//! entry.
 //!
 //! A skipped write is replaced when its entry is applied, and before the entry is sent to a server that may
 //! not know the verdict. So all servers apply the same writes.
@@ -88,8 +89,8 @@ impl Quarantine {
         held
     }
 
-    /// Whether this server has never shown anyone an effect of this entry or of a later entry. The entry must
-    /// not be applied yet.
+    /// Whether no client or server has ever seen, through this server, an effect of this entry or of a later
+    /// entry. The entry must not be applied yet.
     fn is_unseen(&self, index: Index) -> bool {
         self.is_current || self.seen.is_some_and(|seen| seen < index)
     }
@@ -99,7 +100,7 @@ impl Quarantine {
         self.writes.promised.is_empty() && self.writes == self.stored
     }
 
-    /// The last entry that may be applied. A promise ends only when the verdict is on disk.
+    /// The last entry that may be applied. A promise blocks its entry until the verdict is on disk.
     fn apply_until(&self, applied: Index) -> Option<Index> {
         let promised = self.writes.promised.keys().chain(self.stored.promised.keys());
         let open = promised.chain(self.writes.skipped.difference(&self.stored.skipped));
@@ -360,7 +361,7 @@ impl Group {
     }
 
     pub(super) fn holding_error(&self) -> Option<ReplyError> {
-        // Without a text, the server only waits until the verdict is on disk.
+        // If there is no `held_text`, the verdict is known, and the server only waits until it is on disk.
         let why = || self.held_text().unwrap_or_else(|| "it is about to apply its log".to_owned());
         self.is_holding().then(|| ReplyError::NotServing(why()))
     }

@@ -21,8 +21,8 @@ const EXPIRY_DELAY_MS: u64 = 2 * TICK_MS;
 /// Bytes of answers to reads after which a step answers no more reads. Between two steps, the server must
 /// notice how much memory its clients use.
 const READ_BYTES_PER_STEP: usize = 16 << 20;
-/// The most requests of other servers that wait for the replicated time. Further requests are dropped, and
-/// the servers ask again.
+/// The most requests for a read index from other servers that wait until the replicated time advances.
+/// Further requests are dropped, and the servers ask again.
 const DELAYED_READS_MAX: usize = 4_096;
 /// The most milliseconds that reads wait for the replicated time. If nothing can be written, for example
 /// because the disks are full, the replicated time does not advance. Then no server can remove the expired
@@ -77,8 +77,9 @@ impl Group {
         let ((connection, tag), arrived_ms) = (to, self.uptime_ms);
         let mut read = WaitingRead { connection, tag, caller, command, arrived_ms, after: None };
         let order = self.connections.entry(connection).or_default();
-        // An earlier read may still wait although the write is unsent: a change of session makes sent writes
-        // unsent again. The new read may not overtake the earlier read.
+        // A read is normally attached to the connection's last write if that write is unsent. But it must not
+        // overtake an earlier read that still waits. Such a read can exist, because a new gateway session
+        // makes sent writes unsent again.
         let is_behind_read = order.reads.iter().any(|id| self.reads.holds(*id));
         order.last_write = order.last_write.and_then(|last| self.gateway.last_awaited(connection, last));
         match order.last_write {

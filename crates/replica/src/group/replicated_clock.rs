@@ -89,7 +89,8 @@ impl ReplicatedClock {
         self.time_us = self.time_us.max(stamp_ms.saturating_mul(1_000));
     }
 
-    /// Lets a new leader that has just started find out how much time has passed.
+    /// Learns from the voters' clocks how much time has passed. Needed if this server leads just after its
+    /// start.
     fn learn(&mut self, clocks: &Clocks) {
         self.is_known = true;
         // If no server was running, only the wall clocks know the length of the downtime.
@@ -115,8 +116,9 @@ impl ReplicatedClock {
 }
 
 impl Group {
-    /// Gives Raft a fresh clock reading. A leader that asks must not get a reading from before a freeze or a
-    /// setback, and must get no replicated time if this server does not know it.
+    /// Gives Raft a fresh clock reading, which Raft reports to the leader. The leader must not get a reading
+    /// from before this process was suspended or its time was set back. The reading has no replicated time if
+    /// this server does not know that time.
     pub(crate) fn tell_time(&mut self) {
         self.node.set_clock(self.clock.reading(), self.clock.now.steady_us / 1_000);
     }

@@ -102,8 +102,9 @@ impl Group {
         self.machine.limits().unwrap_or(&self.founding.entry.limits)
     }
 
-    /// Refuses a command with wrong arguments, or one that is too large, before it reaches the log. In a
-    /// transaction, wrong arguments only concern one of the commands, and its error is part of the reply.
+    /// Refuses a command with wrong arguments, or one that is too large, before it reaches the log. The
+    /// arguments in a transaction are not checked here: a wrong argument fails only its own command, whose
+    /// error is part of the reply.
     fn check(&self, command: &Command) -> Result<(), Reply> {
         if let Some(call) = command.calls().iter().find(|call| call.level() > self.machine.level()) {
             return Err(Reply::Error(ReplyError::NeedsUpgrade {

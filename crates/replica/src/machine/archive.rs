@@ -7,7 +7,8 @@ use super::Machine;
 use crate::cluster::versions::LEVEL_OF_ARCHIVES;
 use crate::command::Reply;
 
-/// How far the archive reaches. Both times only grow, so a duplicated or late write changes nothing.
+/// The *mark* of the archive: up to which time it reaches. Both times only grow, so a duplicated or late
+/// write changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveMark {
     /// Everything until this replicated time in ms was stored in an archive; 0 if nothing was.
@@ -20,7 +21,7 @@ pub struct ArchiveMark {
 }
 
 impl ArchiveMark {
-    /// Whether the operator expects that an archive follows this cluster.
+    /// Whether an archiver should be running for this cluster.
     pub fn is_expected(self) -> bool {
         self.is_inherited || self.stored_ms > self.forgotten_ms
     }

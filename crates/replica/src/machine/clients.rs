@@ -21,7 +21,8 @@ pub(crate) struct Owner(pub(crate) Box<[u8]>);
 /// One client's session.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// The user who opened the session; `None` for the default user and the owner of the server.
+    /// The user who opened the session; `None` for the default user, and for the system user who owns the
+    /// server process.
     pub(crate) owner: Option<Arc<Owner>>,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline_ms: u64,

@@ -67,8 +67,8 @@ const PAYLOAD_BATCH: u8 = 1;
 const PAYLOAD_FOUNDING: u8 = 2;
 const PAYLOAD_LEVEL: u8 = 3;
 const FOUNDING_VERSION: u16 = 1;
-/// The version of the founding entry that only a sharded cluster uses, so that older versions can still read
-/// all other clusters.
+/// The version of the founding entry in a sharded cluster. Other clusters keep version 1, so that older
+/// binaries can still read their logs.
 const FOUNDING_VERSION_OF_GROUPS: u16 = 2;
 
 const ITEM_RUN: u8 = 1;
@@ -129,9 +129,9 @@ pub enum Item {
     OpenGateway {
         /// The server.
         node: NodeId,
-        /// The nonce of its process start.
+        /// The random number that identifies this start of the server's process.
         boot_nonce: u64,
-        /// Counts the sessions its gateway has asked for since then.
+        /// The number of sessions that the gateway has asked for since that start.
         opening: u64,
     },
     /// Removes a key to free memory, if it still has this version.
@@ -165,7 +165,7 @@ pub struct Bundle {
 /// A write and the user who sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserWrite {
-    /// The user, and what was known when the write was checked.
+    /// The user, and the version of the permissions with which the write was checked.
     pub caller: Caller,
     /// What to do.
     pub write: LoggedWrite,
@@ -243,7 +243,7 @@ pub enum LoggedWrite {
     },
     /// The operator has ended the archive on purpose. Since format level 12.
     ForgetArchive,
-    /// Does nothing. The gateway keeps its session alive, or gives up a sequence that it has never sent.
+    /// Does nothing. An idle gateway sends this write to keep its session alive.
     KeepAlive,
     /// Replaces a write that the leader has refused. The write's sequence number is used up and answered with
     /// the refusal, but nothing is executed.
@@ -280,7 +280,7 @@ pub struct OnceName {
     pub acknowledged: Seq,
     /// Whether a server has numbered the command, as in [`LoggedWrite::Once`].
     pub is_counted: bool,
-    /// [`checksum_of`] the command.
+    /// The checksum of the command ([`checksum_of`]).
     pub checksum: u32,
 }
 

@@ -11,7 +11,7 @@ use crate::machine::replies::REPLY_OVERHEAD_BYTES;
 pub const SESSION_OVERHEAD_BYTES: u64 = 200;
 
 /// When memory is full, the stored reply of a client's command may still exceed the memory that the command
-/// frees, by at most this number of bytes. Otherwise no session could delete anything.
+/// frees, by at most this number of bytes. Otherwise no client with a session could delete anything.
 const SMALL_REPLY_BYTES: u64 = 1 << 10;
 /// When memory is full, small replies may take this fraction (1/n) of the limit.
 const SMALL_REPLIES_PART: u64 = 4;

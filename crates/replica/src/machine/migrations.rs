@@ -81,10 +81,10 @@ pub enum MigrationStep {
         /// Replaces [`Migration::note`].
         note: Option<Bytes>,
     },
-    /// Closes this cluster for a cutover to another cluster, or opens it again.
+    /// Makes this cluster refuse all writes for a cutover to another cluster, or accept them again.
     Exit {
-        /// The run that is expected to have taken the last such step. If a third run has taken it, nothing
-        /// changes.
+        /// The run that is expected to have taken the previous `Exit` step. If neither `after` nor `run` has
+        /// taken that step, nothing changes.
         after: u64,
         /// The run that asks for it.
         run: u64,
@@ -136,7 +136,8 @@ struct Known {
 }
 
 impl Migrations {
-    /// The databases that only runs can change.
+    /// The *closed* databases: those that refuse the writes of applications, so that only runs can change
+    /// them.
     pub(crate) fn closed(&self) -> Imported {
         let closed = self.all.iter().filter(|known| known.it.phase.is_closed());
         Imported(closed.fold(self.exit.closed_databases(), |all, known| all | known.it.databases))
@@ -267,8 +268,8 @@ impl Machine {
         self.keyspace.sizes().fold(0, |all, (database, ..)| all | 1 << database)
     }
 
-    /// Opens the cluster again if the run that migrates back has ended before its last step. Applications
-    /// must not wait for that run.
+    /// Makes the cluster accept writes again if the run that migrates back has ended before its last step.
+    /// Applications must not wait for that run.
     pub(super) fn resume_after_return(&mut self) {
         let now_ms = self.now_ms();
         let is_late = |it: &Migration| it.phase == Phase::Returning && now_ms > it.heard_ms + RUN_IDLE_MS_MAX;
@@ -474,7 +475,8 @@ impl Machine {
         if next.is_none() || (before.phase, next) == (Phase::GivenBack, Some(Phase::Copying)) {
             self.flush(batch, caller, before.databases, limits);
         }
-        // If the migration has no database, a record in its former home belongs to another migration.
+        // Delete the key with the import's position. If the migration has no database left, that key belongs
+        // to another migration, and must stay.
         if next == Some(Phase::TakenOver) && before.databases != 0 {
             self.run_for_migrations(batch, caller, (before.home, &["del", RECORD]), limits);
         }

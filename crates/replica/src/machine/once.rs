@@ -55,9 +55,10 @@ impl Machine {
         !lacks_room(reply)
     }
 
-    /// Makes a refusal final if a server has numbered the command. The client of such a command may already
-    /// have sent duplicates through several servers, and takes this refusal as final, so no duplicate may
-    /// run. A client that numbers its own commands may retry when there is room.
+    /// Makes a refusal final if a server has given the command its sequence number (`SESSION USE`). The
+    /// client of such a command may already have sent duplicates through several servers, and takes this
+    /// refusal as final, so no duplicate may run. A client that numbers its own commands may retry when there
+    /// is room.
     fn refuse_copies(&mut self, name: &OnceName) {
         sabotage!(refuse_copies());
         // Older versions cannot read a final refusal in a snapshot.
@@ -212,13 +213,13 @@ mod tests {
         log.run(LoggedWrite::CloseSession { session: sessions[0] });
         log.run(LoggedWrite::CloseSession { session: sessions[1] });
         assert!(!lacks_memory(&log.once(session, seq, &read)));
-        // Older servers store all of them.
+        // At the previous format level, all replies are stored.
         let mut log = Log::new(LEVEL_OF_DATA_BUDGETS - 1);
         let sessions: Vec<SessionKey> = (0..20).map(|_| log.open()).collect();
         assert!(!sessions.iter().any(|session| lacks_memory(&log.once(*session, 1, &read))));
     }
 
-    /// Otherwise, a client that sends it again would run it twice.
+    /// If a refused command changed anything, a retry would make that change twice.
     #[test]
     fn a_command_without_room_for_its_reply_changes_nothing() {
         let watched = Vec::new();

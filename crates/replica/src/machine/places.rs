@@ -8,7 +8,7 @@ use super::Batch;
 use super::entry::Bundle;
 
 impl Batch {
-    /// The place before the first write of the next bundle.
+    /// Counts the writes of `bundle`, and returns the place just before its first write.
     pub(super) fn next_places(&mut self, bundle: &Bundle) -> WritePlace {
         let before = self.writes;
         self.writes += u32::try_from(bundle.writes.len()).expect("an entry is bounded far below 2^32 writes");

@@ -1,5 +1,5 @@
-//! The stored replies of one client's session, in the order of their sequences. Knows nothing of sessions,
-//! which decide what is stored and forgotten.
+//! The stored replies of one client's session, in the order of their sequences. The module `session` decides
+//! which replies are stored and forgotten.
 //!
 //! A cluster has many sessions, and nearly all of them store only the reply of their client's latest write.
 //! So a single reply needs no allocation of its own.

@@ -64,9 +64,9 @@ pub struct Sessions {
 #[derive(Clone, Debug)]
 pub(crate) struct GatewaySession {
     pub(crate) node: NodeId,
-    /// The nonce of the process start that opened the session.
+    /// The random number that identifies the start of the process that opened the session.
     pub(crate) boot_nonce: u64,
-    /// Counts the sessions which that process asked for.
+    /// The number of sessions that this process has asked for.
     pub(crate) opening: u64,
     pub(crate) deadline_ms: u64,
     /// The last sequence that ran; all before it ran too.
@@ -143,8 +143,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Whether a client's session exists and belongs to another user. The owner of the server may use all
-    /// sessions.
+    /// Whether a client's session exists and belongs to another user. An empty `user` is the system user who
+    /// owns the server process, and may use all sessions.
     pub(crate) fn is_of_other(&self, key: SessionKey, user: &[u8]) -> bool {
         let belongs = |client: &Client| client.owner.as_ref().map_or(DEFAULT_USER, |owner| &owner.0) == user;
         !user.is_empty() && self.clients.get(key).is_some_and(|client| !belongs(client))
@@ -255,7 +255,7 @@ impl Sessions {
     }
 
     /// Makes the refusal of this command final, so that no duplicate runs later. The commands are numbered in
-    /// the order in which they run, so one number covers all refused commands.
+    /// the order in which they run, so it is enough to store the highest refused number.
     pub(crate) fn refuse_client(&mut self, key: SessionKey, seq: Seq) {
         let Some(client) = self.clients.get_mut(key).filter(|client| client.refused < seq) else { return };
         self.digest = self.digest.wrapping_sub(client.digest(key));
@@ -622,7 +622,7 @@ mod tests {
         assert_eq!(sessions.clients(), 1);
     }
 
-    /// Otherwise, clients that never come back could fill the table forever.
+    /// Without a limit for the TTL, clients that never come back could fill the table forever.
     #[test]
     fn a_session_cannot_live_longer_than_the_limit() {
         let limits = StateLimits { session_ttl_ms_max: 2_000, ..StateLimits::default() };

@@ -1,7 +1,8 @@
-//! Encodes the state machine at one applied position as a sequence of blocks, and decodes it again. Knows
-//! neither files nor the network.
+//! Encodes the state machine at one applied position as a sequence of blocks, and decodes it again. This
+//! module uses neither files nor the network. The *last changes* below are the recent writes that the change
+//! feed keeps.
 //!
-//! Taking a [`MachineSnapshot`] lasts microseconds, because it shares all data with the state machine. If a
+//! Creating a [`MachineSnapshot`] takes microseconds, because it shares all data with the state machine. If a
 //! key table changes while the snapshot still needs it, the table is copied. Any thread can encode the
 //! snapshot.
 //!
@@ -97,7 +98,7 @@ const HAS_DEADLINE: u8 = 16;
 /// The number of the type begins at this bit of the same byte.
 const KIND_SHIFT: u32 = 5;
 
-/// Whether, at this format level, clients' sessions record their last final refusal.
+/// Whether, at this format level, clients' sessions record the last command that was refused permanently.
 fn have_refusals(level: u16) -> bool {
     level >= LEVEL_OF_EXTENDED_SESSIONS
 }

@@ -1,5 +1,5 @@
 //! Users and their permissions, by the rules of Redis. They are replicated: a change is a write in the log,
-//! and every server decides by the same table. Knows nothing of passwords but their hashes, and nothing of
+//! and every server decides by the same table. This module sees only the hashes of passwords, and no
 //! connections.
 //!
 //! A server checks a command when it arrives, with the users that it knows then. They may be outdated. So
@@ -59,16 +59,17 @@ pub struct User {
     selectors: Vec<Selector>,
 }
 
-/// The user who has sent a command, and what was known when it was checked.
+/// The user who has sent a command, and the version of the permissions with which the command was checked.
 ///
 /// [`Caller::default`] is the default user without a password before the first change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller(Option<Arc<Login>>);
 
-/// The content of a [`Caller`]: the user, and what was known when the command was checked.
+/// The content of a [`Caller`]: the user, the password, and the version of the permissions with which the
+/// command was checked.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Login {
-    /// The name; empty for the owner of the server, who may do everything.
+    /// The name; empty for the system user who owns the server process, and may do everything.
     pub user: Arc<[u8]>,
     /// The number of changes to users when the command was checked.
     pub checked: u64,
@@ -76,8 +77,8 @@ pub struct Login {
     pub password: u64,
 }
 
-/// Commands that a proxy sends for its client, each with the command whose permission is enough for it. Both
-/// have the same categories.
+/// Commands that a proxy sends for its client, each paired with a second command. A user who may run the
+/// second command may also run the first. Both commands have the same categories.
 const SENT_BY_PROXIES: [(&str, &str); 2] = [("session|extend", "session|use"), ("script|remember", "eval")];
 
 /// A command as permissions see it.
@@ -126,8 +127,8 @@ pub enum UserChange {
         name: Bytes,
         /// The rules of `ACL SETUSER`, which [`Users::check`] validates.
         rules: Vec<Bytes>,
-        /// This is the first user: the default user can no longer log in. Does nothing if any user was ever
-        /// changed.
+        /// This change creates the first user, and also disables the default user. The change then does
+        /// nothing if any user was ever changed.
         is_first: bool,
     },
     /// Deletes users.
@@ -266,7 +267,7 @@ impl Users {
 }
 
 impl Caller {
-    /// The owner of the server, who may do everything.
+    /// The system user who owns the server process, and may do everything.
     pub fn owner() -> Self {
         Self(Some(Arc::new(Login { user: Arc::default(), checked: 0, password: 0 })))
     }

@@ -1,4 +1,5 @@
-//! The servers that wait to become members, as the leader knows them.
+//! The servers that wait to become members, as the leader knows them. They are called *candidates* here,
+//! which has nothing to do with elections.
 
 use std::collections::BTreeMap;
 

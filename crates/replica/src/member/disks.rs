@@ -16,14 +16,14 @@ use crate::wire::{DiskRoom, ServiceMessage};
 const TELL_AGAIN_MS: u64 = 1_000;
 /// Milliseconds for which the report of a full disk is valid. The server may have stopped since.
 const BELIEVED_MS: u64 = 3_000;
-/// The most bytes of committed entries that may be missing on the leader's own disk, which is not needed for
-/// a majority. At this limit, the leader stops proposing.
+/// The most bytes of committed entries that may be missing on the leader's own disk. Entries can be missing
+/// there, because the followers alone can form a majority. At this limit, the leader stops proposing.
 const BEHIND_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of log entries that may wait for free space on the disk of a follower before it refuses new writes.
-/// The leader stops sending at 8 MiB, so that the follower can still answer the writes that it has accepted.
+/// The leader stops sending only at 8 MiB, so the follower can still answer the writes that it has accepted.
 const HELD_BYTES_MAX: u64 = 4 << 20;
-/// This fraction (1/n) of `--disk-reserve` is kept for deletes, even if no majority is possible without this
-/// disk.
+/// A disk with less than `--disk-reserve` free is still used if no majority is possible without it. But this
+/// fraction (1/n) of the reserve is always kept for deletes.
 const RESERVE_FOR_DELETES: u64 = 4;
 /// A server that has been silent for this many milliseconds is not expected back soon.
 const GONE_MS: u64 = 10_000;
@@ -57,8 +57,8 @@ impl Disks {
         Self { own, is_held: false, held_bytes: 0, told_ms: None, others: BTreeMap::new() }
     }
 
-    /// Why this server cannot answer reads unless it leads: its disk is full, so it acknowledges nothing, and
-    /// the leader stops sending entries after a while.
+    /// The error for the clients of a follower whose disk is full; `None` if no entries wait for space. Such
+    /// a follower acknowledges nothing, so the leader stops sending entries after a while.
     pub(super) fn left_behind(&self) -> Option<ReplyError> {
         (self.held_bytes > 0).then(|| {
             ReplyError::NotServing(format!(

@@ -19,8 +19,8 @@ use crate::event::{ConnectionId, Outbox, TICK_MS};
 
 /// A member is down after this many milliseconds of silence.
 const SILENT_MS: u64 = 1_000;
-/// A member is behind if it lacks entries that were committed this many milliseconds ago. A new leader needs
-/// the same time to hear from all members.
+/// A member is behind if it lacks entries that were committed this many milliseconds ago. A leader also
+/// counts as new for this long, because it may not have heard from all members yet.
 const LAG_MS: u64 = 1_000;
 /// Milliseconds between two records of the commit index.
 const LOOK_MS: u64 = 100;

@@ -17,7 +17,8 @@ const TERM_JUMP_MAX: u64 = 1 << 32;
 /// The latest time that a clock can show, in milliseconds since 1970: the end of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
-/// The impossible values that were logged already, with the server that sent them.
+/// The kinds of impossible values that were already reported in the log output, with the server that sent
+/// them.
 pub(super) type Reported = BTreeSet<(NodeId, &'static str)>;
 
 impl Member {

@@ -40,8 +40,8 @@ pub(super) struct Succession {
     /// Servers that were asked to lead instead, and did not take over. The others are asked first.
     asked: BTreeSet<NodeId>,
     /// How often this server has handed over because of [`Advantage::Reach`], and saw the same reason again
-    /// when it led later. The wait doubles each time, because the other servers may not hear the unreachable
-    /// voter either.
+    /// when it led later. The wait before the next handover doubles each time, because the other servers may
+    /// not reach that voter either.
     returns: u32,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum Advantage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     has_caught_up: bool,
-    /// The server's disk has room, and a majority that it reaches can store something.
+    /// The server's disk has room, and the server reaches a majority whose disks can still store entries.
     has_room: bool,
     /// The number of other voters that the server reaches. Voters with a full disk do not count, because they
     /// cannot follow a new leader.

@@ -38,7 +38,7 @@ pub enum Cause {
     Accepted,
     /// The data directory is an old copy.
     OldCopy {
-        /// The server that knows a later boot of this directory.
+        /// The server that knows a later boot (process start) of this directory.
         known_by: NodeId,
         /// The number of that boot.
         known: u64,
@@ -112,8 +112,8 @@ impl Replica {
         Exclusion { node, cause, command }
     }
 
-    /// The client address of another server, for suggested commands. This server does not know the users of
-    /// the cluster, so the operator could not log in here.
+    /// The client address of another server, for suggested commands. An excluded server does not know the
+    /// users of the cluster, so the operator could not log in to it.
     fn member_to_ask(&self) -> Box<str> {
         let is_usable = |greeted: &Greeted| {
             greeted.node != self.config.id

@@ -84,9 +84,9 @@ impl Replica {
         if self.identity.cluster().is_some() {
             self.become_member();
         } else if self.config.joins || self.peer_boots.has_any() {
-            // Only members store the boots of other servers, so a directory that has them was reset. It must
-            // not found a cluster: if all founders were reset, they would found a second cluster with the
-            // same node ids.
+            // Only members store the boots (process starts) of other servers, so a directory with boots but
+            // without a cluster was reset. It must not found a cluster: if all founders were reset, they
+            // would found a second cluster with the same node ids.
             self.join(Cause::NoAnswer);
         } else {
             self.finish_founding();
@@ -115,7 +115,7 @@ impl Replica {
         self.outbox.actions.announce.push(envelope);
     }
 
-    /// A server of a new cluster reports which founding members it has seen.
+    /// Handles `Founding`: a server of a new cluster reports which founding members it has seen.
     pub(super) fn on_founding(
         &mut self,
         (from, incarnation): (NodeId, Incarnation),
@@ -194,7 +194,7 @@ impl Replica {
         }
     }
 
-    /// The cluster was founded while this founder was away.
+    /// Handles `Founded`: the cluster was founded while this founder was away.
     pub(super) fn on_founded(&mut self, members: &[(NodeId, Incarnation)]) {
         if let Stage::Founding { founding, storing: None, .. } = &self.stage
             && let Some(list) = founding.adopt(members)
@@ -227,7 +227,7 @@ impl Replica {
         }
     }
 
-    /// A cluster has no member with this id.
+    /// Handles `Unknown`: a cluster has no member with this id.
     pub(super) fn on_unknown(&mut self, unknown: Incarnation) {
         if unknown == self.identity.incarnation && self.identity.cluster().is_none() {
             self.join(Cause::NotAdded);

@@ -1,4 +1,5 @@
-//! Logs for the operator which server leads, and when there is no leader. Decides nothing.
+//! Reports in the server's log output which server leads, and when there is no leader. This module decides
+//! nothing.
 
 use std::collections::BTreeSet;
 

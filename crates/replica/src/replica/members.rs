@@ -6,7 +6,8 @@ use crate::cluster::members::{MembersAsk, Neighbour};
 use crate::command::Operation;
 
 impl Replica {
-    /// Completes the information that the caller (`quorate-server`) has about the other servers.
+    /// Completes the information about the other servers in a `MEMBERS` request. The crate `quorate-server`
+    /// has filled in the rest.
     pub(super) fn inform_members(&self, request: &mut Request) {
         let Operation::Members(call) = &mut request.operation else { return };
         if let MembersAsk::FinishUpgrade { level } = &mut call.ask {

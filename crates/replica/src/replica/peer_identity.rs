@@ -1,5 +1,6 @@
 //! Decides for each message whether its sender is a member with the right data directory, and reacts when
-//! other servers reject this one. Does not look at the content of the messages.
+//! other servers reject this one. A *boot* is one start of a server's process. Servers remember each other's
+//! boots, to recognise an old copy of a data directory.
 
 use std::collections::BTreeMap;
 
@@ -139,7 +140,7 @@ impl Replica {
         }
     }
 
-    /// Handles a message from a server that remembers everything it has promised.
+    /// Handles a message whose sender does not run on an old copy of its data directory.
     ///
     /// Some messages count from any such server, because a member that lags must follow a leader that it does
     /// not know yet ([`is_allowed_from_non_members`]). All others count only from a directory that this
@@ -195,8 +196,8 @@ impl Replica {
         node.role() == Role::Follower || asked != Some(*term)
     }
 
-    /// The senders of all consensus replies that counted since the last call, for the simulator's check that
-    /// none of them has forgotten anything.
+    /// The senders of all consensus replies that counted since the last call, so that the simulator can check
+    /// that no sender has lost a vote or an acknowledged entry.
     #[cfg(feature = "sabotage")]
     pub fn take_counted(&mut self) -> Vec<(NodeId, Incarnation, Boot)> {
         std::mem::take(&mut self.counted)
@@ -215,8 +216,8 @@ impl Replica {
     }
 
     /// Reports a reconnection to the frontend. If the end of the last connection went unnoticed, the new
-    /// connection may belong to another process. That process has forgotten everything, and may be unable to
-    /// report that, because it is not a member.
+    /// connection may belong to another process. That process has lost what this server's frontend had told
+    /// its predecessor. It may be unable to report the loss, because it may not be a member.
     fn meet_again(&mut self, node: NodeId) {
         sabotage!(meet_again());
         if self.neighbours.contains_key(&node) {
@@ -272,8 +273,8 @@ impl Replica {
         incarnation_of(self.raft()?.membership(), id)
     }
 
-    /// Another server knows a later boot of this directory, so the directory lacks votes and
-    /// acknowledgements.
+    /// Handles `Outdated`: another server knows a later boot of this directory. So this directory is an old
+    /// copy, and lacks votes and acknowledged entries.
     fn on_outdated(&mut self, from: NodeId, refused: Boot, known: Boot) {
         // The message may be meant for an earlier process, or for one on another copy of the directory.
         if refused == self.outbox.boot {
@@ -325,8 +326,8 @@ impl Replica {
         }
     }
 
-    /// After each step: if this server's own log says that it was removed, it asks the others, because a
-    /// later entry may add it again.
+    /// After each step: if this server's own log says that it was removed, it asks the other servers to
+    /// confirm that, because a later entry may add it again.
     pub(super) fn look_for_removal(&mut self) {
         self.look_for_return();
         let Stage::Member(member) = &self.stage else { return };

@@ -32,8 +32,9 @@ const WRITE_END_IMPORT: u8 = 30;
 const WRITE_MIGRATION: u8 = 31;
 const WRITE_NOTE_ARCHIVE: u8 = 40;
 const WRITE_FORGET_ARCHIVE: u8 = 41;
-/// The byte that says who has numbered a refused or skipped write: the write has no client session, the
-/// client has given it a sequence number (`ONCE`), or a server has (`SESSION USE`).
+/// The byte that says who has given a refused or skipped write its sequence number in a client's session: the
+/// client (`ONCE`), or a server after `SESSION USE` (`COUNTED`). `NO_ONCE` means that the write has no client
+/// session.
 const NO_ONCE: u8 = 0;
 const ONCE: u8 = 1;
 const COUNTED: u8 = 2;

@@ -10,7 +10,7 @@ use super::Machine;
 use crate::bytes_read::{Malformed, Reader};
 use crate::command::{Reply, ReplyError};
 
-/// Whether this cluster is closed for a cutover, and which run decides that.
+/// Whether this cluster is closed (refuses all writes) for a cutover, and which run decides that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Exit {
     /// Only this run may close and open the cluster, so a late step of an earlier run does nothing.
@@ -47,7 +47,7 @@ impl Machine {
     pub(super) fn exit(&mut self, (after, run): (u64, u64), closes: Option<bool>) -> Reply {
         let mut moves = self.moves.clone();
         if [after, run].contains(&moves.exit.run) {
-            // An import into this cluster could still write.
+            // The cluster cannot be closed during an import into it, because that import could still write.
             if closes == Some(true)
                 && !moves.exit.is_closed
                 && let Err(why) = self.check_others(u16::MAX)

@@ -167,8 +167,8 @@ fn put_database(head: &DatabaseHead, skip: usize, out: &mut BytesMut, _: usize) 
     1
 }
 
-/// Whether a snapshot of this format level contains the last changes. At lower format levels, older versions
-/// must be able to read the snapshot.
+/// Whether a snapshot of this format level contains the last changes of the change feed. At lower format
+/// levels they are left out, so that older versions can read the snapshot.
 fn has_changes(level: u16) -> bool {
     level >= LEVEL_OF_RELEASE
 }
@@ -291,7 +291,7 @@ fn put_key(out: &mut BytesMut, key: SessionKey) {
 fn put_gateway(out: &mut BytesMut, key: SessionKey, gateway: &GatewaySession) {
     put_key(out, key);
     put_number(out, gateway.node.get());
-    // A random number would be longer as a variable-length number.
+    // The nonce is random, so a variable-length encoding would need more than 8 bytes.
     out.put_u64_le(gateway.boot_nonce);
     put_number(out, gateway.opening);
     put_number(out, gateway.deadline_ms);

@@ -42,7 +42,8 @@ const REPLY_TOO_LARGE: &str = "a stored reply is larger than the limit";
 pub(super) struct Open {
     pub(super) key: SessionKey,
     pub(super) client: Client,
-    /// The sequence number of the last decoded reply, or the session's floor before the first reply.
+    /// The sequence number of the last decoded reply, or, before the first reply, the last sequence number
+    /// that the client has acknowledged.
     pub(super) last: Seq,
     pub(super) replies: u64,
 }

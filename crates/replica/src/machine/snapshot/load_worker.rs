@@ -42,7 +42,8 @@ impl LoadWorker {
     }
 }
 
-/// Combines the keys of all workers, or says what is wrong with them. `numbers` are seed, version and time.
+/// Combines the keys of all workers, or says what is wrong with them. `numbers` are the seed of the key
+/// hashes, the number of write commands so far, and the replicated time.
 pub(super) fn join(
     workers: Vec<LoadWorker>,
     numbers: (u64, u64, u64),

@@ -30,8 +30,8 @@ use crate::machine::migrations::Migrations;
 use crate::machine::session::Sessions;
 use crate::machine::users::Users;
 
-/// The most bytes of one part of the last changes. A larger part is malformed, because a part ends with the
-/// change that fills it.
+/// The most bytes of one chunk of the change feed. A chunk ends as soon as it is full, so a larger chunk is
+/// malformed.
 const CHANGES_BYTES_MAX: u64 = 16 << 20;
 
 /// The positions of the keys in a block. They are complete and within the limits, so a worker need not check

@@ -1,4 +1,5 @@
-//! The rules of a selector, compiled so that checking many rules is as fast as checking a few.
+//! The rules of a selector (one set of ACL permissions), compiled so that checking many rules is as fast as
+//! checking a few.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
