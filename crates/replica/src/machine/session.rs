@@ -66,7 +66,7 @@ pub(crate) struct GatewaySession {
     pub(crate) node: NodeId,
     /// The random number that identifies the start of the process that opened the session.
     pub(crate) boot_nonce: u64,
-    /// The number of sessions that this process has asked for.
+    /// The number of sessions that the same process had asked for, including this session.
     pub(crate) opening: u64,
     pub(crate) deadline_ms: u64,
     /// The last sequence that ran; all before it ran too.

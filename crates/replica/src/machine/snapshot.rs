@@ -98,7 +98,7 @@ const HAS_DEADLINE: u8 = 16;
 /// The number of the type begins at this bit of the same byte.
 const KIND_SHIFT: u32 = 5;
 
-/// Whether, at this format level, clients' sessions record the last command that was refused permanently.
+/// Whether, at this format level, clients' sessions record the last command whose refusal is final.
 fn have_refusals(level: u16) -> bool {
     level >= LEVEL_OF_EXTENDED_SESSIONS
 }

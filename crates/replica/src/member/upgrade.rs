@@ -37,8 +37,8 @@ impl Member {
                      upgrade next{servers}`"
                 )));
             }
-            // Compare the format levels too: two binaries with different format levels were both released as
-            // version 0.2.0.
+            // Compare the format levels too: two binaries with different format levels both have the version
+            // number 0.2.0.
             if their_level != 0 && their_level != self.group.level_max {
                 return Err(ReplyError::MembersRefused(format!(
                     "server {id} and the leader both run quorate {own}, but their binaries support the \
