@@ -2,7 +2,7 @@
 
 /**
  * A server answers within 4 seconds, if only with an error. So if a command has waited on a server for longer
- * than this time, the server has accepted it, and the command is blocking.
+ * than this time, the server has accepted the command.
  */
 const ACCEPTED_AFTER_MS = 5_000;
 

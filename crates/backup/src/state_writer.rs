@@ -32,8 +32,8 @@ impl StateWriter {
     pub(super) fn new(mut machine: Machine) -> anyhow::Result<Self> {
         let session = SessionKey { index: machine.applied().next().0, ordinal: 0 };
         let node = NodeId::new(1).context("1 is an id")?;
-        // `session.index` serves as the number that identifies the gateway's process. No server has used that
-        // number, so the entry opens a new session.
+        // `session.index` serves as the boot nonce, which identifies one start of a server. No server has
+        // used that number, so the entry opens a new session.
         let opening = entry::open_gateway(node, session.index, 1);
         apply(&mut machine, entry::batch(0, 0, &[opening]))?;
         Ok(Self { machine, session, next: 1, writes: Vec::new(), bytes: 0 })

@@ -4,7 +4,8 @@ use quorate_raft::sabotage::is_on;
 
 use crate::relay::Reply;
 
-/// The relay takes the end of one kind of subscriptions for the end of all subscriptions.
+/// When the client leaves its last ordinary channel or its last sharded channel, the relay assumes that no
+/// subscription of the other kind is left either.
 pub(crate) fn is_subscribed() -> Option<bool> {
     is_on("subscription-kinds-mixed").then_some(false)
 }

@@ -10,7 +10,8 @@ pub(crate) struct Session {
     id: SessionId,
     next: u64,
     in_flight: BTreeSet<u64>,
-    /// Whether a write ended in doubt. That write may still run until a later send acknowledges it.
+    /// Whether a write ended in doubt. That write may still run until a later request acknowledges its
+    /// sequence number.
     has_doubt: bool,
 }
 

@@ -129,7 +129,8 @@ impl Subscription {
         }
     }
 
-    /// Waits for the next notice. An outer error means that another server may answer.
+    /// Waits for the next notice. After the outer error (`io::Error`), another server may answer. The inner
+    /// error is final.
     async fn hear(&mut self) -> io::Result<RedisResult<Notice>> {
         if self.connection.is_none() {
             match self.subscribe().await? {
@@ -196,7 +197,7 @@ impl Subscription {
     }
 }
 
-/// Turns a temporary error into an outer error, after which another server is tried.
+/// Converts a server's error. A temporary error becomes an `io::Error`, after which another server is tried.
 fn refusal(text: Bytes) -> io::Result<RedisResult<Notice>> {
     if Conversation::is_temporary(&text) {
         return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));

@@ -148,7 +148,8 @@ impl Clerk {
     }
 }
 
-/// The background task of one Clerk. This task does all the waiting for the pure Clerk.
+/// The background task of one Clerk. This task does the I/O and runs the timers for the state machine in
+/// `clerk.rs`.
 struct Driver {
     machine: Machine,
     inbox: UnboundedReceiver<Call>,
@@ -194,7 +195,7 @@ impl Driver {
         }
     }
 
-    /// The next event; `None` once the last clone is gone.
+    /// The next event; `None` once the last clone of the `Clerk` is dropped.
     async fn wait(&mut self) -> Option<Event> {
         let wake_at = self.started_at + Duration::from_millis(self.wake_at_ms.unwrap_or_default());
         let call = tokio::select! {
@@ -259,8 +260,8 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The seed only randomizes the pauses between retries and the choice of the first server. Without entropy,
-/// several Clerks may retry at the same time.
+/// The seed only randomizes the pauses between retries and the choice of the first server. So if the system
+/// has no entropy, the only harm is that several Clerks may retry at the same time.
 #[expect(clippy::disallowed_methods, reason = "the driver seeds the pure Clerk")]
 pub(crate) fn seed() -> u64 {
     getrandom::u64().unwrap_or_default()

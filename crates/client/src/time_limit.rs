@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-/// A server answers within 4 seconds, if only with an error. So a command that a server has kept for longer
-/// than this time counts as accepted.
+/// A server answers within 4 seconds, if only with an error. So if a command has waited on a server for
+/// longer than this time, the server has accepted the command.
 pub const ACCEPTED_AFTER_MS: u64 = 5_000;
 
 /// Converts a duration to the unit of [`TimeLimit`]. A duration that overflows becomes a limit that never

@@ -23,8 +23,8 @@ pub enum GroupStep {
     Change(Option<Phase>),
 }
 
-/// No step brings a group to the phase of the first group, because a group was restored or was given another
-/// import.
+/// The error if no step can bring a group to the phase of the first group. That happens if a group was
+/// restored from a backup, or was the target of another import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfStep;
 
@@ -71,7 +71,8 @@ impl GroupStep {
             (_, first) if own.may_become(Some(first)) => first,
             // The first group has migrated back, and this group has missed the phase in between.
             (TakenOver, GivenBack) => Returning,
-            // The group had no keys when a delayed `Begin` arrived.
+            // A delayed `Begin` has created the migration in this group, which had no keys then. Advance it
+            // phase by phase.
             (Copying, TakenOver) => Following,
             (Following, TakenOver) => Switching,
             _ => return Err(OutOfStep),

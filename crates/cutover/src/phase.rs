@@ -63,7 +63,7 @@ impl Phase {
 /// What the cluster stores about a migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
-    /// Identifies the migration. This is the number of its first run.
+    /// Identifies the migration. Each run has a random number, and this is the number of the first run.
     pub number: u64,
     /// The current phase.
     pub phase: Phase,
@@ -76,7 +76,7 @@ pub struct Migration {
     /// When the current run last wrote something, in milliseconds since 1970.
     pub heard_ms: u64,
     /// The databases that belong to the migration, one bit for each. After the cutover, other migrations can
-    /// claim the databases that are empty, so no bit may be left.
+    /// claim the databases that are empty, so the value can become 0.
     pub databases: u16,
     /// The database in which the import stores its position in the replication stream.
     pub home: u8,
@@ -84,7 +84,7 @@ pub struct Migration {
     pub was_complete: bool,
     /// The names that identify the source, as [`Migration::is_from`] compares them.
     pub source: String,
-    /// The settings with which the source accepts writes again.
+    /// The settings of the source that must be restored to make it accept writes again.
     pub note: String,
 }
 
@@ -99,7 +99,8 @@ impl Migration {
             Some(Copying | Following | Switching) if self.databases == 0 => false,
             Some(Copying) => matches!(self.phase, Following | GivenBack),
             Some(Following) => matches!(self.phase, Copying | Switching),
-            // If the source is lost, the last complete copy is all that is left.
+            // If the source is lost, the cutover can begin in any of these phases, provided that the copy was
+            // complete once.
             Some(Switching) => self.was_complete && matches!(self.phase, Copying | Following | GivenBack),
             Some(TakenOver) => matches!(self.phase, Switching | Returning),
             Some(Returning) => self.phase == TakenOver,
@@ -185,7 +186,7 @@ mod tests {
         assert!(one.is_from("x b") && !one.is_from("x at:h"));
     }
 
-    /// Otherwise a name would change its meaning.
+    /// Each name and each number must lead back to its own phase.
     #[test]
     fn phases_have_names_and_numbers() {
         for phase in Phase::ALL {

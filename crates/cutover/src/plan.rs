@@ -55,7 +55,7 @@ pub enum Act {
     Connect,
     /// Close the connections of earlier runs, so that those runs can no longer change the source.
     EndEarlierRuns,
-    /// Fail if the source has lost its keys, because the copy may be all that is left.
+    /// Fail if the source has lost its keys, because the cluster may then have the only copy of the data.
     CheckKeys,
     /// Fail if the source does not accept writes.
     CheckOpen,
@@ -100,8 +100,8 @@ pub enum Act {
     Promote,
 }
 
-/// The first steps of each run. Whatever the run sends to the source afterwards arrives after everything that
-/// earlier runs have sent.
+/// The first steps of each run. After these steps, no command of an earlier run can reach the source any
+/// more.
 pub(crate) fn after_joining() -> Vec<Act> {
     sabotage!(after_joining());
     vec![Act::EndEarlierRuns]
@@ -146,9 +146,9 @@ pub(crate) fn switching() -> Vec<Act> {
     ]
 }
 
-/// The steps of migrating back. Writes may have been paused in the source since the cutover. The source
-/// becomes a replica before that pause ends, so that it refuses those writes. The cluster is closed before
-/// the run waits for the cluster's last change.
+/// The steps of migrating back. The source may still hold writes that were paused during the cutover. The
+/// source becomes a replica before that pause ends, so that it refuses those writes. The cluster is closed
+/// before the run waits for the cluster's last change.
 pub(crate) fn giving_back(phase: Phase) -> Vec<Act> {
     sabotage!(return_plan(phase));
     let mut acts = Vec::new();

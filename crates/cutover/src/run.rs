@@ -106,7 +106,7 @@ impl Run {
         if let Some(ending) = self.ending.clone() {
             return Err(ending);
         }
-        // Skip a step that has taken effect although its reply was lost.
+        // Skip a change to the phase that the migration already has, for example after a lost reply.
         while let Some(Act::Change(next)) = self.plan.front()
             && *next == self.phase()
         {
@@ -227,9 +227,11 @@ impl Run {
             return;
         };
         let waits = match self.command {
-            // A supervisor that restarts the import must not disturb a cutover.
+            // Wait for the other run. It may be a cutover, which an automatically restarted import must not
+            // disturb.
             Command::Import => lives,
-            // The running import may have spooled changes that the source has already dropped.
+            // Wait until a running import has nearly caught up: it may have buffered changes that the source
+            // has already dropped.
             Command::Switch { source_is_lost: false } => {
                 lives && (!self.has_waited || now.by.starts_with("switch"))
             }

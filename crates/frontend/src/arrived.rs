@@ -19,8 +19,8 @@ use crate::page::Part;
 const WAITING_BYTES_MAX: usize = 64 << 10;
 /// A paused connection is read again when at most this number of bytes is queued.
 const WAITING_BYTES_FEW: usize = WAITING_BYTES_MAX / 2;
-/// Commands up to this size are copied if they stay queued after the client's fair share, because they share
-/// a read buffer with other commands.
+/// Commands up to this size are copied if they stay queued after the client's fair share, because they would
+/// otherwise keep a large shared read buffer in memory.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// A command as a client has sent it.
@@ -57,8 +57,8 @@ impl SentCommand {
 pub(crate) struct Arrived {
     pub(crate) commands: VecDeque<SentCommand>,
     bytes: usize,
-    /// The number of commands at the front of the queue that no longer need to be copied out of a read
-    /// buffer.
+    /// The number of commands at the front of the queue that `end_turn` has already handled. These are not
+    /// copied out of their read buffer again.
     kept: usize,
     /// The client is in [`FairShare::ready`].
     has_turn: bool,

@@ -31,16 +31,18 @@ impl Client {
     /// Reserves a place for the answer in the client's outbox, and returns the request for the replica.
     pub(crate) fn expect(&mut self, call: &ClientCommand<'_>, operation: Operation, then: Then) -> Request {
         let caller = match (&then, &operation) {
-            // The server makes these reads for itself, so the client needs no permission for them.
+            // These reads only show that the server is up to date, so the client needs no permission for
+            // them.
             (Then::Subscribe(..) | Then::Tell, _) => Caller::owner(),
             // The replica checks the permissions for the command in ONCE, and for the commands of a
-            // transaction, which may have been queued for long.
+            // transaction, because the permissions may have changed since the commands were queued.
             (Then::Exec(_), _) | (_, Operation::InSession(_, LoggedWrite::Once { .. })) => {
                 call.caller.unchecked()
             }
             _ => call.caller.clone(),
         };
-        // The time spent waiting for an element must not count as latency.
+        // Keep no statistics for a blocking command, whose waiting time must not count as latency, or for a
+        // request of the server itself.
         let asked = (!matches!(then, Then::Take | Then::Tell))
             .then(|| Asked::new(call.name, &operation, call.arrived));
         self.is_held |= then.holds();
@@ -50,7 +52,8 @@ impl Client {
         Request { connection: call.from, tag, caller, operation }
     }
 
-    /// Runs `EXEC`. `counts` is stored in [`Executed::counts`]. Returns the answer if it is known already.
+    /// Runs `EXEC`. `counts` has the number of receivers of each `PUBLISH` ([`Executed::counts`]). Returns
+    /// the answer if it is known already.
     pub(crate) fn exec(
         &mut self,
         call: &ClientCommand<'_>,
@@ -59,8 +62,8 @@ impl Client {
         out: &mut Output,
     ) -> Result<Option<Bytes>, String> {
         let Some(multi) = self.multi.take() else { return Err("ERR EXEC without MULTI".to_owned()) };
-        // If this is a retry from another connection, the keys may have changed between the two `WATCH`
-        // commands.
+        // A retried transaction counts as having unknown watched keys: they may have changed between the
+        // `WATCH` on the earlier connection and the `WATCH` on this connection.
         let repeats = self.repeats();
         let watched = self.watched.take().filter(|watched| watched.is_empty() || !repeats);
         let bytes = multi.bytes();
@@ -69,7 +72,8 @@ impl Client {
             return Err("EXECABORT Transaction discarded because of previous errors.".to_owned());
         }
         if once.is_some() && multi.commands.iter().any(|queued| !matches!(queued, Queued::Data(_))) {
-            // A duplicate returns only the reply that the replica has stored.
+            // A retry would get only the stored reply, which lacks the answers to commands that the server
+            // runs itself.
             let text = "EXECABORT Transaction discarded because ONCE EXEC accepts only commands on keys.";
             return Err(text.to_owned());
         }
@@ -99,8 +103,8 @@ impl Client {
         let once = once.or(self.once(&command));
         let operation = match once {
             _ if is_known => transaction::operation(command, once),
-            // The transaction may have run on another connection. If it has not, the discard makes sure that
-            // it never runs.
+            // The transaction may have run on another connection. If it has not, `discard` uses up its
+            // sequence number, so that it never runs.
             Some(once) => once.discard(),
             None => {
                 // The versions of the watched keys are not known, so any of them may have changed.

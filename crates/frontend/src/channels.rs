@@ -1,7 +1,8 @@
 //! Which clients of this server receive the messages of which channels.
 //!
 //! Messages are part of the log. So every server sees all of them, in the same order, and passes them on to
-//! its own clients. A server needs the subscriptions of the other servers only to count receivers.
+//! its own clients. A server needs the subscriptions of the other servers only to count receivers. Here, a
+//! *step* is a unit of work in pattern matching, and an *input* is one `Input::Published`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -533,7 +534,7 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     /// Whether this message can join the batch. It cannot if the receivers match through different patterns:
-    /// a client that receives a message in several ways would get the messages in another order.
+    /// a client with two matching subscriptions would get messages in the order A B A B instead of A A B B.
     fn takes(&self, receivers: &[Receiver], message: &Sent) -> bool {
         let pattern = |receiver: Option<&Receiver>| receiver.and_then(|(_, pattern)| pattern.clone());
         self.bytes + bytes_of(message) <= BATCH_BYTES_MAX
@@ -552,7 +553,7 @@ struct Delivery<'a> {
     clients: &'a mut ById,
     messages_left: usize,
     bytes_left: usize,
-    /// Each client is written to once, however many messages it gets.
+    /// The clients that have got messages. The socket of each is written once, at the end.
     told: BTreeSet<ConnectionId>,
 }
 

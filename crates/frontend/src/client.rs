@@ -19,7 +19,7 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 const WAITING_MAX: usize = 8_192;
 /// The most bytes of one client's commands that may wait for an answer. The writes of all clients share one
 /// queue, so a client that sends megabytes in advance delays all other clients. Two commands of the maximum
-/// size fit, so that one command is always being processed.
+/// size fit, so that the next command is ready when the first is answered.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The connection state of one client.
@@ -181,7 +181,8 @@ impl Client {
         self.numbering.is_some_and(|numbering| numbering.repeats())
     }
 
-    /// Whether the command that has just run gets no answer. Must be called once after each command.
+    /// Whether the command that has just run gets no answer (`CLIENT REPLY`). Also advances the sequence
+    /// number and the reply mode, so it must be called exactly once for each command.
     pub(crate) fn is_silent(&mut self) -> bool {
         self.numbering.iter_mut().for_each(Numbering::count);
         match self.replies {

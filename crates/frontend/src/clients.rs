@@ -50,7 +50,7 @@ pub struct Clients {
     events: Events,
     /// The changes and events that the replica was last told to report.
     wanted: Wanted,
-    /// Memory for the commands that go to the replica.
+    /// A buffer that the arguments of the commands for the replica share, to save allocations.
     room: BytesMut,
     message_bytes_max: usize,
 }
@@ -251,12 +251,12 @@ impl Clients {
         own + self.channels.bytes(id) + self.waiting.bytes(id) + self.tracking.bytes(id)
     }
 
-    /// Whether this client waits for an element.
+    /// Whether this client waits in a blocking command.
     pub fn is_waiting(&self, id: ConnectionId) -> bool {
         self.waiting.idle_tag(id).is_some()
     }
 
-    /// How many clients wait for an element, or for the end of a pause.
+    /// How many clients wait in a blocking command, or for the end of `CLIENT PAUSE`.
     pub fn waiting(&self) -> usize {
         let paused = self.pause.clients().iter().filter(|id| !self.waiting.has_client(**id));
         self.waiting.count() + paused.count()

@@ -154,7 +154,8 @@ impl Server {
         if number.max(confirmed) > NUMBER_MAX {
             return None;
         }
-        // Perhaps this server had another data directory before, with higher numbers.
+        // Never use a number below one that the other server has confirmed. This server may have sent higher
+        // numbers before its data directory was replaced.
         *sent = confirmed.max(*sent);
         if confirmed == self.last.number && matches!(self.last.state, State::IsSent(_)) {
             self.known = self.last.known;
@@ -246,8 +247,8 @@ impl Elsewhere {
             }
             Heard::Disconnected(node) => drop(self.servers.remove(&node)),
             Heard::Message(node, message) => {
-                // Ignore a late message from a server that has disconnected. A message that came before the
-                // connection is sent again.
+                // Ignore a late message from a server that has disconnected. A message that arrives before
+                // `Heard::Connected` is ignored too, and its sender repeats it.
                 let Some(server) = self.servers.get_mut(&node) else { return };
                 // An invalid message is ignored.
                 out.told.extend(server.hears(message, &mut self.number, own).map(|answer| (node, answer)));

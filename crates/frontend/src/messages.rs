@@ -44,24 +44,25 @@ pub enum Input<'a> {
     Published(&'a Published),
     /// News from another server.
     Heard(Heard),
-    /// The commands that scripts have run, each with the client and the tag of the script. Must come before
-    /// [`Input::Changed`].
+    /// The commands that scripts have run, each with the script's client and tag (the running number of the
+    /// script's answer on its connection). Must come before [`Input::Changed`].
     Scripted(&'a [(ConnectionId, u64, Trace)]),
     /// These keys have changed; `None` if any key may have changed. The second field has the answers of the
     /// same step of the replica, which must be given after this input.
     Changed(Option<&'a [ChangedKey]>, &'a [Answer]),
-    /// A client that waits for an element gets this answer instead, if it still waits.
+    /// A client that waits in a blocking command gets this answer, if it still waits.
     Unblock(ConnectionId, Data),
     /// `CLIENT PAUSE` until this time. Writes wait, and reads wait too if the flag is true. `None` ends the
     /// pause.
     Pause(Option<(Duration, bool)>),
     /// `MONITOR`.
     Monitor(ConnectionId),
-    /// A command for clients that have sent `MONITOR`.
+    /// An encoded line that describes a command, for the clients that have sent `MONITOR`.
     Monitored(&'a [u8]),
     /// A message of the server for this client. It answers no command.
     Push(ConnectionId, Message),
-    /// The data may have changed, or time has passed: clients that wait for an element may get it.
+    /// The data may have changed, or time has passed: checks whether the clients in blocking commands can be
+    /// answered.
     Look(Look<'a>),
 }
 
@@ -213,7 +214,7 @@ pub enum Closed {
     LeavesMessages(usize),
     /// The client would miss messages without noticing it.
     MissesMessages,
-    /// The client waits for an element, and has disconnected or must go to another server.
+    /// The client waits in a blocking command, and has disconnected or must go to another server.
     Waits,
 }
 
@@ -228,7 +229,7 @@ pub struct Done {
     pub is_error: bool,
     /// The errors in the command's answer.
     pub errors: Vec<String>,
-    /// The command has found something.
+    /// The answer is neither an error, nor nil, nor 0. For a read of a key, that counts as a hit.
     pub is_hit: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::messages::Output;
 
 /// The channel of changed keys for clients that use RESP2.
 pub(crate) const INVALIDATE: &[u8] = b"__redis__:invalidate";
-/// Memory of a key in a message besides its name.
+/// The memory that each key needs in an invalidation message, in addition to the key's name.
 pub(crate) const TOLD_KEY_BYTES: usize = 100;
 
 /// The invalidations of one step.

@@ -1,8 +1,8 @@
 //! Delays reads that must not see an element which a blocked client gets.
 //!
 //! For example, `RPUSH` gives its element to a client in `BLPOP`, and no client may see that element in the
-//! list afterwards. Here, taking the element is a separate request, which starts when `RPUSH` is answered. So
-//! the reads of this server's clients wait for that request.
+//! list afterwards. In Quorate, taking the element is a separate request, which starts when `RPUSH` is
+//! answered. So the reads of this server's clients wait for that request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,13 +74,15 @@ impl Offered {
 }
 
 impl Around<'_> {
-    /// Whether this request must wait. `writes` caches the tag of each client's first unanswered write.
+    /// Whether this request must wait. `writes` caches the tag (the running number on the connection) of each
+    /// client's first unanswered write.
     fn must_wait(&self, request: &Request, writes: &mut BTreeMap<ConnectionId, Option<u64>>) -> bool {
         let Operation::Read(command) = &request.operation else { return false };
         if !self.waiting.has_queues() || self.is_paused || self.waiting.has_client(request.connection) {
             return false;
         }
-        // The client's own write may still bring an element.
+        // An earlier, unanswered write of the same client may still add an element that a blocked client
+        // gets.
         let mut first_write = || {
             let client = self.clients.get(&request.connection);
             client.and_then(|client| client.outbox.first_write())

@@ -15,12 +15,12 @@ use crate::messages::Then;
 use crate::page::Part;
 use crate::sizes::{SLOT_BYTES, data_bytes, items_bytes, shared_bytes, shared_value_bytes};
 
-/// The answer to a command of a transaction.
+/// The answer to a command that is queued between `MULTI` and `EXEC`.
 pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
 /// Up to this total size, the `QUEUED` answers of a transaction wait for the answer to `EXEC`. Then one write
 /// to the socket sends all of them.
 const QUEUED_BYTES_MAX: usize = 4 << 10;
-/// The most slots for which an idle connection keeps memory.
+/// The most slots (places for answers, see `Outbox`) for which an idle connection keeps memory.
 const SLOTS_KEPT_MAX: usize = 1_024;
 /// Memory of an answer to `MEMBERS`. Its size is bounded by the number of members.
 const MEMBERS_COST_BYTES: usize = 8 << 10;
@@ -230,7 +230,8 @@ impl Outbox {
         self.slots.is_empty() && self.messages.is_empty()
     }
 
-    /// Whether only the answers to `MULTI` and to the commands after it can be sent, and `EXEC` has come.
+    /// Whether to hold back the ready answers: they are only the `OK` of `MULTI` and `QUEUED`, and the answer
+    /// to `EXEC` is pending.
     fn waits_for_exec(&self) -> bool {
         let has_message = self.messages.front().is_some_and(|(before, _)| *before <= self.first_tag);
         let mut bytes = 0;

@@ -43,7 +43,8 @@ impl Pause {
 
     /// Whether this input is the transaction that begins the pause. The rest of that transaction still runs.
     pub(crate) fn is_begun_by(&mut self, input: &Input<'_>) -> bool {
-        // While a command runs, its client and all others send nothing else.
+        // No other command can come between `Input::Pause` and the end of the command that caused it. So the
+        // next of these inputs belongs to that command.
         let is_end = matches!(input, Input::Command(_) | Input::Answered(..) | Input::Refused(..));
         let begins = is_end && std::mem::take(&mut self.begins);
         begins && matches!(input, Input::Command(call) if matches!(call.order, ClientRequest::Exec(_)))
@@ -74,8 +75,8 @@ impl Pause {
             _ if is_not_paused(request) => holds_reads,
             Operation::Write(_) => true,
             Operation::InSession(_, write) => !matches!(write, LoggedWrite::ExtendSession { .. }),
-            // Before a login, the server asks whether it is up to date. An administrator must be able to end
-            // the pause.
+            // The server sends this empty read before a login, to check that it is up to date. The read must
+            // not wait, so that an administrator can log in and end the pause.
             Operation::Read(keyspace::Command::Transaction(it)) if it.commands.is_empty() => false,
             Operation::Read(_) => holds_reads,
             Operation::Backup(_) | Operation::Members(_) => false,

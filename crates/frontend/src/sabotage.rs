@@ -51,7 +51,7 @@ pub(crate) fn changes(name: &Name) -> Option<()> {
     (is_on("subscription-untold") && name.1.len() % 10 == 4).then_some(())
 }
 
-/// A client is told of a change before it has the old value.
+/// A caching client gets the invalidation of a key before the answer with the old value.
 pub(crate) fn tag_of_read() -> Option<u64> {
     is_on("told-too-early").then_some(0)
 }
@@ -67,7 +67,8 @@ pub(crate) fn once(session: SessionId, next: Seq) -> Option<Once> {
     })
 }
 
-/// A command that was also sent through another server may still take an element.
+/// After its timeout, a blocking command that was also sent through another server can still take an element
+/// there.
 pub(crate) fn give_up(waiting: &mut Waiting, number: u64, nothing: &Reply) -> Option<Option<Reply>> {
     is_on("wait-not-ended").then(|| {
         waiting.remove(number);

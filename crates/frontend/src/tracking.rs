@@ -8,7 +8,7 @@
 //! - An invalidation comes before the answers to later commands. So with the answer to any command on keys,
 //!   the client knows of all writes that were acknowledged before it sent the command.
 //! - The invalidation for a client's own write comes after the answer to that write, because the client may
-//!   cache what it writes.
+//!   cache what it writes. (The *tag* of a command is the running number of its answer on the connection.)
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -525,7 +525,7 @@ impl Tracking {
         for (client, tracker) in &mut self.by_client {
             let (is_new, reads) = (std::mem::take(&mut tracker.is_new), tracker.take_reads());
             let after = notices.clients.get(client).map_or(0, |client| client.outbox.answered());
-            // The replica reports changes only from now on, but a new client has read nothing before.
+            // A client that has just turned tracking on has cached nothing, so it needs no full invalidation.
             if !is_new {
                 let (first, write) = answered.get(client).copied().unwrap_or((0, None));
                 // Another client may have changed the keys before this client sent its first answered

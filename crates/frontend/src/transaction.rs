@@ -127,7 +127,8 @@ pub(crate) struct Watched {
     bytes: usize,
 }
 
-/// The state of a key that `WATCH` has observed. See [`WatchedKey`].
+/// The version of a key, and the number of the last write command, at the time of `WATCH`. See
+/// [`WatchedKey`].
 #[derive(Clone, Copy, Debug)]
 struct Observed {
     version: u64,

@@ -78,7 +78,7 @@ pub(crate) struct Block {
     keys: Vec<Key>,
     /// The keys whose queues do not contain the client at present.
     absent: Vec<Key>,
-    /// The client is among those that wait for a change feed.
+    /// The client is in `Waiting::followers`, because it waits for a change feed.
     follows: bool,
     /// Memory that the client needs as long as it waits.
     bytes: usize,
@@ -86,7 +86,7 @@ pub(crate) struct Block {
     entries: Option<WantedEntries>,
     /// The timeout; `None` if the client waits forever.
     wait: Option<Duration>,
-    /// The session that the client continues.
+    /// The session that the client has named with `SESSION USE`.
     session: Option<SessionId>,
     /// The command belongs to a session, and may be a retry of a command that was sent through another
     /// server.
@@ -94,8 +94,8 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// The conditions for a blocking command under `ONCE`. Such a command does not wait, but it may also have
-    /// been sent through another server.
+    /// The conditions for a blocking command inside `ONCE`. Such a command does not wait. It counts as a
+    /// retry, because it may also have been sent through another server.
     pub(crate) fn of_once() -> Self {
         Self {
             kind: Kind::List,
@@ -131,7 +131,8 @@ enum Stage {
     Takes(Key),
     /// The timeout has ended, and the replica checks for elements that this server has not seen yet.
     Looks,
-    /// The replica runs the command for the last time.
+    /// The replica runs the command, although this server has seen no element. The answer is final, unless it
+    /// is nil and the timeout has not ended.
     TakesLast,
     /// The timeout has ended, and the replica discards the command's sequence number. The command may also
     /// have been sent through another server, and must not take an element that no client waits for.
@@ -160,7 +161,7 @@ pub(crate) struct Waiting {
     idle: Vec<u64>,
     /// The number of the latest command.
     latest: u64,
-    /// Keys that may have more elements for clients that wait.
+    /// Keys that the next look must check again, because they may have more elements for waiting clients.
     doubtful: BTreeSet<Key>,
     extended: Extended,
     /// The time of the last look.
@@ -423,7 +424,8 @@ impl Waiting {
         let kind = waiter.block.kind;
         let mut found = waiter.block.keys.iter().filter_map(|(database, key)| keyspace.get(*database, key));
         if waiter.block.is_repeat
-            // A consumer exists as soon as it asks, and only the leader knows which entry is the last.
+            // A read of streams cannot wait first: `XREADGROUP` must create its consumer, and only the leader
+            // knows the last entry, for which `$` stands.
             || waiter.block.entries.is_some()
             || found.any(|value| value.kind() != Some(kind))
             || !keyspace.placement().allows(waiter.block.keys.iter().map(|(database, key)| (*database, &key[..])))
@@ -472,7 +474,7 @@ impl Waiter {
         out.requests.push(Request { operation, caller, ..self.request.clone() });
     }
 
-    /// The group of the consumer that waits.
+    /// The consumer group, if the command is `XREADGROUP`.
     fn group(&self) -> Option<&[u8]> {
         self.block.entries.as_ref()?.group()
     }

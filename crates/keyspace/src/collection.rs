@@ -76,8 +76,8 @@ pub const COLLECTION_BYTES_MAX: u64 = 256 << 20;
 pub const DELIVERED_BYTES_MAX: u64 = 2 * COLLECTION_BYTES_MAX;
 /// A snapshot with a larger collection is malformed. No command comes near this size.
 pub const LOADED_BYTES_MAX: u64 = 2 * DELIVERED_BYTES_MAX;
-/// Bytes of the hash that precedes each field or member in the tree. The order of the names is therefore
-/// arbitrary, and the hash can be the cursor of a scan.
+/// In the tree, each name (a field or member) is preceded by a hash code of this size. The names are
+/// therefore sorted by hash code, which can serve as the cursor of a scan.
 const HASH_BYTES: usize = 4;
 /// Bytes of the score that precedes each member of a sorted set, encoded so that the bytes sort like the
 /// numbers.
@@ -128,7 +128,8 @@ impl<'a> Iterator for Names<'a> {
             Self::Tree(pairs) => pairs.next().map(|(key, value)| (&key[HASH_BYTES..], value)),
             Self::Small(pairs) => {
                 let (member, score) = pairs.next()?;
-                // Charges as much as reading a second tree would, because other servers may have one.
+                // Charge as much as for reading the `scores` tree. Other servers may have that tree for the
+                // same set, and all servers must charge the same.
                 charge_for_next(HASH_BYTES + member.len() + score.len()).then_some((member, score))
             }
             Self::Packed(pairs, left) => {
@@ -152,7 +153,8 @@ impl ExactSizeIterator for Names<'_> {}
 
 fn digest_of(key: &[u8], value: &[u8]) -> u64 {
     let lengths = (key.len() as u64) << 32 | value.len() as u64;
-    // Only hashes and streams have both a key and a value, and a CRC call is slow even for no bytes.
+    // Skip an empty key or value, because a CRC call is slow even for no bytes. Only hashes and streams have
+    // both.
     let append = |sum, part: &[u8]| if part.is_empty() { sum } else { crc32c::crc32c_append(sum, part) };
     mix(u64::from(append(append(0, key), value)) ^ mix(lengths))
 }
@@ -208,7 +210,7 @@ impl Collection {
     }
 
     /// Whether the collection has no content, so that its key must not exist. A stream is never empty in this
-    /// sense, because it always has a state.
+    /// sense, because it keeps its last id and its groups even without entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0 && self.kind != Kind::Stream
     }
@@ -252,7 +254,7 @@ impl Collection {
         if kind == Kind::Stream {
             return Self::load_stream(seed, bytes);
         }
-        // The deadlines of fields begin with an empty key.
+        // In a hash, a pair with an empty key separates the fields from their deadlines.
         let mut rest = Pairs(bytes);
         let mut end = 0;
         while kind == Kind::Hash && rest.next().is_some_and(|(key, _)| !key.is_empty()) {

@@ -61,8 +61,8 @@ redis.call('xadd', KEYS[1], '*', 'message', ARGV[3])
 return 1
 """
 
-# Moves the oldest jobs from the lists of Celery's Redis transport into the stream, x Keys that are
-# not lists are skipped.
+# Moves the oldest jobs from the lists of Celery's Redis transport into the stream, and returns how
+# many it has moved. Keys that are not lists are skipped.
 MOVE = """
 local moved = 0
 for place = 2, #KEYS do

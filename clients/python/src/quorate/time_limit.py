@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 
 # A server answers within 4 seconds, if only with an error. So if a command has waited on a server
-# for longer than this time, the server has accepted it, and the command is blocking.
+# for longer than this time, the server has accepted the command.
 ACCEPTED_AFTER = 5.0
 
 

@@ -26,7 +26,8 @@ impl Relay {
     /// If the relay must leave this server.
     pub fn received<R: Reply>(&mut self, reply: R, out: &mut Output<R>) -> Result<(), Leave> {
         if reply.is_push() && !matches!(self.state, ConnectionState::AwaitingMessages { .. }) {
-            // During the setup, a push message is meant for the client that used the connection before.
+            // Drop a push message during the setup: the caller may reuse connections, so the message is meant
+            // for the previous client.
             if !matches!(self.state, ConnectionState::AwaitingSetup(_)) {
                 self.listener.note(&reply);
                 out.client.push(Answer::Reply(reply));

@@ -88,7 +88,8 @@ fn texts(frame: &Frame) -> Box<dyn Iterator<Item = &Bytes> + '_> {
     }
 }
 
-/// The size of the longest command name in a confirmation, with its length prefix.
+/// The reply that confirms the start or end of a subscription begins with the command's name. This is the
+/// size of the longest such name, with its length prefix.
 const CONFIRMATION_START_BYTES: usize = "12\r\npunsubscribe\r\n".len();
 
 /// A reply as the server has sent it.
@@ -136,7 +137,8 @@ impl Reply for RawReply {
     }
 
     fn subscriptions(&self) -> Option<(bool, i64)> {
-        // Every message for a subscriber passes here, so only possible confirmations are decoded.
+        // This runs for every message to a subscriber. To save time, decode only what looks like a
+        // confirmation.
         let rest = self.0.strip_prefix(b"*3\r\n$").or_else(|| self.0.strip_prefix(b">3\r\n$"))?;
         memmem::find(&rest[..rest.len().min(CONFIRMATION_START_BYTES)], b"subscribe\r\n")?;
         self.decoded().subscriptions()

@@ -39,7 +39,7 @@ pub(super) enum Role {
     Refused(&'static str),
 }
 
-/// The subcommands of `CLIENT` that are settings. All other subcommands run once.
+/// The subcommands of `CLIENT` that are settings. The others are not repeated on a new connection.
 const CLIENT_SETTINGS: [&[u8]; 5] = [b"setname", b"setinfo", b"tracking", b"no-evict", b"no-touch"];
 /// With these notifications, a server that shuts down would send the client away from the relay.
 const NO_NOTIFICATIONS: &str =

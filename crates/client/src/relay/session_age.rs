@@ -1,10 +1,10 @@
 //! A relay replaces its session when half of the session's TTL has passed.
 //!
-//! If a retry finds that its session has expired, nothing shows whether the first attempt has run, and the
-//! client gets `SESSIONEXPIRED`. So a write must never begin in a session that is about to expire. The relay
-//! cannot tell when that is: only writes extend a session, the relay does not know which commands write, and
-//! in a sharded cluster the session expires separately in each group. But no session expires before its TTL
-//! has passed since it was opened.
+//! If a retry finds that its session has expired, the relay cannot tell whether the first attempt has run,
+//! and the client gets `SESSIONEXPIRED`. So a write must never begin in a session that is about to expire.
+//! The time of expiry is unknown to the relay: only writes extend a session, the relay does not know which
+//! commands write, and in a sharded cluster the session expires separately in each group. But no session
+//! expires before its TTL has passed since it was opened.
 
 use bytes::Bytes;
 use quorate_resp::encode_command;

@@ -15,7 +15,7 @@ pub(super) struct Setting {
 }
 
 impl Relay {
-    /// Whether the client has logged in itself.
+    /// Whether the client has sent its own login, with `AUTH` or `HELLO`.
     #[must_use]
     pub fn has_login(&self) -> bool {
         self.settings.iter().any(|setting| setting.is_login)

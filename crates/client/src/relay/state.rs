@@ -18,7 +18,8 @@ pub(super) enum ConnectionState {
     AwaitingSessionUse,
     /// The last entry of a stream. Its id replaces a `$` in the client's `XREAD BLOCK`.
     AwaitingLastEntry,
-    /// The reply to a probe, which shows whether a command has run that was stopped after crashes.
+    /// The reply to a probe, which finds out whether a command has run. The relay probes a command that it no
+    /// longer retries because servers have crashed during it.
     AwaitingOutcome(Probe),
     /// The replies to the client's commands, if any are in flight. This is the normal state.
     AwaitingReplies,

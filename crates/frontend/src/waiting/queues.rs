@@ -1,4 +1,5 @@
-//! The queues of blocked clients for each key, and which client gets a new element.
+//! The queues of blocked clients for each key, and which client gets a new element. A `number` identifies a
+//! blocking command; numbers are assigned in the order of arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,8 @@ pub(super) struct Queue {
     consumers: BTreeMap<Box<[u8]>, BTreeSet<u64>>,
     /// The number of commands that the replica is running because of this key.
     taking: usize,
-    /// The consumer groups for which a command counted in `taking` reads. Afterwards, the group's next
-    /// consumer may get the entries that are left.
+    /// The consumer groups for which the replica is running an `XREADGROUP` on this key. The next consumer of
+    /// such a group is woken only after that command is answered.
     groups: BTreeSet<Box<[u8]>>,
 }
 
@@ -175,8 +176,8 @@ impl Waiting {
         }
     }
 
-    /// Whether the replica can be asked to run this command because of this key. If not, the client leaves
-    /// the queue.
+    /// Whether this command can take an element of this key: its client is still connected, and no request is
+    /// in flight for it. If not, the client leaves the queue.
     fn is_free(&mut self, number: u64, key: &Key, look: &Look<'_>, out: &mut Output) -> bool {
         let waiter = &self.waiters[&number];
         if !matches!(waiter.stage, Stage::Waits) {
@@ -241,7 +242,7 @@ impl Waiting {
         }
     }
 
-    /// Wakes the clients that follow changes of keys, if a change for them has arrived.
+    /// Wakes the clients that wait for a change feed, if a change for them has arrived.
     pub(super) fn offer_changes(&mut self, keyspace: &Keyspace, look: &Look<'_>, out: &mut Output) {
         for (number, seen) in self.followers.look(keyspace) {
             let waiter = &self.waiters[&number];

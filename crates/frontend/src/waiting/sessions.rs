@@ -1,4 +1,5 @@
-//! A session does not expire while its client waits: this server extends it from time to time.
+//! A session does not expire while its client waits in a blocking command: this server extends it from time
+//! to time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use quorate_replica::replica::{ConnectionId, Request};
 use super::{Look, Waiting};
 use crate::messages::Output;
 
-/// A session is extended after its TTL divided by this number, so two attempts may fail.
+/// A session is extended this many times per TTL, so it survives two failed attempts.
 const EXTEND_PART: u32 = 3;
 /// No client has this id, so the answer is dropped.
 const NO_CLIENT: ConnectionId = ConnectionId(0);

@@ -39,7 +39,7 @@ pub(super) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     }
 }
 
-/// The two characters of each byte.
+/// The two characters that each byte of a compact text stands for.
 const PAIRS: [[u8; 2]; 256] = {
     let mut pairs = [[0; 2]; 256];
     let mut byte = 0;

@@ -1,5 +1,6 @@
-//! Hash fields with a TTL. Their deadlines are in the second tree of the hash, which exists only while a
-//! field has a deadline. An empty key comes first, and marks the start of this tree in a snapshot.
+//! Hash fields with a TTL. Their deadlines are in the second tree of the hash (`Collection::more`), which
+//! exists only while a field has a deadline. An empty key comes first, and marks the start of this tree in a
+//! snapshot.
 //!
 //! | key | value |
 //! |---|---|
@@ -137,7 +138,7 @@ impl Collection {
                     let deadline_ms = value.try_into().ok().map(u64::from_be_bytes)?;
                     self.set_deadline(field, Some(deadline_ms));
                 }
-                // The empty key and the keys by time are derived from the keys by field.
+                // Skip the empty key and the `t` keys: `set_deadline` creates them from the `f` keys.
                 None | Some((&BY_TIME, _)) => {}
                 Some(_) => return None,
             }

@@ -1,5 +1,5 @@
-//! Changes a packed hash directly in its block, without unpacking it. Unpacking computes the hash of each
-//! field, which would double the time of an `HSET`.
+//! Changes a packed hash (a small hash that is stored as one block of bytes) without unpacking it. Unpacking
+//! computes the hash code of each field, which would double the time of an `HSET`.
 //!
 //! Results and costs must equal those of [`Collection::set`](super::Collection::set) and
 //! [`Collection::remove`](super::Collection::remove).
@@ -46,7 +46,7 @@ impl Packed<'_> {
 }
 
 impl Fields<'_> {
-    /// Each field with its value, and with its bytes in the block.
+    /// Each field with its value, and the range of bytes that both take up in the block.
     fn places(&self) -> impl Iterator<Item = (Pair<'_>, Range<usize>)> {
         let (mut pairs, all) = (Pairs(&self.block[HEAD_BYTES..]), self.block.len());
         std::iter::from_fn(move || {

@@ -1,4 +1,5 @@
-//! Read access to a collection, whether it is packed or not.
+//! Read access to a collection, whether or not it is packed (stored as one block of bytes, because it is
+//! small).
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -35,7 +36,7 @@ impl<'a> Found<'a> {
     }
 
     /// Charges for opening a packed collection. Some commands read the block directly, but are still charged
-    /// for opening it: they opened the block when their costs were defined, and costs must not change.
+    /// for opening it: an earlier version did open the block, and costs are part of the log format.
     pub(crate) fn charge_to_open(&self) {
         if let Self::Packed { packed, .. } = self {
             charge_ns(packed.opening_ns());

@@ -101,8 +101,8 @@ impl Collection {
         self.take(&[&[GROUP], name].concat());
     }
 
-    /// How many entries were not yet delivered to a group, if that can be known. With `is_corrected`, the
-    /// result matches the lag that Redis 7.4.2 reports.
+    /// How many entries were not yet delivered to a group, if that can be known. With `is_corrected` (from
+    /// format level `LEVEL_OF_DATA_BUDGETS` on), the result matches the lag that Redis 7.4.2 reports.
     pub(crate) fn lag(&self, group: &Group, is_corrected: bool) -> Option<i64> {
         let State { added, deleted, .. } = self.state();
         if is_corrected {

@@ -10,19 +10,19 @@ use crate::tree::Tree;
 /// The digest of an element is multiplied by this number once for each element before it, so that the digest
 /// of a list depends on the order.
 const PLACE_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-/// `PLACE_FACTOR * PLACE_FACTOR_INVERSE == 1`.
+/// `PLACE_FACTOR * PLACE_FACTOR_INVERSE == 1`, modulo 2^64.
 const PLACE_FACTOR_INVERSE: u64 = inverse(PLACE_FACTOR);
 /// If more elements than this are removed from the middle of a list, the list is rebuilt.
 ///
 /// **Part of the log format:** removing elements one by one and rebuilding have different costs.
 const REMOVED_SINGLY_MAX: usize = 8;
-/// Rebuilding a list takes about as long as removing 1/16 of its elements from the ends. Trimming a stream
-/// and removing expired hash fields use this threshold, too.
+/// A list is rebuilt if more than about 1/16 of its elements are removed from the ends, because rebuilding is
+/// then faster. Trimming a stream and removing expired hash fields use this threshold, too.
 ///
 /// **Part of the log format:** removing elements one by one and rebuilding have different costs.
 pub(super) const REMOVED_PART: usize = 16;
 
-/// The inverse of an odd number. Each step doubles the number of correct bits.
+/// The multiplicative inverse of an odd number, modulo 2^64. Each step doubles the number of correct bits.
 const fn inverse(odd: u64) -> u64 {
     let mut result = odd;
     let mut bits = 3;

@@ -30,8 +30,8 @@ use crate::tree::{Pairs, Tree, put, put_length, take_length};
 /// A collection with more items or bytes is not packed.
 pub(super) const ITEMS_MAX: usize = 128;
 pub(super) const BYTES_MAX: usize = 2_048;
-/// A sorted set with a longer member is not packed. The length of such a member would need different numbers
-/// of bytes in the two trees, which `Packed::overhead_bytes` does not allow for.
+/// A sorted set with a longer member is not packed. The length prefix of such a member could have different
+/// sizes in the two trees of the unpacked set, which `Packed::overhead_bytes` does not allow for.
 const SCORED_BYTES_MAX: usize = 119;
 /// A set with more members does not store them as compact texts, because encoding would take too long.
 const COMPACT_MAX: usize = 32;
@@ -131,7 +131,8 @@ impl<'a> Packed<'a> {
     }
 
     /// The accounted length of the block at format levels below
-    /// [`LEVEL_OF_REAL_MEMORY`](crate::LEVEL_OF_REAL_MEMORY), which include the hashes of fields.
+    /// [`LEVEL_OF_REAL_MEMORY`](crate::LEVEL_OF_REAL_MEMORY). Those format levels also count the hash codes
+    /// of the fields, although the block does not store them.
     pub(crate) fn counted_bytes(self) -> usize {
         if self.kind == Kind::Hash { HEAD_BYTES + self.bytes() } else { self.block.len() }
     }

@@ -10,8 +10,8 @@
 //! | `o`, producer, number (8 bytes) | the id that the producer gave |
 //! | `t`, number (8 bytes) | producer |
 //!
-//! One sequence of numbers counts the entries of all producers. The name of a producer is preceded by its
-//! length.
+//! In the table, "number" is a running number over the entries of all producers. The name of a producer is
+//! preceded by its length.
 
 use super::streams::{Bytes, decode_numbers, encode_numbers, take_bytes};
 use super::{Collection, Id};
@@ -22,8 +22,8 @@ const PRODUCERS: u8 = b'm';
 const BY_PRODUCER: u8 = b'o';
 const BY_TIME: u8 = b't';
 
-/// Each new id removes at most this many expired ids. **Part of the log format:** the remaining ids are
-/// replicated state.
+/// The most expired ids that are removed when a new id is remembered. **Part of the log format:** the
+/// remaining ids are replicated state.
 const REMOVED_AT_ONCE: usize = 4;
 
 /// The settings and counters of a stream for its idempotent producers.

@@ -259,8 +259,8 @@ impl Collection {
         self.put(b"", &encode_numbers(known));
     }
 
-    /// Announces the time of the next entry. If the stream has no entries, that time becomes
-    /// [`State::origin_ms`].
+    /// If the stream has no entries, sets [`State::origin_ms`] to the time of the entry that is about to be
+    /// added.
     pub(crate) fn begin_at(&mut self, origin_ms: u64) {
         if self.pairs.len() == 0 {
             self.set_state(State { origin_ms, ..self.state() });
@@ -383,7 +383,7 @@ impl Collection {
         self.pairs = Tree::of(self.between(kept));
     }
 
-    /// Whether `XDEL` has removed entries after this id.
+    /// Whether `XDEL` has left a gap between the remaining entries, at this id or later.
     pub(super) fn has_gaps(&self, after: Id) -> bool {
         let deleted = self.state().deleted;
         let first = self.id_at(0);

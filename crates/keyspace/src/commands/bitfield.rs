@@ -173,7 +173,7 @@ fn bitfield(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let end = changed.map(|(field, _)| field.end_byte()).max().unwrap_or(0);
     let grows = edit.string(key)?.map_or(0, Record::len) < end;
     let mut changes = false;
-    // Subscribers are told once, at the end.
+    // Suppress the key event of each single change. One event is published at the end.
     edit.event = "";
     if grows {
         edit.write_at(key, end - 1, &[0])?;
@@ -186,7 +186,7 @@ fn bitfield(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
                 replies.push(reply(old));
                 continue;
             }
-            // A negative number for an unsigned field is above its maximum.
+            // For an unsigned field, a negative number is cast to `u64`, and so overflows the field.
             Action::Set(number, overflow) if field.is_signed => (i128::from(number), overflow),
             Action::Set(number, overflow) => (i128::from(number.cast_unsigned()), overflow),
             Action::Add(number, overflow) => (old + i128::from(number), overflow),
