@@ -6,6 +6,8 @@
 //! log could refuse a write that was accepted, or accept a write that was refused. Do not adjust a cost
 //! because the code has become faster or slower: keep the cost for the existing format levels, and change it
 //! only for a new format level. `tests/old_levels.rs` replays the lower format levels.
+//!
+//! Unless its comment says otherwise, a constant is the cost of the action or item that the comment names.
 
 use std::num::NonZero;
 
@@ -16,21 +18,23 @@ use crate::tree::{Between, Pair};
 
 /// Finding a key.
 pub(crate) const KEY_NS: u64 = 120;
-/// Changing a key, including its record in the history and its key events.
+/// Changing a key, including its record in the history of changes and its keyspace notifications.
 pub(crate) const CHANGED_KEY_NS: u64 = 600;
-/// Finding and changing a key in a command with many keys, which are not in the processor's cache.
+/// Finding a key, and changing a key, in a command with many keys. Such keys are not in the processor's
+/// cache.
 const FAR_KEY_NS: u64 = 300;
 pub(crate) const CHANGED_FAR_KEY_NS: u64 = 1_700;
 /// Looking at a key table, and sorting one of its keys.
 pub(crate) const KEY_TABLE_NS: u64 = 60;
 pub(crate) const SORTED_KEY_NS: u64 = 200;
-/// Finding a name, a score or a place in a collection.
+/// Finding a name, a score or an index in a collection.
 pub(crate) const FOUND_NS: u64 = 150;
 /// Reading the next item of a collection.
 const NEXT_NS: u64 = 10;
 /// Changing an item of a collection.
 pub(crate) const CHANGED_ITEM_NS: u64 = 600;
-/// Changing an item of a sorted set, which has two trees, or of the second tree of a stream or hash.
+/// Changing an item that is stored in a second tree. A sorted set has two trees, and a stream or hash can
+/// have two.
 pub(crate) const CHANGED_SCORE_NS: u64 = 1_150;
 /// A field of an entry in a stream.
 pub(crate) const FIELD_NS: u64 = 90;
@@ -38,11 +42,11 @@ pub(crate) const FIELD_NS: u64 = 90;
 pub(crate) const KEPT_ITEM_NS: u64 = 150;
 /// Sorting a member of a small sorted set by its hash.
 pub(crate) const SMALL_SET_NS: u64 = 60;
-/// Opening a packed collection, for each of its items.
+/// Unpacking one item of a small collection that is stored as one block of bytes.
 pub(crate) const OPENED_ITEM_NS: u64 = 30;
 /// Changing a few bytes of a large string, which has a checksum for each chunk.
 pub(crate) const CHUNK_NS: u64 = 2_000;
-/// Emptying a database, including its creation for the next key.
+/// Emptying a database, and setting up its key tables again when the next key is written.
 pub(crate) const EMPTIED_NS: u64 = 300_000;
 /// Recording a change for undo, and undoing it.
 pub(crate) const UNDO_NS: u64 = 400;
@@ -68,8 +72,8 @@ pub(crate) const EXACT_DISTANCE_NS: u64 = 600;
 /// Bytes that are read in one nanosecond.
 const READ_BYTES_PER_NS: NonZero<usize> = NonZero::new(16).unwrap();
 
-/// Charges `work_ns`, plus a nanosecond for each byte of a name or value that is hashed, or copied and
-/// compared. Returns whether the budget sufficed.
+/// Charges `work_ns`, plus one nanosecond for each of the `bytes` that are hashed, copied or compared.
+/// Returns whether the budget sufficed.
 #[inline]
 pub(crate) fn charge_for(work_ns: u64, bytes: usize) -> bool {
     charge_ns(work_ns + bytes as u64)
@@ -117,7 +121,7 @@ pub(crate) fn charge_to_read(bytes: usize) -> bool {
     charge_ns(ns_to_read(bytes))
 }
 
-/// Charges for reading the next pair, whose size is `bytes`.
+/// Charges for reading the next key-value pair of a tree, whose size is `bytes`.
 #[inline]
 pub(crate) fn charge_for_next(bytes: usize) -> bool {
     charge_ns(NEXT_NS + (bytes / READ_BYTES_PER_NS) as u64)

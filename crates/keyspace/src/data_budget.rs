@@ -1,16 +1,16 @@
 //! The budget for work and memory under which every command runs.
 //!
 //! Commands estimate their own work ([`Context::charge`](crate::Context)), but an estimate can miss
-//! something. So keys, collections and values charge the *data budget* of the running command themselves, and
-//! no command can avoid that. The budget is in a thread-local variable.
+//! something. So the data structures for keys, collections and values also charge the *data budget* of the
+//! running command, and no command can avoid those charges. The budget is in a thread-local variable.
 //!
 //! Once the budget is exhausted (`is_exceeded`), iterators end and lookups find nothing, so that the command
 //! returns soon. Its changes are undone, and its reply is an error.
 //!
 //! **A cost is a formula over the log entry and the replicated state.** It must not depend on what this
 //! server really copies, allocates or compiles, nor on the shape of a tree. Those differ between servers, for
-//! example while one server writes a snapshot. A command would then fail on some servers only, and their data
-//! would diverge.
+//! example while one server writes a snapshot. With such a cost, a command would fail on some servers only,
+//! and their data would diverge.
 //!
 //! **The limits for writes are part of the log format**, because they decide whether a log entry takes
 //! effect. Change them only for a new format level. `OF_READS` and `QUICK_NS_MIN` apply only outside of the
@@ -29,8 +29,8 @@ const OLD_WORK_NS_MAX: u64 = WORK_MAX * WORK_NS;
 /// The factor by which a read outside of the log may do more work than a write. Such a read runs on a thread
 /// of its own.
 const OF_READS: u64 = 2;
-/// The most bytes that one command or transaction may use besides those that stay in the data: for copies,
-/// replies and undo records.
+/// The most bytes that one command or transaction may use for copies, replies and undo records. Bytes that
+/// stay in the keyspace do not count.
 const BYTES_MAX: u64 = 256 << 20;
 /// The main thread does at least this much work for a read before another thread takes over.
 const QUICK_NS_MIN: u64 = 2_000_000;
@@ -55,8 +55,8 @@ struct Count {
 
 /// The value for "no limit": more than any command can be charged.
 const ENDLESS: i64 = 1 << 62;
-/// A single charge is capped at this value, which exceeds every real limit. Millions of such charges fit into
-/// the counters.
+/// A single charge is capped at this value, which exceeds every real limit. The counters then cannot overflow
+/// even after millions of such charges.
 const PAYMENT_MAX: u64 = 1 << 40;
 
 impl Count {

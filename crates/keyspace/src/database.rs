@@ -1,5 +1,8 @@
-//! One database. Its keys are spread over key tables, and a write copies a key table only while a snapshot
-//! shares it.
+//! One database. Its keys are spread over many hash tables, called *key tables*. A write copies a key table
+//! only if a snapshot shares it.
+//!
+//! A *deadline* is the time at which a key or a field expires. The *version* of a key is the serial number of
+//! the write command that last changed it.
 
 use std::sync::Arc;
 
@@ -54,7 +57,7 @@ pub(crate) struct Database {
     pub(crate) digest: u64,
     /// Deadline and hash of all keys that expire.
     pub(crate) deadlines: Deadlines,
-    /// The next deadline of a field, and the hash of its key, for all keys with such fields.
+    /// For each key with fields that expire: the earliest deadline of its fields, and the hash of the key.
     pub(crate) field_deadlines: Deadlines,
     /// The number of the write command that last emptied or swapped the whole database.
     pub(crate) emptied: u64,
@@ -146,7 +149,8 @@ impl Database {
 
     /// The key to which an item of [`Database::deadlines`] belongs.
     pub(crate) fn find_deadline(&self, hasher: Hasher, (deadline_ms, hash): Due) -> Option<Record<'_>> {
-        // A page compares only a few bits of the hash, and many keys can have the same deadline.
+        // A page (a bucket of the key table) compares only a few bits of the hash, and many keys can have the
+        // same deadline.
         let is_it = |it: Record<'_>| it.meta.deadline_ms == deadline_ms && hasher.hash(it.key) == hash;
         self.key_table(key_table_of(hash))?.find(hash, is_it)
     }
@@ -161,8 +165,8 @@ impl Database {
         replace(&mut self.field_deadlines, hash, [before.field_deadline_ms, after.field_deadline_ms]);
     }
 
-    /// Removes expired fields from the hash with the earliest deadline. Returns the key and the number of
-    /// removed fields, or `None` if no field has expired.
+    /// Removes up to `count_max` expired fields from the hash whose next field expires first. Returns the key
+    /// and the number of removed fields, or `None` if no field has expired.
     pub(crate) fn remove_expired_fields(
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
@@ -207,7 +211,7 @@ fn replace(deadlines: &mut Deadlines, hash: u64, [before, after]: [u64; 2]) {
     }
 }
 
-/// The next deadline of a field; 0 if none expires.
+/// The earliest deadline among the fields of this value; 0 if no field expires.
 pub(crate) fn field_deadline(value: Record<'_>) -> u64 {
     value.unpacked().and_then(Collection::next_deadline).unwrap_or(0)
 }
@@ -233,7 +237,7 @@ pub(crate) fn is_expired(Meta { deadline_ms, .. }: Meta, now_ms: u64) -> bool {
     deadline_ms != 0 && deadline_ms <= now_ms
 }
 
-/// The part of [`KeyTable::removed`] in the digest of a database.
+/// The contribution of [`KeyTable::removed`] to the digest of a database.
 pub(crate) fn removed_digest(key_table: usize, removed: u64) -> u64 {
     if removed == 0 { 0 } else { mix(removed ^ mix(key_table as u64)) }
 }

@@ -1,4 +1,4 @@
-//! The deadlines of the keys of a database, in the order of time.
+//! The deadlines (expiry times) of the keys of a database, earliest first.
 //!
 //! The deadlines are stored in short sorted vectors, called runs. A plain `BTreeSet` would need up to twice
 //! the memory, depending on the order in which the keys arrive.
@@ -10,14 +10,14 @@ const RUN_MAX: usize = 64;
 /// The most deadlines for which a run keeps spare capacity.
 const SPARE_MAX: usize = 8;
 
-/// The replicated time in milliseconds, and the hash of the key.
+/// A deadline as replicated time in milliseconds, and the hash of the key that expires then.
 pub(crate) type Due = (u64, u64);
 
 /// A sorted set of deadlines, each with the hash of its key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
-    /// Sorted runs, none of them empty. The key of a run is at most its first deadline, and above all
-    /// deadlines of the previous run.
+    /// Sorted runs, none of them empty. In the map, the key of a run is at most its first deadline, and above
+    /// all deadlines of the previous run.
     runs: BTreeMap<Due, Vec<Due>>,
     count: usize,
 }

@@ -1,7 +1,7 @@
 //! The format of Redis for single values (`DUMP` and `RESTORE`), with which tools can copy keys between Redis
 //! and Quorate. A payload consists of a type, the content, a version (2 bytes) and a checksum (8 bytes).
 //!
-//! [`dump()`] writes the plain encodings, which Redis has read since version 5. A stream needs Redis 7, and a
+//! [`dump()`] writes the plain encodings, which Redis 5.0 and later can read. A stream needs Redis 7, and a
 //! hash with field TTLs needs Redis 7.4, unless the payload is written for another [`Dialect`]. `RESTORE`
 //! also reads the compact encodings that Redis writes.
 
@@ -47,8 +47,8 @@ pub enum Dialect {
 /// The polynomial of the checksum, with the lowest bit first.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// Lookup tables for the checksum: what a byte contributes if 0 to 7 bytes follow it. Eight bytes then need
-/// one step.
+/// Lookup tables for the checksum: what a byte contributes if 0 to 7 bytes follow it. With these tables, each
+/// step processes eight bytes.
 static CHECKSUMS: [[u64; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
     let mut place = 0;
@@ -154,7 +154,7 @@ pub fn listpack(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     packed::listpack(bytes)
 }
 
-/// The version of the payload of a value.
+/// The version that the payload of this value has in this dialect.
 pub fn version(dialect: Dialect, value: Record<'_>, seed: u64) -> u16 {
     let expires = || value.collection(seed).is_some_and(|hash| hash.next_deadline().is_some());
     match (value.kind(), dialect) {
@@ -195,7 +195,7 @@ fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect) 
             out.extend_from_slice(&first_ms.to_le_bytes());
             put_length(out, length);
             collection.names(all).for_each(|(field, value)| {
-                // 0 for a field without a TTL.
+                // Each deadline is stored relative to the earliest, plus 1. A field without a TTL gets 0.
                 put_length(out, collection.deadline(field).map_or(0, |ms| ms - first_ms + 1));
                 put_text(out, field);
                 put_text(out, value);
@@ -317,7 +317,7 @@ mod tests {
             {
                 let version = payload[payload.len() - FOOTER_BYTES..].first_chunk().unwrap();
                 assert_eq!(u16::from_le_bytes(*version), super::version(dialect, value, 7));
-                // Fields may stand in another order.
+                // Only the lengths are compared, because the order of the fields may differ.
                 assert_eq!(payload.len(), dump_for(dialect, value, 7).len());
                 let found = loaded(payload).unwrap();
                 // The entries of a stream may be packed in another way.
@@ -373,8 +373,8 @@ mod tests {
         let mut payload = vec![27, 1];
         put_text(&mut payload, &id);
         put_text(&mut payload, &packed.finish());
-        // Length; last, first and last deleted id; number of entries. A group with its last id and one
-        // pending entry.
+        // The stream's length, its last id, its first id, its last deleted id, and the number of added
+        // entries. Then one consumer group, with its last id and one pending entry.
         payload.extend([1, 5, 1, 5, 1, 0, 0, 1, 1, 1, b'g', 5, 1, 1, 1]);
         payload.extend([&id[..], &1_234u64.to_le_bytes(), &[2, 0, 1], &id].concat());
         payload.extend([0; 5]);

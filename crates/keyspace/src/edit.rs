@@ -2,6 +2,10 @@
 //!
 //! **The costs and thresholds in this file and in `edit/` are part of the log format**, because they decide
 //! whether a command exceeds its budget. Change them only for a new format level.
+//!
+//! A *key event* is a keyspace notification, such as `expire`. The *history* lists the latest changes of all
+//! keys for change feeds. The *version* of a key is the serial number of the write command that last changed
+//! it.
 
 mod collections;
 mod scripts;
@@ -59,12 +63,14 @@ pub struct Edit<'a> {
     undo: Option<Vec<Undo>>,
     has_changed: bool,
     has_old_scripts: bool,
-    /// The number of messages and the end of the history before the first change, for undoing.
+    /// For undoing: how many messages were queued for subscribers, and where the history ended, before the
+    /// first change.
     messages: usize,
     before: Mark,
 }
 
-/// The work of changing a part of a large value: the checksum of a chunk. See [`Context::charge`].
+/// The estimated work of changing a part of a large value, which recomputes the checksum of one chunk. See
+/// [`Context::charge`].
 pub(crate) const CHANGE_WORK: u64 = 25;
 
 /// The memory charged for an emptied database besides its keys, and for an undo record.
@@ -76,8 +82,8 @@ const CHUNK_LIST_PART: usize = 1_024;
 const MESSAGE_BYTES: usize = 96;
 /// The largest offset at which a write is not charged for the zeros that fill a gap before the offset.
 const SMALL_GAP: usize = 256;
-/// The most nanoseconds charged, and the most work estimated, before the first change of a *sealed* command.
-/// A sealed command runs to its end without a limit. A command above either value gets undo records instead.
+/// A command is *sealed* at its first change if its charges and its estimated work are still within these
+/// limits. A sealed command runs to its end without a budget. Any other command gets undo records instead.
 const SEALED_NS_MAX: u64 = 200_000;
 const SEALED_WORK_MAX: u64 = 5_000;
 
@@ -196,8 +202,8 @@ impl<'a> Edit<'a> {
         self.set_computed(key, bytes, deadline)
     }
 
-    /// Sets a key to a string that the server has computed. Such a string has the size limit of strings that
-    /// change in place.
+    /// Sets a key to a string that the server has computed. Its size limit is `Context::string_bytes_max`,
+    /// which can exceed the limit for a value that a client sends.
     pub(crate) fn set_computed(
         &mut self,
         key: &[u8],
@@ -417,7 +423,7 @@ impl<'a> Edit<'a> {
         Ok(self.state.as_deref_mut().expect("the view has just found it"))
     }
 
-    /// Remembers a key before its first change in a transaction.
+    /// Adds an undo record for a key before its first change, if the command keeps undo records.
     #[inline]
     fn note(&mut self, key: &[u8]) {
         let (Some(undo), Some(state)) = (&mut self.undo, &self.state) else { return };
@@ -442,8 +448,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Ends a command or transaction. Unless it was successful, all its changes are reversed, as far as they
-    /// can be.
+    /// Ends a command or transaction. If it has failed and has undo records, all its changes are reversed.
     #[inline]
     pub(crate) fn end(&mut self, is_successful: bool) {
         match self.undo {

@@ -7,7 +7,8 @@ use std::fmt;
 
 use crate::view::{Context, LEVEL_OF_REAL_WORK};
 
-/// Why a command changed nothing. Displays as the error reply, which begins with its class.
+/// Why a command changed nothing. Displays as the error reply, which begins with its class, such as `ERR` or
+/// `WRONGTYPE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandError {
     /// An error that always has the same text.
@@ -62,14 +63,14 @@ pub enum CommandError {
         /// The number of the command.
         command: u16,
     },
-    /// The history no longer has all changes after the id that the reader of a feed has given.
+    /// The reader of a change feed has asked for changes that this server no longer remembers.
     ChangesLost {
         /// The first part of the id of the latest change.
         ms: u64,
         /// The second part of the id of the latest change.
         seq: u64,
     },
-    /// The coordinates are outside of the map.
+    /// The longitude or the latitude is out of range.
     InvalidPlace {
         /// The longitude, as the bits of an `f64`.
         longitude: u64,
@@ -81,12 +82,12 @@ pub enum CommandError {
         /// The version of its format.
         version: u64,
     },
-    /// The command needs a center from which to search.
+    /// A geospatial search has no center (`FROMMEMBER` or `FROMLONLAT`).
     NoCenter {
         /// The number of the command.
         command: u16,
     },
-    /// The command needs an area.
+    /// A geospatial search has no area (`BYRADIUS` or `BYBOX`).
     NoArea {
         /// The number of the command.
         command: u16,

@@ -1,5 +1,7 @@
 //! Feeds: the changes of a key, of all keys with a prefix, or of a database, in the order of the log. Clients
 //! read them with `XREAD`, as streams whose names begin with `__changes@`.
+//!
+//! The changes come from the *history*, in which each server remembers the latest changes of all keys.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +21,14 @@ use crate::reply::Reply;
 use crate::spec::Access;
 use crate::view::View;
 
-/// The largest value that is included in its change. For a larger value, the reader has to read the key.
+/// The most bytes of a value that a feed delivers together with the change. For a larger value, the reader
+/// has to read the key.
 pub const CHANGE_VALUE_BYTES_MAX: usize = 1 << 20;
 /// The most changes that a reader gets at once.
 const CHANGES_AT_ONCE: usize = 50_000;
 /// The approximate limit for the bytes that a reader gets at once. The reader's next command gets the rest.
 const REPLY_BYTES_MAX: usize = 8 << 20;
-/// Examining this number of changes counts as one unit of work.
+/// Examining this number of changes counts as one unit of estimated work (`Context::charge`).
 const CHANGES_PER_WORK: usize = 8;
 /// The cost of examining `CHANGES_PER_WORK` changes.
 const CHANGES_NS: u64 = 100;
@@ -76,8 +79,8 @@ struct Reading<'a> {
     entries: Vec<Reply>,
 }
 
-/// Finds the feeds that a change concerns. With only a few feeds, no index is built, because asking each feed
-/// is faster.
+/// An index that finds the feeds that a change concerns. With only a few feeds, no index is built, because
+/// asking each feed is faster.
 struct Index<'a> {
     keys: BTreeMap<(u8, &'a [u8]), Vec<usize>>,
     prefixes: Prefixes<Vec<usize>>,
@@ -106,9 +109,9 @@ impl<'a> Index<'a> {
     }
 }
 
-/// The changes of these feeds after the given ids, or for `+` only the current position. `None` for a feed
-/// without changes. All feeds are read in one pass over the history, so a client can follow thousands of
-/// keys.
+/// Returns the changes of each feed after its given id, or `None` if the feed has no changes. For the id `+`,
+/// the reply has only the current position. All feeds are read in one pass over the history, so a client can
+/// follow thousands of keys.
 pub(crate) fn read_feeds<'a>(
     view: &View<'_>,
     feeds: impl Iterator<Item = (Feed<'a>, Id)>,

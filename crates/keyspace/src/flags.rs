@@ -11,7 +11,7 @@ impl Flags {
     pub const GROWS: Self = Self(1);
     /// The command takes constant or logarithmic time.
     pub const FAST: Self = Self(1 << 1);
-    /// The work of the command depends only on its arguments, although Redis calls it slow.
+    /// Redis counts the command as slow, but its work depends only on the size of its arguments.
     pub const SHORT: Self = Self(1 << 2);
     /// The reply contains the versions of the command's keys, for the client's next transaction.
     pub const WATCHES: Self = Self(1 << 3);
@@ -19,8 +19,8 @@ impl Flags {
     pub const READS_FEEDS: Self = Self(1 << 4);
     /// The timeout of this blocking command is its first argument instead of the last.
     pub const TIMEOUT_FIRST: Self = Self(1 << 5);
-    /// The command may run twice, so it needs no sequence number in a session. A proxy sends such a command
-    /// between the commands of its client, and the client's commands use up all sequence numbers.
+    /// Running the command twice is harmless, so it needs no sequence number in a session. A proxy inserts
+    /// such a command between the consecutive commands of its client, where no sequence number is free.
     pub const UNNUMBERED: Self = Self(1 << 31);
     /// The command runs a script or a function.
     pub const RUNS_SCRIPT: Self = Self(1 << 6);
@@ -53,7 +53,8 @@ impl Flags {
     pub const TAKES_COMMAND: Self = Self(1 << 19);
     /// The leader answers the command.
     pub const BY_LEADER: Self = Self(1 << 20);
-    /// The definition is not that of a command, but of the first word of several subcommands.
+    /// The definition stands for the first word of several subcommands, such as `CONFIG`, and not for a
+    /// command.
     pub const CONTAINER: Self = Self(1 << 21);
     /// The command needs a log entry but changes no key, and Redis runs it during `CLIENT PAUSE WRITE`.
     pub const NOT_PAUSED: Self = Self(1 << 22);

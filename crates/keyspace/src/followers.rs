@@ -1,4 +1,4 @@
-//! Finds the clients that wait on a change feed, and that a given change concerns.
+//! Finds out which of the clients that wait on change feeds are concerned by a given change.
 //!
 //! A *follower* in this file is a blocked `XREAD` on a [`Feed`](crate::feed::Feed), not a Raft follower. The
 //! work for a change depends only on the number of followers that it concerns.
@@ -27,8 +27,8 @@ pub struct Followers {
     prefixes: Prefixes<Known>,
     /// All followers, each with the lowest id that it knows.
     oldest: BTreeSet<(Id, u64)>,
-    /// The followers that were added since the last `look`, each with the id up to which it has seen all
-    /// changes.
+    /// The followers that were added since the last call of `look`, each with the id up to which it has seen
+    /// all changes.
     fresh: Known,
     /// The id up to which all other followers have seen all changes.
     seen: Id,
@@ -105,8 +105,8 @@ impl Followers {
     /// Returns the commands that have got something to read since the last call. Each command comes with the
     /// id up to which no change concerned it.
     ///
-    /// A command is also returned, with the lowest possible id, if the history will soon forget the id that
-    /// its client knows. The client then needs a newer id.
+    /// A command is also returned, with the lowest possible id, if the server's history of changes will soon
+    /// forget the id that its client knows. The client then needs a newer id.
     pub fn look(&mut self, keyspace: &Keyspace) -> BTreeMap<u64, Id> {
         let history = keyspace.history();
         let old = self.oldest.iter().take_while(|(after, _)| history.is_old(*after));
@@ -118,8 +118,8 @@ impl Followers {
                 Some(changes) => {
                     changes.for_each(|change| self.note(&change, history.id(change.place), &mut ready));
                 }
-                // The changes are no longer in the history. The replica tells the clients that they have
-                // missed some.
+                // The changes are no longer in the history. When their commands run again, the clients get
+                // the error `CHANGESLOST`.
                 None => ready.extend(self.oldest.iter().map(|(_, number)| (*number, Id::default()))),
             }
         }

@@ -24,7 +24,7 @@ pub(crate) struct Place {
     pub(crate) latitude: f64,
 }
 
-/// Puts a zero between all bits.
+/// Inserts a zero bit after each bit of the number.
 fn spread(number: u32) -> u64 {
     let mut bits = u64::from(number);
     for (shift, mask) in [
@@ -67,7 +67,8 @@ impl Cell {
     }
 
     /// The cell at this offset, counted in cells. The grid wraps around after its last cell. As in Redis, the
-    /// highest latitude and longitude lie beyond the last cell.
+    /// highest latitude and longitude lie beyond the last cell. With `is_corrected`, a coordinate whose
+    /// offset is 0 therefore does not wrap around.
     fn moved(self, [latitude, longitude]: [i32; 2], is_corrected: bool) -> Self {
         let mask = (1u32 << self.steps) - 1;
         let moved = |step: u32, by: i32| {
@@ -92,7 +93,8 @@ impl Place {
         exists.then_some(Self { longitude, latitude })
     }
 
-    /// The location of a member with this score at the lower format levels, which ignore the highest bits.
+    /// The location of a member with this score below `LEVEL_OF_DATA_BUDGETS`. Those format levels use only
+    /// the lowest 52 bits of the score.
     pub(crate) fn of_old_score(score: f64) -> Self {
         Self::of_score((score as u64 & ((1 << (2 * STEPS)) - 1)) as f64)
     }
@@ -126,7 +128,7 @@ impl Place {
         self.distance_by([libm::sin, libm::cos, libm::asin], other)
     }
 
-    /// The distance in meters, equal to that of Redis in the last digit.
+    /// The distance in meters, equal to the result of Redis down to the last digit.
     pub(crate) fn exact_distance(self, other: Self) -> f64 {
         charge_ns(EXACT_DISTANCE_NS);
         self.distance_by([sine, cosine, arcsine], other)
@@ -187,8 +189,8 @@ impl Shape {
         [[latitude - up, latitude + up], [longitude - along, longitude + along]]
     }
 
-    /// Ranges of scores, without their upper ends, that contain all members in the area. With `is_corrected`,
-    /// they also cover the highest latitude and longitude.
+    /// Half-open ranges of scores that together contain all members in the area. With `is_corrected` (from
+    /// `LEVEL_OF_DATA_BUDGETS` on), the ranges also cover the highest latitude and longitude.
     pub(crate) fn scores(self, center: Place, is_corrected: bool) -> Vec<(u64, u64)> {
         let radius = match self {
             Self::Circle(radius) => radius,
@@ -229,8 +231,8 @@ impl Shape {
     }
 }
 
-/// The precision at which an area with this radius touches only the cell of its center and the neighbours of
-/// that cell.
+/// The number of bits per coordinate at which an area with this radius touches only the cell of its center
+/// and the neighbours of that cell.
 fn steps_for(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEPS;

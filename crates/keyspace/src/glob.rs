@@ -11,8 +11,9 @@ const SPECIAL: &[u8] = b"*?[\\";
 /// Whether `text` matches a pattern of Redis: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a character that
 /// stands for itself.
 ///
-/// Takes about one step for each byte of pattern and text. A long piece between two stars that contains `?`,
-/// `[` or `\` takes one pass over the text per 64 of its characters.
+/// Takes about one step for each byte of pattern and text. The exception is a long piece between two stars
+/// that contains `?`, `[` or `\`. Such a piece takes one pass over the text for every 64 characters of the
+/// piece.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut rest, mut left) = (pattern, text);
     while rest.first().is_some_and(|byte| *byte != b'*') {
@@ -38,8 +39,8 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// An upper bound for the steps of [`matches()`] on a text of this length.
 ///
-/// **Part of the log format:** costs depend on this formula, so it must not change, although fewer steps are
-/// needed.
+/// **Part of the log format:** costs depend on this formula, so it must not change, even though matching
+/// really needs fewer steps.
 pub fn steps_max(pattern: &[u8], length: usize) -> usize {
     let star = pattern.iter().position(|byte| *byte == b'*').unwrap_or(pattern.len());
     let after = pattern.len().saturating_sub(star + 1);
@@ -97,7 +98,7 @@ impl<'a> Piece<'a> {
         rest.is_some()
     }
 
-    /// The first place in a text at which the piece matches.
+    /// The first offset in a text at which the piece matches.
     fn find(&self, text: &[u8]) -> Option<usize> {
         if self.is_plain {
             return memmem::find(text, self.pattern);
@@ -152,7 +153,7 @@ impl Characters {
         (Self { count, allowed }, piece)
     }
 
-    /// All places of a text at which the characters match.
+    /// All offsets in a text at which the characters match.
     fn places(&self, text: &[u8]) -> impl Iterator<Item = usize> {
         // Bit n is set if the first n + 1 characters match the text that ends here.
         let (mut begun, last) = (0u64, 1 << (self.count - 1));

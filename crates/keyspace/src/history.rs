@@ -3,7 +3,7 @@
 //!
 //! Each server keeps its own history, and snapshots contain it. The history is not part of the replicated
 //! state: nothing in the log may depend on it. A change takes only a few bytes, because it omits the new
-//! value. The key still has that value unless a later change follows.
+//! value. A reader gets that value from the key itself, unless the key has changed again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ const CHUNK_BYTES: usize = 4 << 10;
 /// A chunk with less room than this gets no further change. Most changes are smaller.
 const CHANGE_BYTES: usize = 128;
 
-/// A flag in the byte with the number of the database: the key no longer exists.
+/// The flag that says that the key no longer exists. It shares a byte with the number of the database.
 const IS_REMOVED: u8 = 1 << 7;
 
 /// The place of a change: the index of its log entry, and its number in the entry.
 type Place = Id;
 
-/// The last place in a log entry.
+/// The highest number that a change can have within a log entry.
 const LAST: u64 = u32::MAX as u64;
 
 /// A change of a key.
@@ -41,13 +41,13 @@ pub struct Change<'a> {
     pub key: Option<&'a [u8]>,
     /// Whether the key no longer exists.
     pub is_removed: bool,
-    /// The name of the key event.
+    /// The name of the keyspace notification, such as `set`.
     pub event: &'a [u8],
 }
 
-/// A sequence of encoded changes. Each change consists of: its index and its version, both relative to the
-/// previous change; the database (1 byte); the length and name of the event; the length of the key plus 1,
-/// and the key.
+/// A sequence of encoded changes. Each change consists of: the index of its log entry and its version, both
+/// relative to the previous change; the database (1 byte); the length and name of the event; the length of
+/// the key plus 1, and the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Chunk {
     /// Distinguishes the places of this cluster from those of other clusters.
@@ -71,7 +71,7 @@ pub struct History {
     forgotten: u64,
     /// The changes up to this place are not known.
     start: Place,
-    /// The last change.
+    /// The place of the last change.
     last: Place,
     version: u64,
     /// The log entry that is being applied.
@@ -303,7 +303,7 @@ impl History {
         self.id(self.last)
     }
 
-    /// A place as clients see it. The high half of its second number identifies the cluster.
+    /// Converts a place to the id that clients see. The upper 32 bits of the id's `seq` identify the cluster.
     pub(crate) fn id(&self, place: Place) -> Id {
         Id { seq: place.seq | u64::from(self.cluster) << 32, ..place }
     }

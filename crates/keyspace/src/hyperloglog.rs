@@ -121,11 +121,11 @@ impl Registers {
     }
 
     fn head(encoding: u8) -> Vec<u8> {
-        // The last bit says that there is no estimate.
+        // The highest bit of the last byte says that no estimate is cached.
         [&MAGIC[..], &[encoding, 0, 0, 0], &[0, 0, 0, 0, 0, 0, 0, 0x80]].concat()
     }
 
-    /// Encodes the registers as a string, which is sparse as long as that is small.
+    /// Encodes the registers as a string, in the sparse form if that form is small enough.
     pub(crate) fn encode(&self) -> Vec<u8> {
         charge_ns(REGISTERS_NS);
         self.sparse().unwrap_or_else(|| {
@@ -185,7 +185,8 @@ impl Registers {
     }
 }
 
-/// How many zeros come first. Most registers of a sparse form are zero, so this looks at eight at once.
+/// How many zeros come first. Most registers of a sparse form are zero, so this function looks at eight at
+/// once.
 fn zeros(registers: &[u8]) -> usize {
     let (words, _) = registers.as_chunks::<8>();
     let whole = 8 * words.iter().take_while(|word| **word == [0; 8]).count();

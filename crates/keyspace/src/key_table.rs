@@ -10,8 +10,8 @@ use crate::page::{Page, PageBuilder, Place, Records, tag_of};
 use crate::record::Record;
 use crate::slot::Slot;
 
-/// The highest average [`Page::weight`]: a dozen counters, or four values of 200 bytes. Heavier pages would
-/// save little memory.
+/// If the average [`Page::weight`] (a measure of size) exceeds this, a page is split. A page of this weight
+/// holds a dozen counters, or four values of 200 bytes. Larger pages would save little memory.
 const PAGE_WEIGHT: usize = 1_024;
 /// If the average weight falls below this, two pages are joined.
 const JOINED_WEIGHT: usize = PAGE_WEIGHT * 7 / 8;

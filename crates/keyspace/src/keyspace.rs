@@ -31,7 +31,7 @@ use crate::{DATABASES, KEY_TABLES};
 pub use import::Imported;
 pub use prefetch::PREFETCHED_MAX;
 
-/// The most writes of a transaction that is not checked against the budget in advance. Part of the log
+/// A transaction with more writes than this is checked against the budget before it runs. Part of the log
 /// format.
 const FEW_CHANGES: u64 = 1_000;
 
@@ -109,7 +109,7 @@ impl Keyspace {
         Self { databases, scripts, history, version, now_ms, placement, ..Self::new(self.seed) }
     }
 
-    /// The latest changes. They are not part of the replicated state.
+    /// The latest changes of all keys, for change feeds. They are not part of the replicated state.
     pub fn history(&self) -> &History {
         &self.history
     }
@@ -133,7 +133,7 @@ impl Keyspace {
         self.seed
     }
 
-    /// Sets the seed that the founding entry of the cluster contains.
+    /// Sets the secret seed for hashing keys. It comes from the log entry that founds the cluster.
     ///
     /// # Panics
     /// If there are keys already.
@@ -148,7 +148,7 @@ impl Keyspace {
         self.placement
     }
 
-    /// Sets which keys this group has, from the founding entry or a snapshot.
+    /// Sets which keys this group has, from the log entry that founds the group, or from a snapshot.
     pub fn set_placement(&mut self, placement: Placement) {
         self.placement = placement;
     }
@@ -168,7 +168,7 @@ impl Keyspace {
         self.databases.iter().map(|database| database.keys).sum()
     }
 
-    /// For each database with keys: its number, its keys, and how many of them expire.
+    /// For each database with keys: its number, how many keys it has, and how many of them have a TTL.
     pub fn sizes(&self) -> impl Iterator<Item = (usize, u64, u64)> {
         let sizes = self.databases.iter().map(|database| (database.keys, database.deadlines.len() as u64));
         sizes.enumerate().filter(|(_, (keys, _))| *keys > 0).map(|(number, (keys, due))| (number, keys, due))
@@ -179,7 +179,7 @@ impl Keyspace {
         self.databases.iter().map(|database| database.sizes.data).sum()
     }
 
-    /// The accounted memory at this format level: that of keys and values, and the overhead.
+    /// The accounted memory at this format level, in two parts: the keys and values, and the overhead.
     pub fn used_bytes(&self, level: u16) -> [u64; 2] {
         let used = self.databases.iter().filter(|database| database.keys > 0);
         let parts = used.map(|it| it.sizes.used_bytes(level, it.keys, it.deadlines.len() as u64));
@@ -319,7 +319,7 @@ impl Keyspace {
         WatchedKey { database, key: Bytes::copy_from_slice(key), version, observed: self.version }
     }
 
-    /// The reply of a transaction that must not run because of its watched keys.
+    /// The reply for a transaction that must not run because of its watched keys. `None` if it may run.
     fn refusal_of(&self, watched: &[WatchedKey], context: &Context) -> Option<Reply> {
         let touched =
             watched.iter().try_for_each(|it| context.touched.key(self.placement, it.database, &it.key));
@@ -511,7 +511,7 @@ impl Keyspace {
         Some(removed)
     }
 
-    /// Puts a key back as it was. For [`Edit::end`].
+    /// Restores the old state of a key when [`Edit::end`] undoes a change.
     pub(crate) fn restore(&mut self, database: u8, key: &[u8], old: Option<(Value, Meta)>) {
         self.remove(database, key);
         if let Some((value, meta)) = old {
@@ -531,7 +531,7 @@ impl Keyspace {
         std::mem::replace(&mut self.databases[usize::from(database)], new)
     }
 
-    /// Exchanges two databases, and sets their [`Database::emptied`]. Returns the old numbers.
+    /// Exchanges two databases, and sets their [`Database::emptied`]. Returns the old values of that field.
     pub(crate) fn swap(&mut self, numbers: [u8; 2], emptied: [u64; 2]) -> [u64; 2] {
         self.news.changes_all();
         self.history.forget();

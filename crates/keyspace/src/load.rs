@@ -1,7 +1,8 @@
 //! The keyspace in a snapshot, and how to load a keyspace from a snapshot.
 //!
-//! Loading is faster than setting each key: a snapshot has the keys of a key table together, so each page is
-//! built once. Several threads can load, each with a [`KeyLoader`] for some of the keys.
+//! Loading is faster than setting each key: a snapshot has the keys of a key table together, so each page (a
+//! bucket of that hash table) is built only once. Several threads can load at once, each with a [`KeyLoader`]
+//! for some of the keys.
 
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ use crate::value::{Meta, SMALL_BYTES_MAX, Value};
 #[derive(Default)]
 pub struct KeyLoader {
     databases: [LoadedDatabase; DATABASES],
-    /// The numbers of the database and the key table to which the latest keys belong.
+    /// The numbers of the database and of the key table that is being collected.
     current: (u8, usize),
-    /// The latest keys, and their hashes.
+    /// The keys that were collected for that key table, and their hashes.
     keys: PageBuilder,
     places: Vec<(u64, Place)>,
     /// Scratch space for building a page. It is a field, so that its memory is reused.

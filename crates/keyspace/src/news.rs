@@ -1,5 +1,5 @@
-//! Notifications that applying the log produces for the clients of a server: messages, key events, and the
-//! names of changed keys. Nothing here is part of the replicated state.
+//! Notifications that applying the log produces for the clients of a server: Pub/Sub messages, key events
+//! (keyspace notifications), and the names of changed keys. Nothing here is part of the replicated state.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 const CHANGED_MAX: usize = 10_000;
 /// The most bytes of the names of changed keys in one report.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of key events that are reported together. A subscriber can leave half as many unread.
+/// The most bytes of key events that are reported together. This is twice what a subscriber can leave unread.
 const EVENTS_BYTES_MAX: usize = 64 << 20;
 /// Memory of an event besides its texts.
 const EVENT_BYTES: usize = 100;

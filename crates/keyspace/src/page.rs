@@ -1,8 +1,9 @@
-//! A page: a few keys with their values in one allocation, and one bucket of a key table. An allocation for
-//! each key would need more memory for its reference count, its pointer and its rounding than a short key and
-//! its value need themselves. Clones share the memory.
+//! A page: a few keys with their values in one allocation, and one bucket of a key table. With one allocation
+//! per key, the reference count, the pointer and the allocator's rounding would need more memory than a short
+//! key and its value. Clones of a page share its memory.
 //!
-//! A page begins with an index, so that a search rarely reads a wrong key. The index has for each key:
+//! A page begins with an index, so that a search rarely reads a wrong key. A long key or value lies *outside*
+//! the page, in an allocation of its own. The index has for each key:
 //!
 //! | bits | index |
 //! |---|---|
@@ -110,7 +111,7 @@ fn number(bytes: &[u8], count: usize) -> u64 {
     }
 }
 
-/// The bytes of a record before its key, and how many of these 18 bytes are used.
+/// Encodes the part of a record that precedes its key. Returns a buffer, and how many of its bytes are used.
 #[inline]
 fn head_of(kind: u8, key_bytes: u8, Meta { version, deadline_ms }: Meta) -> ([u8; 18], usize) {
     let version_bytes = (version | 1).ilog2() as usize / 8 + 1;
@@ -179,7 +180,7 @@ impl<'a> Records<'a> {
         self.places().map(move |(_, place)| self.get(place))
     }
 
-    /// The first record that has this part of a hash, and for which `is_it` holds.
+    /// The first record whose partial hash in the index is `tag`, and for which `is_it` holds.
     #[inline(always)]
     pub(crate) fn find(self, tag: u8, is_it: impl Fn(Record<'a>) -> bool) -> Option<(Place, Record<'a>)> {
         let mut place = Place::default();
@@ -352,7 +353,7 @@ impl Page {
         self.splice(place..place.next(self.records().index[place.number]), None);
     }
 
-    /// Makes a page in which `new` stands in place of some records.
+    /// Rebuilds the page, with `new` in place of the records from `start` to `end`.
     fn splice(&mut self, Range { start, end }: Range<Place>, new: Option<(u8, Encoded<'_>)>) {
         let Records { index, records, .. } = self.records();
         let mut bytes = PageBytes::new();
@@ -401,7 +402,8 @@ impl Page {
         self.change(|page| page.slice_mut()[at..][..head_bytes].copy_from_slice(&head[..head_bytes]));
     }
 
-    /// Changes a long string, or a collection that is not packed. `None` if the value is neither.
+    /// Changes a string in chunks, or a collection that is not packed into one block. `None` if the value is
+    /// neither.
     pub(crate) fn change_more<R>(&mut self, place: Place, change: impl FnOnce(&mut More) -> R) -> Option<R> {
         let end = place.next(self.records().index[place.number]);
         self.change(|page| match page.header_mut().outside[place.outside..end.outside].last_mut()? {

@@ -11,14 +11,14 @@ pub struct Patterns {
     words: usize,
     characters: usize,
     beginnings: Vec<u64>,
-    /// The bits of the characters that a star follows. Such a bit stays set.
+    /// The bits of the characters that are followed by a star. Such a bit stays set.
     stars: Vec<u64>,
     /// The row of `allowed` for each byte.
     rows: [u8; 256],
     /// A table with one row for each byte value: the pattern characters that match the byte. Bytes that no
     /// pattern distinguishes share a row.
     allowed: Vec<u64>,
-    /// For each question, the bits at which its patterns end.
+    /// For each question (a subset of the patterns), the bits at which its patterns end.
     ends: [Vec<u64>; Self::QUESTIONS],
 }
 
@@ -75,7 +75,7 @@ impl Patterns {
     /// A function that returns whether a text matches one of the patterns of a question. The function reuses
     /// its memory for all texts.
     pub fn matcher(&self) -> impl FnMut(&[u8], usize) -> bool {
-        // A zero stands before the first word.
+        // Each state begins with an extra word of zeros, so that the shift needs no special case.
         let mut states = [vec![0; self.words + 1], vec![0; self.words + 1]];
         move |text, question| {
             if self.words == 1 {

@@ -6,7 +6,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 
-/// Values by prefix.
+/// A map from prefixes to values.
 #[derive(Clone, Debug)]
 pub struct Prefixes<T>(BTreeMap<Bytes, T>);
 

@@ -1,4 +1,7 @@
 //! A key with its value, version and deadline, as commands and snapshots read it.
+//!
+//! The *version* is the serial number of the write command that last changed the key, and the *deadline* is
+//! its expiry time. A small collection is *packed*: it is stored as one block of bytes.
 
 use std::borrow::Cow;
 
@@ -96,7 +99,7 @@ impl<'a> Record<'a> {
         if let Content::Packed(packed) = self.content() { Some(packed) } else { None }
     }
 
-    /// The cost of opening the value if it is a packed collection, and otherwise 0.
+    /// The cost of unpacking the value if it is a packed collection, and otherwise 0.
     pub(crate) fn opening_ns(self) -> u64 {
         self.packed().map_or(0, Packed::opening_ns)
     }
@@ -124,7 +127,7 @@ impl<'a> Record<'a> {
         if let Content::Collection(collection) = self.content() { Some(collection) } else { None }
     }
 
-    /// The bytes of the value, without the key. For a collection, these are its bytes in a snapshot.
+    /// The length of the value in bytes, without the key. For a collection, this is its length in a snapshot.
     #[inline]
     pub fn len(self) -> usize {
         match self.content() {
@@ -159,7 +162,8 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Passes the value's bytes in a snapshot to `out`, piece by piece. `seed` is the keyspace's hash seed.
+    /// Passes the value to `out` piece by piece, encoded as a snapshot stores it. `seed` is the keyspace's
+    /// hash seed.
     pub fn write_to(self, seed: u64, mut out: impl FnMut(&[u8])) {
         match self.content() {
             Content::Small(bytes) => out(bytes),
@@ -182,7 +186,7 @@ impl<'a> Record<'a> {
             })
     }
 
-    /// The bytes of a string from `offset` on that are in one piece; empty at the end.
+    /// The next contiguous bytes of a string, from `offset` on. Empty at the end of the string.
     #[inline]
     pub fn piece_at(self, offset: usize) -> &'a [u8] {
         let piece = match self.content() {

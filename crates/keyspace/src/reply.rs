@@ -56,7 +56,7 @@ const PAIR_BYTES: usize = 48;
 /// The memory charged for a value in a reply besides its bytes. Part of the log format.
 const VALUE_BYTES: usize = 64;
 
-// Each command moves its reply several times.
+// `Reply` must stay small, because each command moves its reply several times.
 const _: () = assert!(size_of::<Reply>() <= 32);
 
 /// The deepest nesting of arrays in a stored reply. Scripts return up to 100 levels, and a transaction adds
@@ -104,7 +104,7 @@ impl Reply {
         Self::OtherError(text.into().into())
     }
 
-    /// A length or a count. Memory limits both to far less than 2^63.
+    /// A length or a count. Both are far below 2^63, because the data fits into memory.
     pub fn count(number: usize) -> Self {
         Self::Integer(i64::try_from(number).unwrap_or(i64::MAX))
     }
@@ -146,10 +146,11 @@ impl Reply {
         if let Self::Array(items) = self { items.iter().map(Self::shared_bytes).sum() } else { 0 }
     }
 
-    /// A copy of the reply for storing. Its values belong to no key, as they would after loading a snapshot.
+    /// A copy of the reply for storing. Its values count as belonging to no key, just like the values of a
+    /// reply that was loaded from a snapshot.
     #[must_use]
     pub fn stored(&self) -> Self {
-        // Only arrays and single values can belong to a key.
+        // Only a single value, or a value in an array, can belong to a key.
         if let Self::Array(items) = self {
             Self::Array(items.iter().map(Self::stored).collect())
         } else if let Self::Value(value) = self {

@@ -45,8 +45,8 @@ pub const SCRIPT_FOR_DEBUGGER: &str = "ERR the script was not executed: this con
 /// The fixed part of a script's accounted memory. The text counts twice in addition, because the compiled
 /// form is about as long as the text.
 const OVERHEAD_BYTES: u64 = 500;
-/// A use of a script is noted at most once per `USE_WRITES` writes. Noting each use would cost as much as a
-/// short script.
+/// The time of a script's last use is updated at most once per `USE_WRITES` write commands. Updating it at
+/// each use would cost as much as running a short script.
 const USE_WRITES: u64 = 1_000;
 /// In a snapshot, marks a library of which only the text is stored.
 const TEXT_MARK: u64 = u64::MAX;
@@ -65,7 +65,7 @@ pub(crate) type Name = [u8; 20];
 pub(crate) struct Script {
     pub(crate) name: Name,
     text: Bytes,
-    /// The program for each edition, compiled on first use.
+    /// The program for each edition of Lua (version of the interpreter's behaviour), compiled on first use.
     compiled: [OnceLock<Result<Compiled, String>>; 3],
 }
 
@@ -158,8 +158,8 @@ fn words_of(line: &[u8], edition: Edition) -> Option<Vec<String>> {
     }
 }
 
-/// Reads the line `#!lua flags=…`. The body begins with the end of that line, so that errors name the right
-/// lines.
+/// Reads the line `#!lua flags=…`. The returned body begins with the line break of that line, so that errors
+/// have the right line numbers.
 pub(crate) fn split_head(text: &[u8], edition: Edition) -> Result<(Option<Flags>, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Ok((None, text));
@@ -353,7 +353,7 @@ impl Scripts {
         self.digest = self.digest.wrapping_sub(library.digest());
     }
 
-    /// Keeps a script that `EVAL` has run, for some time.
+    /// Keeps a script that `EVAL` has run, until other scripts displace it.
     pub(crate) fn remember(&mut self, script: Arc<Script>, version: u64) {
         if !self.by_name.contains_key(&script.name) {
             self.put(Known { script, used: Some(version) });

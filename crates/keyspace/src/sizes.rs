@@ -5,6 +5,9 @@
 //! accepted. So a formula must never change for an existing format level, even if keys are stored
 //! differently. This is why the file has its own copies of constants such as `INSIDE_BYTES_MAX` and
 //! `CHUNK_BYTES`.
+//!
+//! Keys are stored in *pages*, the buckets of a hash table. A small collection is *packed* into one block of
+//! bytes, and a larger collection is stored in B+ trees.
 
 use std::ops::{Add, Sub};
 
@@ -23,7 +26,7 @@ const OLD_DEADLINE_BYTES: u64 = 24;
 
 /// The overhead of a key in its page: index, lengths, version, and its share of the page's head.
 const KEY_BYTES: usize = 14;
-/// The size of a deadline in its page, and in the order of all deadlines.
+/// The size of a deadline in its page, plus its entry in the sorted list of all deadlines.
 const DEADLINE_BYTES: u64 = 26;
 /// A key or value up to this length counts as part of a page.
 const INSIDE_BYTES_MAX: usize = 200;
@@ -51,7 +54,7 @@ pub(crate) struct Sizes {
     /// collections count as packed.
     packed_data: u64,
     packed_overhead: u64,
-    /// Everything but the deadline, from [`LEVEL_OF_REAL_MEMORY`] on.
+    /// All accounted memory except that of the deadline, from [`LEVEL_OF_REAL_MEMORY`] on.
     real: u64,
 }
 

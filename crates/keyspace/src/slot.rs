@@ -7,7 +7,7 @@ use crate::record::{Held, Record};
 use crate::value::large::Large;
 use crate::value::{Body, Meta, More, SMALL_BYTES_MAX, Value};
 
-/// The location of a key in its page, whether the key exists or not.
+/// A handle for changing one key in its page (a bucket of a hash table). The key need not exist.
 pub(crate) struct Slot<'a> {
     page: &'a mut Page,
     tag: u8,
@@ -124,7 +124,7 @@ impl<'a> Slot<'a> {
         self.put(None, Held::Shared(&Body::of_more(More::Large(large))), meta);
     }
 
-    /// Changes a collection that is not packed, and packs it if it has become small.
+    /// Changes a collection that is not packed into one block of bytes, and packs it if it has become small.
     #[inline]
     pub(crate) fn change_unpacked(&mut self, meta: Meta, change: impl FnOnce(&mut Collection)) {
         let packed = self.change_more(meta, |more| {

@@ -1,5 +1,5 @@
 //! Sharding: which group of servers has a key. Database 0 is spread over all groups by the slots of Redis
-//! Cluster. Each other database lies entirely in one group.
+//! Cluster. Every other database lies entirely in one group.
 //!
 //! In a sharded cluster, a command, transaction or script may touch one slot of database 0, or one other
 //! database. That holds even if two slots are in the same group: otherwise an application would work or fail
@@ -20,7 +20,7 @@ use crate::spec::{Args, Spec};
 pub const SLOTS: u16 = 16_384;
 /// The most groups of one cluster.
 pub const GROUPS_MAX: u8 = 16;
-/// The key with the position of an import. Each group has its own key of this name.
+/// The key in which an import stores how far it has come. Each group has its own key of this name.
 pub const IMPORT_RECORD: &str = "quorate:import";
 /// An import builds a large value under a temporary key: this name, or this name followed by the final key.
 /// In the second case, both keys have the same slot.
@@ -101,7 +101,7 @@ impl Home {
     }
 }
 
-/// The number of this group, and how many groups there are. The founding entry of the group decides both.
+/// The number of this group, and how many groups there are. The log entry that founds the group decides both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     group: u8,
@@ -161,7 +161,8 @@ impl fmt::Display for Placement {
 pub(crate) struct Touched {
     home: Cell<Option<Home>>,
     refusal: Cell<Option<CommandError>>,
-    /// An import may use all keys of this group together, and empty every database.
+    /// The command belongs to an import, which may use all keys of this group together, and empty every
+    /// database.
     pub(crate) is_import: bool,
     /// Set while a script runs that may use all keys of this group together, see
     /// [`WHOLE_GROUP`](crate::scripts::scope::WHOLE_GROUP).
@@ -169,7 +170,8 @@ pub(crate) struct Touched {
 }
 
 impl Touched {
-    /// Fails if this key must not be read or changed.
+    /// Notes that the command uses this key. Fails if another group has the key, or the command has already
+    /// used another slot or database.
     #[inline(always)]
     pub(crate) fn key(&self, placement: Placement, database: u8, key: &[u8]) -> Result<(), CommandError> {
         if placement.is_alone() { Ok(()) } else { self.key_of_several(placement, database, key) }
@@ -205,7 +207,7 @@ impl Touched {
         homes.try_for_each(|home| self.add(placement, home))
     }
 
-    /// Fails if anything was refused.
+    /// Fails if an earlier access of this command, transaction or script was refused.
     pub(crate) fn check(&self) -> Result<(), CommandError> {
         self.refusal.get().map_or(Ok(()), Err)
     }

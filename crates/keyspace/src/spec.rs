@@ -74,8 +74,8 @@ impl Keys {
     pub const ALL: Self = Self::range(1, -1, 1);
 }
 
-/// The permissions that a command needs for a key. If it needs neither, any permission for the key is enough:
-/// `EXISTS` says little about a value.
+/// The permissions that a command needs for a key. If the command neither reads nor writes the value, as with
+/// `EXISTS`, any permission for the key is enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access {
     /// The reply depends on the value.
@@ -119,7 +119,8 @@ pub struct Spec {
     pub number: u16,
     /// The name in lower case; for a subcommand `container|name`.
     pub name: &'static str,
-    /// The number of arguments including all names. A negative number is a minimum.
+    /// The number of arguments, including the names of the command and its subcommand. A negative number is a
+    /// minimum.
     pub arity: i32,
     /// Which arguments are keys.
     pub keys: Keys,
@@ -137,7 +138,7 @@ pub struct Spec {
     pub level: u16,
     /// If the command publishes a message: which subscribers get it. The first argument is then the channel.
     pub sends: Option<Route>,
-    /// The name of the key event for the keys that the command changes.
+    /// The name of the keyspace notification for the keys that the command changes.
     pub(crate) event: &'static str,
     /// For a blocking command: the type of collection for whose elements the client waits. The timeout is the
     /// last argument, or for streams the option `BLOCK`.
@@ -150,7 +151,7 @@ pub struct Spec {
     pub(crate) read_form: Option<ReadForm>,
     /// With more arguments than this, the command needs the format level [`LEVEL_OF_RELEASE`].
     first_arguments_max: usize,
-    /// The categories besides those that follow from the other fields.
+    /// The ACL categories besides those that follow from the other fields.
     also: Categories,
     /// The function that runs the command.
     pub run: Function,
@@ -346,14 +347,15 @@ impl Spec {
         all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect()
     }
 
-    /// The keys among these arguments (without names), and what the command does with each.
+    /// The keys among these arguments (which exclude the command's name), and what the command does with
+    /// each.
     pub fn accesses<'a>(&self, arguments: &'a Args<'a>) -> impl Iterator<Item = (&'a [u8], Access)> {
         let [first, others] = (self.access)(arguments);
         let accesses = std::iter::once(first).chain(std::iter::repeat(others));
         self.keys_in(arguments).copied().zip(accesses)
     }
 
-    /// All keys that the command accesses, including those of feeds and options. This decides which
+    /// All keys that the command accesses, including those of change feeds and options. This decides which
     /// permissions it needs.
     pub fn needs<'a>(&self, arguments: &'a Args<'a>) -> Vec<(&'a [u8], Access)> {
         let mut needs: Vec<(&[u8], Access)> = self.accesses(arguments).collect();
@@ -366,7 +368,7 @@ impl Spec {
 
     /// The most access that the command needs to its first key and to all other keys, with any options.
     pub fn access_max(&self) -> [Access; 2] {
-        // With these arguments, `SET` reads and `BITFIELD` writes.
+        // These dummy arguments need the most access: with them, `SET` also reads, and `BITFIELD` writes.
         (self.access)(&[b"", b"", b"get"])
     }
 
@@ -394,7 +396,7 @@ impl Spec {
         matches!(self.run, Function::Write(_))
     }
 
-    /// Whether the command runs a script, and so other commands.
+    /// Whether the command runs a script, which can call other commands.
     pub fn runs_script(&self) -> bool {
         self.has(Flags::RUNS_SCRIPT)
     }
@@ -427,7 +429,7 @@ impl Spec {
         1 + usize::from(self.name.contains('|'))
     }
 
-    /// Whether this number of arguments, without names, is allowed.
+    /// Whether this number of arguments is allowed, not counting the names of command and subcommand.
     pub fn takes(&self, arguments: usize) -> bool {
         self.takes_words(arguments + self.names())
     }
@@ -438,7 +440,7 @@ impl Spec {
         if self.arity >= 0 { words == self.arity } else { words >= -self.arity }
     }
 
-    /// The keys among these arguments (without names).
+    /// The keys among these arguments (which exclude the command's name).
     pub fn keys_in<'a, T: AsRef<[u8]>>(
         &self,
         arguments: &'a [T],

@@ -1,5 +1,5 @@
-//! A sequence of pairs of byte strings, for all types but strings. Clones share their memory: a snapshot
-//! copies nothing, and the next change copies only the path from the root to one leaf.
+//! A sequence of pairs of byte strings, which stores every type of collection. Clones share their memory: a
+//! snapshot copies nothing, and the next change copies only the path from the root to one leaf.
 //!
 //! This is a B+ tree in which each node knows how many pairs are below it, so a pair can also be found by its
 //! *place* (its index). The caller decides whether the keys are sorted.
@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 /// The reference counts of an [`Arc`].
 const ARC_BYTES: usize = 2 * size_of::<usize>();
-/// A larger leaf is split, unless it has only one pair. With the reference counts added, this size and
-/// `APPENDED_BYTES_MAX` are sizes that jemalloc packs well.
+/// The most bytes of a leaf with several pairs. With the reference counts added, this size and
+/// `APPENDED_BYTES_MAX` are size classes of jemalloc, so they waste no memory.
 const LEAF_BYTES_MAX: usize = 1_280 - ARC_BYTES;
 /// The last leaf can grow to this size if pairs are appended, which saves memory.
 const APPENDED_BYTES_MAX: usize = 2_560 - ARC_BYTES;
 static UNUSED: [u8; APPENDED_BYTES_MAX] = [0; APPENDED_BYTES_MAX];
 /// Two leaves next to each other are joined if the result is not larger than this.
 const JOINED_BYTES_MAX: usize = LEAF_BYTES_MAX * 7 / 8;
-/// A branch with more children is split.
+/// The most children of a branch. A larger branch is split.
 const CHILDREN_MAX: usize = 32;
 const JOINED_CHILDREN_MAX: usize = CHILDREN_MAX * 3 / 4;
 
@@ -336,7 +336,8 @@ impl Node {
 }
 
 impl Change<'_> {
-    /// The bytes that the change removes from a leaf. For an insertion, the empty range at the new pair.
+    /// The bytes that the change removes from a leaf. For an insertion, an empty range at the new pair's
+    /// offset.
     fn old_bytes(&self, leaf: &[u8], pairs: usize) -> Range<usize> {
         if self.at == pairs {
             return leaf.len()..leaf.len();

@@ -71,7 +71,7 @@ impl Pair {
     }
 }
 
-/// A series in the square of a number that is below 0.8.
+/// Evaluates a power series in `square`, which is the square of a number below 0.8.
 fn series(square: Pair, first: &[Pair; 3], rest: &[f64; 7]) -> Pair {
     let rest = rest.iter().rev().fold(0.0, |sum, coefficient| coefficient + square.0 * sum);
     first.iter().rev().fold(Pair(rest, 0.0), |sum, coefficient| coefficient.plus(square.times(sum)))
@@ -79,7 +79,7 @@ fn series(square: Pair, first: &[Pair; 3], rest: &[f64; 7]) -> Pair {
 
 /// The sine of `angle + quarters * π/2`, for an angle between -π and π.
 fn turned(angle: f64, quarters: i32) -> Pair {
-    // Multiplied by at most 2, these numbers stay exact.
+    // `nearest` is between -2 and 2, so its products with both parts of π/2 are exact.
     let nearest = (angle / FRAC_PI_2).round();
     let rest = sum(angle - nearest * FRAC_PI_2, -nearest * FRAC_PI_2_REST);
     let square = rest.times(rest);

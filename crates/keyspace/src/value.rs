@@ -1,5 +1,5 @@
-//! A value that is stored outside the pages of the keyspace, because it is long, or because a reply or a
-//! transaction keeps it. Cloning shares the bytes.
+//! A value that is stored in an allocation of its own, and not next to its key in a page (a bucket of a hash
+//! table). Such a value is long, or a reply or a transaction keeps it. Cloning shares the bytes.
 
 pub(crate) mod large;
 
@@ -12,7 +12,7 @@ use crate::collection::{Collection, Kind};
 use crate::record::{Held, Record};
 use large::Large;
 
-/// A string that has no more bytes than this is one allocation.
+/// The most bytes of a string that is stored in one allocation. A longer string is stored in chunks.
 pub(crate) const SMALL_BYTES_MAX: usize = 4 << 10;
 
 /// A string or a collection, without its key. Cloning shares the bytes.
@@ -29,7 +29,7 @@ pub struct Value {
 /// value.
 #[derive(Clone)]
 pub(crate) enum Body {
-    /// A string, or a packed collection.
+    /// A string, or a small collection that is packed into one block of bytes.
     Block(Arc<[u8]>),
     More(Arc<More>),
 }

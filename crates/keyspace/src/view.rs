@@ -48,8 +48,8 @@ pub struct Limits {
 /// [`Limits::value_bytes_max`]. A single command could not carry so large a value.
 pub const STRING_VALUES: u64 = 2;
 
-/// A special value of the memory limit: a disk that is needed is full, so nothing may add data, not even
-/// inside scripts. Only for format levels whose log can contain scripts.
+/// A special value of the memory limit: a disk that the group needs is full, so nothing may add data, not
+/// even inside scripts. It is used only at format levels whose log can contain scripts.
 pub const FULL_DISK: u64 = u64::MAX;
 
 /// The most work that one command or transaction may estimate at format levels below [`LEVEL_OF_REAL_WORK`].
@@ -85,8 +85,8 @@ pub struct Context {
     /// For a write, the time of its log entry, from which new deadlines are computed. For a read, the current
     /// time, used only in replies such as that of `TTL`. Whether a key has expired depends on the log alone.
     pub clock_ms: u64,
-    /// The format level of the log; `u16::MAX` outside of the log. Commands in the log keep their old results
-    /// until all servers know a correction.
+    /// The format level of the log; `u16::MAX` outside of the log. A correction changes the result of a
+    /// command in the log only from the format level that introduces it.
     level: u16,
     random: Cell<u64>,
     work: Cell<u64>,
@@ -99,7 +99,7 @@ pub struct Context {
     permissions: Option<Arc<dyn Permissions>>,
 }
 
-/// The format level of version 0.1.0. Before it, only format level 1 was in use.
+/// The format level of Quorate 0.1.0. Before that version, only format level 1 was in use.
 ///
 /// From this format level on, the log can contain scripts, streams, geospatial commands, `HyperLogLog`s,
 /// `SORT` and `RESTORE`. Snapshots contain the history of changes, and sorted sets have the results of Redis.
@@ -160,8 +160,8 @@ impl Context {
         &self.data_budget
     }
 
-    /// Whether a log of this format level can contain a command. If not, scripts must not know the command
-    /// either, because a server of an older version would run such a script differently.
+    /// Whether a log of this context's format level can contain the command `spec`. If not, scripts must not
+    /// know the command either, because a server of an older version would run such a script differently.
     pub(crate) fn knows(&self, spec: &Spec) -> bool {
         spec.level <= self.level
     }
@@ -171,8 +171,8 @@ impl Context {
         self.level != u16::MAX
     }
 
-    /// Whether the rules of this format level apply. Outside of the log, the rules of every format level
-    /// apply.
+    /// Whether the rules of the format level `level` apply. Outside of the log, the rules of every format
+    /// level apply.
     pub(crate) fn has_level(&self, level: u16) -> bool {
         self.level >= level
     }
@@ -291,7 +291,7 @@ impl Context {
     }
 
     /// Charges for a command's own computation, such as sorting, which the data structures cannot notice.
-    /// Lower format levels use `estimate` instead of `work_ns`.
+    /// Format levels below `LEVEL_OF_REAL_WORK` use `estimate` instead of `work_ns`.
     pub(crate) fn compute(&self, work_ns: u64, estimate: u64) -> Result<(), CommandError> {
         self.charge_ns(work_ns)?;
         self.charge(estimate)
@@ -306,7 +306,8 @@ impl Context {
     /// Adds to the estimate of work, before the work is done.
     ///
     /// A command with a high estimate gets undo records. The estimate itself stops only two kinds of
-    /// commands: commands at lower format levels, and reads that another thread then repeats.
+    /// commands: commands below `LEVEL_OF_REAL_WORK`, and long reads, which the server then repeats on
+    /// another thread.
     pub(crate) fn charge(&self, work: u64) -> Result<(), CommandError> {
         let sum = self.work.get().saturating_add(work);
         self.work.set(sum);
@@ -432,7 +433,7 @@ impl<'a> View<'a> {
     pub(crate) fn hash(&self, key: &[u8]) -> Result<Option<Found<'a>>, CommandError> {
         let Some(value) = self.of_kind(key, Kind::Hash)? else { return Ok(None) };
         let state = self.state()?;
-        // Fields of a packed hash never expire.
+        // A small hash that is packed into one block has no fields with a TTL.
         let Some(hash) = value.unpacked().filter(|hash| hash.due(state.now_ms()) > 0) else {
             return Ok(value.found(state.seed()));
         };

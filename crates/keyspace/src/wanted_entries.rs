@@ -15,8 +15,8 @@ pub struct WantedEntries {
     streams: Vec<Wanted>,
     /// The indexes into `streams`, in the order of their keys.
     sorted: Box<[u32]>,
-    /// For feeds: the last change at the time when the replica was asked. An empty reply means that nothing
-    /// up to this change concerned the client.
+    /// For feeds: the last change at the time when the command last tried to read. An empty reply means that
+    /// nothing up to this change concerned the client.
     asked: Id,
 }
 
@@ -65,7 +65,7 @@ impl WantedEntries {
         streams.filter_map(|wanted| Some((Feed::of(&wanted.key)?, wanted.after.unwrap_or_default())))
     }
 
-    /// Notes the last change, because the replica is about to be asked for the entries.
+    /// Notes the last change, because the command is about to try to read the entries.
     pub fn asks(&mut self, keyspace: &Keyspace) {
         self.asked = keyspace.history().last();
     }

@@ -4,8 +4,8 @@
 //! functions share. The compiler learns this only after it has emitted the declaration, so a script with
 //! captured variables is compiled twice.
 //!
-//! **The emitted code is part of the log format.** Each instruction costs a step, so even an optimisation
-//! changes which scripts exceed their budget.
+//! **The emitted code is part of the log format.** Each instruction costs one step of the script's budget, so
+//! even an optimisation changes which scripts exceed their budget.
 
 mod expressions;
 mod statements;
@@ -38,7 +38,8 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// Compiles a text without naming it, so that the caller computes the name only after an error.
+/// Compiles a text, and returns a syntax error without the name of the script. So the caller computes that
+/// name only after an error.
 pub(crate) fn compile_chunk(source: &[u8], edition: Edition) -> Compiled<Program> {
     let mut captured = Vec::new();
     loop {
@@ -76,7 +77,7 @@ struct Scope<'a> {
     locals: Vec<Local<'a>>,
     /// The first register that is not in use.
     free: usize,
-    /// The target of the latest jump. No instruction before it may be replaced.
+    /// The index of the instruction that the latest jump targets. No earlier instruction may be replaced.
     landed: usize,
     /// The jumps of `break`, for each loop.
     breaks: Vec<Vec<usize>>,
@@ -196,7 +197,7 @@ impl<'a> Compiler<'a> {
         matches!(self.token, Token::Word(token) if token == word)
     }
 
-    /// Skips a word if it is there.
+    /// Consumes the current token if it is this keyword or operator. Returns whether it was consumed.
     fn accept(&mut self, word: &str) -> Compiled<bool> {
         let is_there = self.is(word);
         if is_there {
@@ -209,7 +210,7 @@ impl<'a> Compiler<'a> {
         if self.accept(word)? { Ok(()) } else { self.expected(word) }
     }
 
-    /// Expects the word that closes a construct which `begun` opened in this line.
+    /// Expects `word`, which closes the construct that the word `begun` has opened in line `line`.
     fn expect_end(&mut self, word: &str, begun: &str, line: u32) -> Compiled<()> {
         if self.is(word) || line == self.line {
             return self.expect(word);
@@ -350,7 +351,7 @@ impl<'a> Compiler<'a> {
 
     // --- variables ---
 
-    /// Declares a variable that has its value in this register already.
+    /// Declares a variable whose value is already in this register.
     fn declare(&mut self, name: &'a [u8], register: u8) -> Compiled<()> {
         if self.scope().locals.len() >= VARIABLES_MAX {
             return self.fail_at(&format!("too many local variables (limit is {VARIABLES_MAX})"));

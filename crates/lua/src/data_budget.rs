@@ -1,8 +1,9 @@
 //! The budget for access to strings and tables.
 //!
-//! Library functions estimate their own steps, but an estimate can miss something. So
-//! [`Strings`](crate::strings::Strings) and [`Table`](crate::table::Table), the only ways to reach the
-//! contents of strings and tables, charge this *data budget* themselves. Its unit is called a *cost unit*.
+//! A script's work is counted in *steps*, one for each instruction. Library functions estimate their own
+//! steps, but an estimate can miss something. So [`Strings`](crate::strings::Strings) and
+//! [`Table`](crate::table::Table), the only ways to reach the contents of strings and tables, charge this
+//! *data budget* themselves. Its unit is called a *cost unit*.
 //!
 //! **Every charge is part of the log format**, because it decides whether a script is stopped and undone.
 

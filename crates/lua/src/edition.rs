@@ -10,7 +10,7 @@
 pub enum Edition {
     /// Some results differ from those of Redis.
     First,
-    /// Only the limits of `unpack` and `string.byte` differ from those of Redis.
+    /// The results differ from those of Redis only in how many values `unpack` and `string.byte` can return.
     Second,
     /// The results are those of Redis 7.0.15.
     #[default]

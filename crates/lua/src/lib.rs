@@ -2,9 +2,9 @@
 //! script itself.
 //!
 //! A script has the same result, the same iteration order of tables and the same number of steps on every
-//! server. No script can crash the process, use more than its [`Budget`], or read what another script has
-//! left. The crate has no `unsafe` code and no garbage collector, and exposes no memory addresses. Everything
-//! that a script creates lives in vectors that are truncated when the script ends.
+//! server. No script can crash the process, use more than its [`Budget`], or read data that an earlier script
+//! has left behind. The crate has no `unsafe` code and no garbage collector, and exposes no memory addresses.
+//! Everything that a script creates lives in vectors that are truncated when the script ends.
 //!
 //! The crate knows neither keys nor servers. A script reaches them through a [`Host`].
 //!

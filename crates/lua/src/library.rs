@@ -2,7 +2,7 @@
 //! does anything large.
 //!
 //! **These charges are part of the log format**, because they decide whether a script is stopped and undone.
-//! Change them only for a new edition.
+//! Change them only for a new edition (a version of the interpreter's behaviour).
 
 mod base;
 mod bits;
@@ -22,11 +22,11 @@ use crate::value::{Text, Value, to_integer};
 pub use functions::FLAGS;
 pub(crate) use math::{FIRST_RANDOM, random_from};
 
-/// A library function. It leaves its results on the stack, from the place of the function on, and returns
-/// their number.
+/// A library function. It leaves its results on the stack, from the stack index of the function on, and
+/// returns their number.
 pub(crate) type Function = fn(&mut Machine, &mut dyn Host, Arguments) -> Result<usize>;
-/// The number of arguments of a call that cost one cost unit. Arguments are charged because many functions
-/// look at all of them.
+/// A call is charged one unit of the script's data budget for this many arguments. Arguments are charged
+/// because many functions look at all of them.
 const ARGUMENTS_PER_COST_UNIT: usize = 8;
 /// The message of `expect` during setup, when no script runs and so no budget applies.
 const FREE: &str = "no script runs";
@@ -93,7 +93,7 @@ pub(crate) struct Libraries {
     pub(crate) error: Text,
     pub(crate) reply_names: ReplyNames,
     pub(crate) events: Events,
-    /// `REDIS_VERSION` and `REDIS_VERSION_NUM`, and the texts of [`redis::VERSIONS`].
+    /// The names `REDIS_VERSION` and `REDIS_VERSION_NUM`, and the texts of [`redis::VERSIONS`].
     version_names: [Text; 2],
     versions: [Text; 2],
 }
@@ -289,7 +289,7 @@ impl Machine {
         self.libraries.functions[usize::from(number)](self, host, arguments)
     }
 
-    /// The number of a library function.
+    /// The index of a library function in `Libraries::functions`.
     pub(crate) fn number_of(&self, function: Function) -> u16 {
         let position =
             self.libraries.functions.iter().position(|known| std::ptr::fn_addr_eq(*known, function));

@@ -1,7 +1,10 @@
 //! The virtual machine that runs scripts, and its budget.
 //!
 //! **The charges here and in `machine/` are part of the log format**, because they decide whether a script is
-//! stopped and undone. Change them only for a new edition.
+//! stopped and undone. Change them only for a new edition (a version of the interpreter's behaviour).
+//!
+//! Instructions are charged in *steps*. Access to strings and tables is charged in *cost units*. A *library
+//! function* is a built-in function, such as `string.format`.
 
 mod calls;
 mod execute;
@@ -44,7 +47,8 @@ pub enum Stopped {
     Steps,
     /// The script has used all [`Budget::bytes`].
     Bytes,
-    /// The script has used all of [`Budget::data_budget`], and then its remaining steps for access to data.
+    /// The script has used all of [`Budget::data_budget`], and further access to strings and tables has used
+    /// up its steps.
     DataBudget,
     /// The host has refused to run a command, and keeps the reason itself.
     Host,
@@ -182,14 +186,15 @@ enum ThreadState {
     Dead,
 }
 
-/// The lengths of all vectors before the first script.
+/// The sizes of the string and table storage before the first script. The machine returns to them after each
+/// script.
 #[derive(Clone, Copy, Default)]
 struct Base {
     strings: Mark,
     tables: usize,
 }
 
-/// Runs scripts, one after the other. Nothing of a script is left after it.
+/// Runs scripts, one after the other. A script leaves no state behind for the next script.
 pub struct Machine {
     stack: Vec<Value>,
     /// The stack from this index on is unchanged since the last script ended.
@@ -211,7 +216,7 @@ pub struct Machine {
     pub(crate) bound: Vec<Bound>,
     threads: Vec<Thread>,
     running: Option<u32>,
-    /// The depth at which the running coroutine began.
+    /// The value of `depth` when the running coroutine was resumed.
     thread_depth: u32,
     transfer: Vec<Value>,
     /// The value of `Thread::pending` for the running coroutine.
@@ -342,7 +347,7 @@ impl Machine {
         self.tables.truncate(self.base.tables);
         self.tables.shrink_to(1 << 10);
         self.stack.resize(256, Value::Nil);
-        // The first places also hold the main function and its arguments.
+        // At least four values are cleared, because the main function and its arguments are there.
         let used = std::mem::take(&mut self.used).clamp(4, 256);
         self.stack[..used].fill(Value::Nil);
         self.stack.shrink_to(1 << 12);
@@ -399,7 +404,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Makes values of the stack `nil`.
+    /// Sets a range of the stack to `nil`.
     #[inline]
     fn clear_values(&mut self, from: usize, to: usize) -> Result<()> {
         self.charge_for_values(to - from)?;

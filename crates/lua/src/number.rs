@@ -13,8 +13,8 @@ pub(crate) fn parse_digits(text: &[u8]) -> Option<f64> {
     is_plain.then(|| text.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0')) as f64)
 }
 
-/// Cost units for parsing a number, besides those for its bytes. A number with more than 19 digits can need
-/// exact arithmetic.
+/// The charge to the script's data budget for parsing a number, in addition to the charge for its bytes. A
+/// number with more than 19 digits can need exact arithmetic.
 pub(crate) fn parse_cost(length: usize) -> u64 {
     if length > 20 { 200 } else { 6 }
 }
@@ -89,7 +89,7 @@ pub(crate) fn write_general(number: f64, digits: usize, out: &mut Vec<u8>) {
     if let Some(text) = special(number) {
         return out.extend_from_slice(text.as_bytes());
     }
-    // Writes the digits, and then moves them to their places.
+    // Writes the number with an exponent first, and then rearranges the digits in `out`.
     let from = out.len();
     write!(out, "{number:.*e}", digits - 1).expect("there is memory");
     let first = from + usize::from(out[from] == b'-');
@@ -119,7 +119,7 @@ pub(crate) fn write_general(number: f64, digits: usize, out: &mut Vec<u8>) {
 }
 
 /// Writes a number as Redis 7.4 does for the words of a command: a whole number as an integer, and any other
-/// with the fewest digits that identify it.
+/// number with the fewest digits that identify it.
 pub(crate) fn write_shortest(number: f64, out: &mut Vec<u8>) {
     if let Some(text) = special(number) {
         return out.extend_from_slice(text.as_bytes());

@@ -185,10 +185,10 @@ impl Op {
     }
 }
 
-/// How a new function finds a variable of the function around it.
+/// How a new closure finds a variable of the enclosing function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Capture {
-    /// The cell in this register.
+    /// The variable is in the cell that this register of the enclosing function holds.
     Register(u8),
     /// The enclosing function has captured the variable, too, under this number.
     Outer(u8),
@@ -204,7 +204,7 @@ pub(crate) struct Variable {
     pub(crate) to: usize,
 }
 
-/// A function of the source.
+/// The compiled code of one function of the script.
 #[derive(Debug, Default)]
 pub(crate) struct Prototype {
     pub(crate) code: Vec<Op>,
@@ -225,7 +225,7 @@ pub(crate) enum Constant {
     Text(Vec<u8>),
 }
 
-/// A script that was compiled. It can run any number of times, on any machine.
+/// A script that was compiled. It can run any number of times, on any `Machine`.
 #[derive(Debug, Default)]
 pub struct Program {
     pub(crate) edition: Edition,

@@ -1,4 +1,5 @@
-//! All strings of a script, in one buffer. Each access to their bytes is charged to the data budget.
+//! All strings of a script, in one buffer. Each access to their bytes is charged to the script's data budget,
+//! in *cost units*.
 //!
 //! **These charges are part of the log format**, because they decide whether a script is stopped and undone.
 
@@ -30,7 +31,7 @@ pub(crate) struct Strings {
     pub(crate) data_budget: DataBudget,
 }
 
-/// A state to which [`Strings::truncate`] returns.
+/// The size of the storage at one time, to which [`Strings::truncate`] returns.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mark {
     bytes: usize,
@@ -184,8 +185,8 @@ pub(crate) fn grow<T>(vector: &mut Vec<T>, count: usize) {
 }
 
 /// Grows a vector. A large vector gets room for all bytes that a script may allocate. The operating system
-/// provides memory only for the part that is used. Copying the vector at each step of growth would need twice
-/// the memory, and would take most of the script's time.
+/// provides memory only for the part that is used. Growing in steps would copy the vector each time. That
+/// would need twice the memory, and would take most of the script's time.
 #[cold]
 fn grow_slowly<T>(vector: &mut Vec<T>, count: usize) {
     const SMALL_BYTES: usize = 4 << 20;

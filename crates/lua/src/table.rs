@@ -1,8 +1,10 @@
-//! Tables. Their order and length are those of Lua 5.1, so that `pairs`, `#` and `cjson.encode` answer as in
-//! Redis.
+//! Lua tables. Their iteration order and length are those of Lua 5.1, so that `pairs`, `#` and `cjson.encode`
+//! answer as in Redis.
 //!
 //! **The costs and thresholds in this file are part of the log format**, because they decide whether a script
-//! is stopped and undone. So is the layout, which decides the order of `pairs`.
+//! is stopped and undone. The layout is part of the log format too, because it decides the order of `pairs`.
+//!
+//! Access to a table is charged to the script's data budget, in *cost units*.
 
 use crate::data_budget::Charged;
 use crate::edition::Edition;
@@ -16,7 +18,7 @@ const NONE: u32 = u32::MAX;
 const FREE_NODES: u32 = 4;
 /// Cost units for each further node, which often is not in the processor's cache.
 const NODE_COST: u64 = 3;
-/// The number of empty places that are skipped for one cost unit.
+/// The number of empty array elements or nodes that are skipped for one cost unit.
 const SKIPPED: usize = 2;
 /// A table with more elements than this may not be in the processor's cache, so reaching an element costs
 /// `FAR_COST`.
@@ -43,7 +45,7 @@ pub(crate) struct Table {
     /// All nodes from here on are in use.
     free: usize,
     pub(crate) metatable: Option<u32>,
-    /// The tables of the libraries cannot be changed.
+    /// The table is read-only, like the tables of the built-in libraries.
     pub(crate) is_frozen: bool,
 }
 
@@ -163,7 +165,7 @@ impl Table {
         Ok(self.find(key, strings)?.map_or(Value::Nil, |at| self.nodes[at].value))
     }
 
-    /// The value at a place of a list, from 1.
+    /// The value at an index of a list, counted from 1.
     pub(crate) fn at(&self, index: usize, strings: &Strings) -> Charged<Value> {
         match self.array.get(index.wrapping_sub(1)) {
             Some(value) => Ok(*value),
@@ -171,7 +173,7 @@ impl Table {
         }
     }
 
-    /// Sets a value; the key is neither `nil` nor NaN, and a string was hashed.
+    /// Sets the value of a key. The key must be neither `nil` nor NaN, and a string must have been hashed.
     #[inline]
     pub(crate) fn set(&mut self, key: Value, value: Value, strings: &Strings) -> Charged<Cost> {
         if let Value::Number(_) = key {
@@ -315,7 +317,7 @@ impl Table {
         }
         let (mut low, mut high) = (size, size + 1);
         while !self.at(high, strings)?.is_nil() {
-            // In the first edition, indexes beyond 2^64 wrap around to 0, and the replay of existing log
+            // In `Edition::First`, indexes beyond 2^64 wrap around to 0, and the replay of existing log
             // entries depends on that. From 0, doubling would never end.
             (low, high) = (high, high.wrapping_mul(2));
             if high == 0 || edition.is_exact() && high > i32::MAX as usize {
@@ -341,7 +343,8 @@ impl Table {
         Ok(low)
     }
 
-    /// The position after this key in the order of [`Table::entry`], from which the next key is searched.
+    /// The position from which [`Table::entry`] finds the key that follows this key. `None` if the table does
+    /// not have this key.
     pub(crate) fn position(&self, key: Value, strings: &Strings) -> Charged<Option<usize>> {
         if key.is_nil() {
             return Ok(Some(0));

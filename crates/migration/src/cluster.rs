@@ -10,7 +10,7 @@ use quorate_resp::Frame;
 use crate::Target;
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 
-/// The largest encoded reply. No `DUMP` returns more.
+/// The most bytes of one encoded reply. No `DUMP` returns more.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 /// The most bytes of values to read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
@@ -83,8 +83,8 @@ impl Cluster {
         keys::values(&questions, self.send(&questions).await?)
     }
 
-    /// Builds a large value under its temporary name. The inner error is the cluster's refusal, after which
-    /// the partial value is deleted.
+    /// Builds a large value under its temporary name. If the cluster refuses a piece, deletes the partial
+    /// value, and returns the refusal as the inner error.
     pub(crate) async fn build(&self, pieces: Pieces) -> anyhow::Result<Result<(), String>> {
         for request in pieces.requests {
             if let Some(text) = error_in(&self.send_encoded(request).await?) {

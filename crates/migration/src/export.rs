@@ -144,7 +144,8 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     });
     drop(progress);
     if written.is_err() {
-        // The original error is reported below. The file may not exist.
+        // A failure to remove the partial file is ignored: it may not exist, and the original error is
+        // reported below.
         let _ = remove_file(&part);
     }
     let version = written.with_context(|| format!("{}; nothing was exported", part.display()))?;
@@ -164,7 +165,8 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
     Ok(print(format!("{}: {}; {loads}{left_out}\n", out.display(), plural(keyspace.keys(), "key")))?)
 }
 
-/// Migrates back. With `listen`, this process also serves the data that the source replicates first.
+/// Migrates back. With `listen`, this process also acts as the master from which the source replicates the
+/// cluster's data.
 fn give_back(old: &str, listen: Option<&Address>, args: &ExportArgs) -> Result<(), Failed> {
     args.target.read_secrets()?;
     let password = serve::password(args.replica_password_file.as_ref())?;

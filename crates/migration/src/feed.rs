@@ -21,7 +21,7 @@ pub(crate) enum Change {
     Emptied(u8),
 }
 
-/// A place in the order of all changes.
+/// The id of a change in the feed. Ids increase in the order of the changes.
 pub(crate) type Position = (u64, u64);
 
 /// The command that asks for the position after the last change.
@@ -87,8 +87,8 @@ fn entries(answer: Frame) -> Vec<Entry> {
     all
 }
 
-/// Merges the changes of all databases into one order, up to the position where all feeds are complete. Also
-/// returns the position after the merged changes.
+/// Merges the changes of all databases into one order. Stops at the last position up to which the reply has
+/// all changes of every feed. Also returns the position after the merged changes.
 fn in_order(mut entries: Vec<Entry>) -> Option<(Vec<Change>, Position)> {
     let text = |fields: &[Frame], name: &str| {
         let mut pairs = fields.chunks_exact(2);

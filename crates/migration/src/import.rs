@@ -196,7 +196,7 @@ fn import_server(url: &str, args: &ImportArgs, known: &KnownCommands) -> Result<
              proxies",
         ));
     }
-    // If the source does not answer, the command reports that later, or does not need the source.
+    // An error is ignored here. A command that needs the source reports the error later.
     let is_quorate = !args.source_lost && Questions::open_to_any(&source).is_ok_and(|old| old.is_quorate);
     let (scans, replaces, is_stopped) = (args.scan || is_quorate, args.replace, args.writes_stopped);
     let live = LiveMigration {
@@ -241,7 +241,7 @@ pub(super) fn give_back(
         copies_users: false,
         replaces: false,
         accepts_differences: false,
-        // The source may be a managed service.
+        // The source may be a managed service, which allows no replica.
         scans: true,
         is_stopped: false,
         sentinel: sentinel.map(|sentinel| connecting.sentinel(sentinel)).transpose()?,

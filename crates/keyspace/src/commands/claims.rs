@@ -1,4 +1,6 @@
 //! `XCLAIM` and `XAUTOCLAIM`, which give pending entries to another consumer.
+//!
+//! A *pending* entry of a stream was delivered to a consumer, but is not acknowledged yet.
 
 use super::consumer_groups::{admit_delivery, announce, assign, find_group, idle, no_group, release, seen};
 use super::streams::{id, id_reply, interval, write};
@@ -10,7 +12,7 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Spec};
 use crate::view::Context;
 
-/// `XAUTOCLAIM` examines at most `COUNT` times this number of entries.
+/// `XAUTOCLAIM` examines at most this many entries for each entry that `COUNT` asks for.
 const EXAMINED_PER_COUNT: usize = 10;
 /// The highest `COUNT` of `XAUTOCLAIM`, as in Redis.
 const COUNT_MAX: usize = usize::MAX >> 5;

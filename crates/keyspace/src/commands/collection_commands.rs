@@ -1,4 +1,8 @@
 //! Helpers that the commands for hashes, sets and sorted sets share.
+//!
+//! A *name* is a field of a hash, or a member of a set or sorted set. A *place* is the index of an item in
+//! its collection. A *unit of work* is the unit in which a command estimates its own work
+//! (`Context::charge`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,7 +20,7 @@ use crate::view::{Context, View};
 /// The number of steps of [`matches`] that count as one unit of work.
 pub(super) const STEPS_PER_WORK: usize = 100;
 /// The most keys or fields that one scan call examines, whatever `COUNT` says, because nothing else runs
-/// meanwhile. **Part of the log format:** a script can write depending on the reply.
+/// meanwhile. **Part of the log format:** what a script writes can depend on the reply.
 pub(super) const SCANNED_MAX: usize = 10_000;
 
 /// The options of `SCAN` and its relatives.
@@ -59,7 +63,7 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// The most members of a sorted set that `ZSCAN` returns in one reply, in the order of the scores. Some Redis
+/// `ZSCAN` returns a sorted set with at most this many members in one reply, ordered by score. Some Redis
 /// clients rely on that order.
 const ORDERED_MAX: usize = 128;
 
@@ -183,7 +187,8 @@ pub(super) fn copy(context: &Context, bytes: &[u8]) -> CommandResult {
     Ok(Reply::bytes(bytes))
 }
 
-/// Converts a range of places, in which negative numbers count from the end, to `start..end`.
+/// Converts the inclusive range from `start` to `last` to a range of places. Negative numbers count from the
+/// end.
 pub(super) fn places(start: i64, last: i64, length: usize) -> Range<usize> {
     let length = i64::try_from(length).unwrap_or(i64::MAX);
     let from_end = |place: i64| if place < 0 { place.saturating_add(length) } else { place };

@@ -86,7 +86,7 @@ enum Aggregate {
 impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
-            // The sum of both infinities is not a number.
+            // The sum of `inf` and `-inf` is NaN, which counts as 0.
             Self::Sum => zero_if_nan(one + other),
             // Adding 0.0 turns -0.0 into 0.0. Otherwise, the sign of a zero result could differ.
             Self::Min => (one + 0.0).min(other + 0.0),
@@ -191,7 +191,7 @@ fn combine(
     let first = if combination == Combination::Union { sets.len() } else { 1 };
     let mut added: Vec<_> = sets.iter().zip(&options.weights).take(first).collect();
     if view.context.is_corrected() {
-        // Redis adds up the scores in this order, and the last digit of a sum depends on it.
+        // Redis adds the scores of the smallest set first, and the last digit of a sum depends on the order.
         added.sort_by_key(|(set, _)| set.map_or(0, Collection::len));
     }
     for (set, weight) in added {
@@ -209,7 +209,7 @@ fn combine(
             scores.push((member, zero_if_nan(own * weight)));
         }
     }
-    // Equal members stay in the order of their sets.
+    // The sort is stable, so the scores of one member stay in the order of their sets.
     scores.sort_by_key(|(member, _)| *member);
     scores.dedup_by(|(member, own), (other, sum)| {
         let is_same = member == other;

@@ -1,4 +1,6 @@
 //! The commands of consumer groups, whose consumers share the entries of a stream.
+//!
+//! A *pending* entry was delivered to a consumer, but is not acknowledged yet.
 
 use super::streams::{Room, count, entries, find, id, id_reply, interval, read, read_options, write};
 use super::{integer, is_word, syntax};
@@ -187,7 +189,7 @@ fn remove_consumer(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 
 // --- delivery ---
 
-/// Tells subscribers that a command has created its consumer, if `is_new` is true.
+/// Publishes the keyspace notification for a new consumer, if `is_new` is true.
 pub(super) fn announce(edit: &mut Edit<'_>, key: &[u8], is_new: bool) -> Result<(), CommandError> {
     if is_new { edit.changes(key, "xgroup-createconsumer") } else { Ok(()) }
 }
@@ -319,7 +321,8 @@ fn deliver_again(
     Ok(found)
 }
 
-/// Checks that a consumer with this name may get this number of entries.
+/// Fails if the consumer's name is too long, or if `count` more pending entries would make the stream too
+/// large.
 pub(super) fn admit_delivery(
     edit: &Edit<'_>,
     stream: &Collection,

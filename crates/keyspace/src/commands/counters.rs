@@ -104,9 +104,9 @@ struct Decimal(i128);
 
 const PLACES: usize = 17;
 const ONE: i128 = 10i128.pow(PLACES as u32);
-/// Numbers from 10^21 on are [`Large`].
+/// The largest `Decimal`. Numbers from 10^21 on are represented as [`Large`].
 const MAX: i128 = ONE * 10i128.pow(21) - 1;
-/// The most bytes in the text of a number. A longer text is refused, as in Redis.
+/// The most bytes in the text of a number. A longer text is refused.
 const TEXT_BYTES_MAX: usize = 256;
 
 impl Decimal {

@@ -28,7 +28,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         ),
 ];
 
-/// Restoring this number of bytes of a collection counts as one unit of work.
+/// Restoring this number of bytes of a collection counts as one unit of estimated work (`Context::charge`).
 const BYTES_PER_WORK: usize = 6;
 
 fn dump(view: &View<'_>, args: &Args<'_>) -> CommandResult {
@@ -89,7 +89,7 @@ fn restore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 
 fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
     // The decoded payload can be much longer than the command. So it is decoded only when the command runs on
-    // the data, and not by the check of the arguments.
+    // the data, and not while the arguments are checked: `state()` fails during that check.
     let seed = edit.view().state()?.seed();
     edit.context.charge_bytes(payload.len())?;
     if payload.first() != Some(&0) {

@@ -88,8 +88,8 @@ impl Unit {
     }
 }
 
-/// The deadline in an argument of `SET` and similar commands, which must be positive. `command` is the number
-/// of the command, for the error.
+/// Converts a time argument of `SET` or a similar command to a deadline. The argument must be positive.
+/// `command` is the number of the command, for the error.
 pub(super) fn deadline(
     edit: &Edit<'_>,
     command: u16,
@@ -105,13 +105,13 @@ pub(super) fn deadline(
 #[derive(Clone, Copy, Default)]
 pub(super) struct Ttl<'a> {
     time: Option<(Unit, &'a [u8])>,
-    /// `KEEPTTL` or `PERSIST`.
+    /// The option `KEEPTTL` or `PERSIST` was given.
     pub(super) has_word: bool,
 }
 
 impl<'a> Ttl<'a> {
-    /// Takes an option and its value from `rest`. Returns `false` if the option is not about expiry, or
-    /// contradicts an earlier option. `word` is the option without a value: `KEEPTTL` or `PERSIST`.
+    /// Records `option`, and takes its value from `rest`. Returns `false` if the option is not about expiry,
+    /// or contradicts an earlier option. `word` is the option without a value: `KEEPTTL` or `PERSIST`.
     pub(super) fn take(&mut self, option: &[u8], word: &str, rest: &mut &'a Args<'a>) -> bool {
         if is_word(option, word) {
             self.has_word = true;

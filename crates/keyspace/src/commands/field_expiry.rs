@@ -122,7 +122,7 @@ fn get(view: &View<'_>, args: &Args<'_>, unit_ms: u64, is_absolute: bool) -> Com
     }))
 }
 
-/// When a deadline may be set.
+/// The condition under which a deadline is set: the option `NX`, `XX`, `GT` or `LT`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -143,7 +143,7 @@ impl Condition {
         }
     }
 
-    /// Whether the deadline may change from `old` to `new`. No deadline counts as later than any time.
+    /// Whether the deadline may change from `old` to `new`. A missing deadline counts as later than any time.
     fn allows(self, old: Option<u64>, new: u64) -> bool {
         match self {
             Self::Always => true,

@@ -44,23 +44,23 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("key FIELDS numfields field [field ...]", "Returns the values of fields and deletes the fields."),
 ];
 
-/// The change of the TTLs of the fields.
+/// How the command changes the TTLs of the fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FieldTtl {
     /// The command has no option about the TTL.
     Default,
-    /// `KEEPTTL` or `PERSIST`.
+    /// The command has the option `KEEPTTL` or `PERSIST`.
     Word,
     /// The fields expire at this time in milliseconds.
     Until(u64),
 }
 
-/// The arguments after the key, in any order.
+/// The arguments after the key. The client may send them in any order.
 struct Options<'a> {
     /// The fields. For `HSETEX`, each field is followed by its value.
     fields: &'a Args<'a>,
     lifetime: FieldTtl,
-    /// All fields must exist (`FXX`), or none (`FNX`).
+    /// `Some(true)` if all fields must exist (`FXX`), and `Some(false)` if no field may exist (`FNX`).
     must_exist: Option<bool>,
 }
 

@@ -20,7 +20,7 @@ use crate::scripts::{SCRIPT_BYTES_MAX, Scripts, dump, edition_of};
 use crate::spec::{Args, CommandResult, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
-/// The fixed work of loading a library, besides compiling and running its text.
+/// The fixed cost of loading a library, in units of `WORK_NS`. Compiling and running its text cost extra.
 const LIBRARY_WORK: u64 = 100;
 /// The costs of looking at one library, and of counting all libraries.
 const LIBRARY_NS: u64 = 40;

@@ -12,7 +12,7 @@ use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, LEVEL_OF_RELEASE, View};
 
-/// The work of computing a distance.
+/// The estimated work (`Context::charge`) of computing one distance.
 const PLACE_WORK: u64 = 2;
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
@@ -110,8 +110,8 @@ fn degrees(longitude: &[u8], latitude: &[u8]) -> Result<Place, CommandError> {
     Place::new(longitude, latitude).ok_or(wrong)
 }
 
-/// The largest coordinate that an error text shows. For huge coordinates, the text of Redis has hundreds of
-/// digits.
+/// The largest coordinate that an error text shows. For huge coordinates, the error text of Redis has
+/// hundreds of digits.
 const SHOWN_DEGREES_MAX: f64 = 1e9;
 
 /// Replaces the error about huge coordinates by an error with a short text, because a script can cause the
@@ -214,7 +214,7 @@ struct Options<'a> {
     center: Option<Place>,
     has_center: bool,
     shape: Option<Shape>,
-    /// The unit in meters.
+    /// The length of the command's unit in meters, such as 1,000 for `KM`.
     unit: f64,
     shows_distance: bool,
     shows_score: bool,
@@ -225,7 +225,7 @@ struct Options<'a> {
     is_reverse: Option<bool>,
     destination: Option<&'a [u8]>,
     stores_distance: bool,
-    /// Whether the format level has the corrected results, see
+    /// Whether the format level is one at which results were corrected to match those of Redis, see
     /// [`Context::is_corrected`](crate::Context::is_corrected).
     is_corrected: bool,
 }

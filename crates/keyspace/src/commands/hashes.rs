@@ -177,7 +177,8 @@ fn hdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.context.charge(fields.len() as u64 * ITEM_WORK)?;
     let has_any = |hash: Found<'_>| fields.iter().any(|field| hash.contains(field));
     let view = edit.view();
-    // The fields may have expired. Every format level charges for both lookups of the key.
+    // The first lookup skips expired fields. The second lookup must stay, because every format level charges
+    // for it.
     let is_alive = view.hash(args[0])?.inspect(Found::charge_to_open).is_some_and(has_any);
     if !is_alive || !view.collection(args[0], Kind::Hash)?.is_some_and(has_any) {
         return Ok(Reply::Integer(0));

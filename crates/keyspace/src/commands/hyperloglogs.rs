@@ -28,7 +28,7 @@ pub(super) static COMMANDS: &[Spec] = &[
         .about("destkey [sourcekey [sourcekey ...]]", "Adds everything that other keys have got."),
 ];
 
-/// The work of reading all registers.
+/// The estimated work (`Context::charge`) of reading all registers of a `HyperLogLog`.
 const REGISTERS_WORK: u64 = 100;
 
 fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
@@ -98,7 +98,7 @@ fn add_dense(edit: &mut Edit<'_>, key: &[u8], elements: &Args<'_>) -> CommandRes
             let bits = bits & !(0x3f << bit) | u16::from(new) << bit;
             edit.write_at(key, byte, &bits.to_le_bytes()[..end - byte])?;
             changes = true;
-            // The command emits only one key event.
+            // The command emits only one keyspace notification.
             edit.event = "";
         }
     }

@@ -219,8 +219,8 @@ fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
     Reply::Array(values.into_iter().map(|value| Reply::bytes(value.key())).collect())
 }
 
-/// The keys of a key table that match a pattern, and how many keys were examined. Charges for the matching
-/// before doing it.
+/// Examines one key table (one of the hash tables of a database). Returns the number of examined keys, and
+/// the keys that match the pattern. Charges for the matching before doing it.
 fn matching<'a>(
     view: &View<'a>,
     key_table: usize,
@@ -245,8 +245,9 @@ fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(names(found))
 }
 
-/// Returns the keys of whole key tables, and stops early if that takes long. The cursor is the number of the
-/// next key table, so no server has to remember the cursor, and the scan can continue on another server.
+/// Runs `SCAN`. Each call examines whole key tables, and stops before `COUNT` keys if it has done much work.
+/// The cursor is the number of the next key table, so no server has to remember the cursor, and the scan can
+/// continue on another server.
 fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let mut wanted = None;
     let ScanOptions { cursor, pattern, count } =
@@ -288,8 +289,8 @@ fn dbsize(view: &View<'_>, _: &Args<'_>) -> CommandResult {
     Ok(Reply::Integer(i64::try_from(view.data()?.keys).unwrap_or(i64::MAX)))
 }
 
-/// Returns the number of the last write, and the version of each key (0 = missing). The server remembers
-/// these numbers for `EXEC`, and answers the client with `OK`.
+/// Returns the serial number of the last write command, and the version of each key (0 = missing). The server
+/// remembers these numbers for `EXEC`, and answers the client with `OK`.
 fn watch(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let state = view.state()?;
     let number = |version: u64| Reply::Integer(i64::try_from(version).unwrap_or(i64::MAX));

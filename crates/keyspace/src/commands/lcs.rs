@@ -18,8 +18,8 @@ pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1,
         "Returns the longest common subsequence of two values.",
     )];
 
-/// Comparing this number of pairs of characters counts as one unit of work. At lower format levels, this
-/// ratio also limits the table of lengths to 64 MB.
+/// Comparing this number of pairs of characters counts as one unit of estimated work. Below
+/// `LEVEL_OF_REAL_WORK`, the limit for that estimate also limits the table of lengths to 64 MB.
 const CELLS_PER_WORK: u64 = 8;
 /// The cost of comparing one pair of characters, and storing the result.
 const CELL_NS: u64 = 3;
@@ -106,8 +106,8 @@ fn lcs(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     if options.length {
         return Ok(Reply::Integer(length.into()));
     }
-    // The table is read from the end, as in Redis, so that both choose the same subsequence if there are
-    // several.
+    // The table is read from the end, as in Redis, so that Quorate and Redis choose the same subsequence if
+    // several are equally long.
     let mut common = Vec::new();
     let mut matches: Vec<Match> = Vec::new();
     let mut is_open = false;

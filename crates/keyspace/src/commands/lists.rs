@@ -28,12 +28,12 @@ pub(super) enum End {
 }
 
 impl End {
-    /// The name of the key event for taking elements from this end.
+    /// The name of the keyspace notification for taking elements from this end.
     fn taken_from(self) -> &'static str {
         if self == Self::Left { "lpop" } else { "rpop" }
     }
 
-    /// The name of the key event for adding elements to this end.
+    /// The name of the keyspace notification for adding elements to this end.
     fn put_to(self) -> &'static str {
         if self == Self::Left { "lpush" } else { "rpush" }
     }

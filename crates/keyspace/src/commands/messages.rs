@@ -1,5 +1,5 @@
-//! The commands that publish messages. Every server passes a message on when it applies the command, so all
-//! subscribers see the same order.
+//! The commands that publish messages. Every server delivers a message to its own subscribers when it applies
+//! the command, so all subscribers see the same order.
 
 use crate::edit::Edit;
 use crate::error::CommandError;

@@ -19,7 +19,7 @@ use crate::view::{Context, LEVEL_OF_RELEASE, View};
 const COMPILED_COST: usize = 100;
 
 /// From this format level on, the log can contain `SCRIPT REMEMBER`, with which a proxy gives a script to the
-/// groups that have not run it.
+/// groups of a sharded cluster that have not run it.
 const LEVEL_OF_REMEMBERED_SCRIPTS: u16 = 12;
 
 const KEYS: Keys = Keys::NONE.counted_by(2);
@@ -30,7 +30,7 @@ const SYNTAX_SHA: &str = "sha1 numkeys [key [key ...]] [arg [arg ...]]";
 pub(super) const RUNS: Flags = Flags::RUNS_SCRIPT.and(Flags::STALE);
 
 impl Spec {
-    /// A command about scripts or functions.
+    /// Marks this as a command about scripts or functions, which scripts cannot run themselves.
     pub(super) const fn scripting(self, since: &'static str) -> Self {
         self.group("scripting").since(since).level(LEVEL_OF_RELEASE).with(Flags::NOT_IN_SCRIPTS)
     }

@@ -1,4 +1,6 @@
 //! Sorted sets: keys whose values consist of distinct members with scores.
+//!
+//! A *place* is the index of a member in the order of the scores, counted from 0.
 
 use std::ops::Range;
 
@@ -158,8 +160,8 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
 ];
 
-/// Formats a score. At a lower format level, the text must stay as it was, because a session can store the
-/// reply.
+/// Formats a score. Below `LEVEL_OF_RELEASE`, very large and very small scores have another text. That text
+/// must not change, because a session can store the reply.
 fn score_text(context: &Context, score: f64) -> String {
     let size = score.abs();
     match context.is_released() || size < 1e17 && (size >= 1e-5 || score == 0.0) || score.is_infinite() {
@@ -290,7 +292,8 @@ fn remove_range(edit: &mut Edit<'_>, args: &Args<'_>, by: By) -> CommandResult {
     Ok(Reply::count(count))
 }
 
-/// Removes up to `count` members from an end, and returns them with their scores.
+/// Removes up to `count` members with the lowest scores (with `is_last`: the highest scores), and returns
+/// them with their scores.
 pub(super) fn take(
     edit: &mut Edit<'_>,
     key: &[u8],
@@ -345,7 +348,7 @@ pub(super) fn zmpop(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 
 // --- ranges ---
 
-/// Parses one limit of a score range. Also returns whether `(` excludes the limit itself.
+/// Parses one limit of a score range. Also returns whether the limit is exclusive (it begins with `(`).
 fn score_limit(text: &[u8]) -> Result<(f64, bool), CommandError> {
     let (text, is_open) = text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
     // As in C, an empty text is 0.
@@ -457,7 +460,7 @@ fn count(view: &View<'_>, args: &Args<'_>, by: By) -> CommandResult {
     Ok(Reply::count(places(view, args[0], [args[1], args[2]], &Options::new(by))?.len()))
 }
 
-/// Members, with their scores if `has_scores`.
+/// The reply items for the members at these places. With `has_scores`, each member is followed by its score.
 fn items(set: &Collection, places: Range<usize>, is_reverse: bool, has_scores: bool) -> Vec<Reply> {
     let mut found: Vec<(&[u8], f64)> = set.scored(places).collect();
     if is_reverse {
@@ -498,7 +501,7 @@ fn zrangestore(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     store(edit, args[0], &found)
 }
 
-/// Replaces a key by these members.
+/// Replaces the value of a key by a sorted set with these members.
 pub(super) fn store(edit: &mut Edit<'_>, key: &[u8], members: &Scored) -> CommandResult {
     let names: Vec<&[u8]> = members.iter().map(|(member, _)| &member[..]).collect();
     let is_filled = edit.context.has_level(LEVEL_OF_REAL_WORK);

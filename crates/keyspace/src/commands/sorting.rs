@@ -47,7 +47,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 const SORTED_WORK: u64 = 4;
 /// The cost of comparing two elements that are not in the processor's cache.
 const COMPARED_NS: u64 = 25;
-/// The comparisons for each element that are needed to select the first elements for `LIMIT`. Only the
+/// The assumed number of comparisons per element while the first elements are selected for `LIMIT`. Only the
 /// selected elements are then sorted.
 const SELECTING: u64 = 4;
 
@@ -221,7 +221,8 @@ fn sorted(view: &View<'_>, key: &[u8], options: &Options<'_>) -> Result<Vec<Repl
         paid(charge_bytes(collection.len() * size_of::<(Weight<'_>, &[u8], usize)>()))?;
     }
     let mut elements = elements(&collection);
-    // A set has no order of its own, so a command in the log sorts a set even if `BY` asks for no sorting.
+    // A set has no order of its own. A command that goes through the log therefore sorts a set even if `BY`
+    // asks for no sorting.
     let is_forced = !options.sorts() && collection.kind() == Kind::Set && view.context.is_logged();
     if options.sorts() || is_forced {
         elements = order(view, elements, options, is_forced)?;

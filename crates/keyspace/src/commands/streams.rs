@@ -1,4 +1,6 @@
 //! Streams: entries with fields in the order of their ids.
+//!
+//! A *place* is the index of an entry in its stream.
 
 use std::ops::Range;
 
@@ -62,7 +64,7 @@ pub(super) static COMMANDS: &[Spec] = &[
 ];
 
 pub(super) fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<&'a Collection>, CommandError> {
-    // Streams are never packed.
+    // A stream is never packed into one block of bytes, as other small collections are.
     Ok(view.of_kind(key, Kind::Stream)?.and_then(Record::unpacked))
 }
 
@@ -84,7 +86,7 @@ pub(crate) fn known_id(argument: &[u8]) -> Option<Id> {
     id(argument, 0).ok()
 }
 
-/// The ends of a range: `-` and `+` are the lowest and the highest id, and `(` excludes an end.
+/// Parses the ends of a range: `-` and `+` are the lowest and the highest id, and `(` excludes an end.
 pub(super) fn interval(start: &[u8], end: &[u8]) -> Result<(Id, Id), CommandError> {
     let parse = |argument: &[u8], missing_seq| match argument {
         b"-" => Ok(Id::default()),
@@ -170,7 +172,7 @@ pub(super) fn count(argument: &[u8]) -> Result<usize, CommandError> {
 
 // --- trimming ---
 
-/// How many entries are removed for one unit of work, if the stream is not rebuilt.
+/// Removing this many entries is one unit of estimated work. Rebuilding the stream is estimated separately.
 const REMOVED_PER_WORK: u64 = 5;
 
 /// Which entries stay.
@@ -180,7 +182,7 @@ enum Kept {
     From(Id),
 }
 
-/// The options of `XADD` and `XTRIM`. Approximate trimming is exact here, but respects its limit.
+/// The options of `XADD` and `XTRIM`. Approximate trimming (`~`) is exact here, but respects `LIMIT`.
 #[derive(Default)]
 struct TrimOptions<'a> {
     kept: Option<Kept>,
@@ -190,7 +192,8 @@ struct TrimOptions<'a> {
     sent: Option<Sent<'a>>,
 }
 
-/// The producer of an entry, and the id that the producer has given. The id is `None` for `IDMPAUTO`.
+/// For an idempotent `XADD`: the entry's producer, and the id that the producer has given with `IDMP`. The id
+/// is `None` for `IDMPAUTO`.
 type Sent<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<'a> TrimOptions<'a> {
@@ -259,7 +262,7 @@ impl<'a> TrimOptions<'a> {
         }
     }
 
-    /// Estimates the work of trimming. An entry that is added meanwhile makes no difference.
+    /// Estimates the work of trimming. The estimate ignores the entry that `XADD` adds afterwards.
     fn charge(&self, context: &Context, stream: &Collection) -> Result<(), CommandError> {
         let removed = self.removed(stream);
         let work = stream.work_to_keep(&(removed..stream.len())) + removed as u64 / REMOVED_PER_WORK;
@@ -348,7 +351,8 @@ fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     Ok(id_reply(id))
 }
 
-/// The id for `IDMPAUTO`: a hash of the fields in any order. All servers have the same secret seed.
+/// The id for `IDMPAUTO`: a hash of the fields that does not depend on their order. All servers have the same
+/// secret seed.
 fn content(edit: &Edit<'_>, fields: &[&[u8]]) -> Vec<u8> {
     let seed = edit.view().state().map_or(0, Keyspace::seed);
     let mut sums = [0u64; 2];

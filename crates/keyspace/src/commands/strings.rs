@@ -142,8 +142,8 @@ fn value(value: Option<Record<'_>>) -> Reply {
     value.map_or(Reply::Nil, |value| Reply::Value(value.value()))
 }
 
-/// `SET` also needs the permission to read with `GET` or `IFEQ`, because the reply then depends on the old
-/// value.
+/// With the option `GET` or `IFEQ`, `SET` also needs the permission to read the key, because the reply then
+/// depends on the old value.
 fn access_of_set(args: &Args<'_>) -> [Access; 2] {
     let reads = args.iter().skip(2).any(|option| is_word(option, "get") || is_word(option, "ifeq"));
     [if reads { Access::BOTH } else { Access::WRITE }; 2]

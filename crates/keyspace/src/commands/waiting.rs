@@ -1,6 +1,6 @@
 //! The blocking commands, such as `BLPOP`. The server makes the client wait. The functions in this file never
-//! wait: they take an element if there is one. In transactions and sessions, the commands behave in that way
-//! too.
+//! wait: they take an element if there is one. In transactions and sessions, the server does not make the
+//! client wait either.
 
 use super::lists::{End, end, lmpop, move_element, take as take_elements};
 use super::sorted_sets::{number, take as take_members, zmpop};

@@ -6,8 +6,8 @@ use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind}
 use crate::costs::{TEXT_NS, charge_for};
 use crate::data_budget::charge_bytes;
 
-/// The newest version of Redis' format that is completely supported, that of Redis 7.4. Newer versions have
-/// the same types, and more.
+/// The newest payload version that is completely supported, that of Redis 7.4. Newer versions keep its types
+/// and add further types.
 const VERSION_MAX: u16 = 12;
 /// Versions from this number on belong to Valkey, in which some types have other numbers.
 pub(super) const VALKEY_VERSION: u16 = 80;
@@ -28,7 +28,7 @@ const SET_LISTPACK: u8 = 20;
 const NEW_STREAM: u8 = 21;
 /// A stream with its idempotent producers.
 const PRODUCERS_STREAM: u8 = 26;
-/// A stream with entries that consumers have given back.
+/// A stream with entries that consumers have given back without acknowledging them.
 const REFUSALS_STREAM: u8 = 27;
 /// Hashes whose fields precede the values, because Redis keeps one template of fields for many hashes. In the
 /// first encoding, the values are in a listpack.
@@ -38,7 +38,8 @@ const TEMPLATE_HASH: u8 = 31;
 pub(super) const VALKEY_HASH: u8 = 22;
 const EXPIRING_HASH_LISTPACK: u8 = 25;
 
-/// Memory of a short text until the collection is built.
+/// The memory charged for each decoded text in addition to its bytes. The texts are kept until the collection
+/// is built.
 const TEXT_BYTES: usize = 48;
 
 /// The value in a payload.
@@ -168,8 +169,8 @@ fn score(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
 }
 
-/// Decodes a payload of `DUMP` from Quorate, Redis or Valkey. `is_corrected` is the value of
-/// [`Context::is_corrected`](crate::Context::is_corrected).
+/// Decodes a payload of `DUMP` from Quorate, Redis or Valkey. `is_corrected` says whether the format level
+/// also accepts newer versions and zipmaps ([`Context::is_corrected`](crate::Context::is_corrected)).
 ///
 /// # Errors
 /// If the payload is malformed.
@@ -314,7 +315,8 @@ fn expiring_hash(reader: &mut Reader<'_>, kind: u8, seed: u64) -> Option<Collect
     with_deadlines(seed, &names, deadlines)
 }
 
-/// Reads a hash with field TTLs from Valkey: each field with its value and its deadline, or -1.
+/// Reads a hash with field TTLs from Valkey: each field with its value and its deadline (-1 for a field
+/// without a TTL).
 fn valkey_hash(reader: &mut Reader<'_>, seed: u64) -> Option<Collection> {
     let (mut names, mut deadlines) = (Vec::new(), Vec::new());
     for _ in 0..reader.count()? {

@@ -1,5 +1,5 @@
-//! The compact forms of Redis: several short texts or numbers in one piece of memory. All readers return
-//! `None` if something is malformed.
+//! The compact encodings of Redis (listpack, ziplist, zipmap and intset), which store several short texts or
+//! numbers in one piece of memory. All decoders return `None` for malformed input.
 
 use super::load::{Reader, charge_for_text};
 
@@ -20,7 +20,7 @@ pub(super) fn listpack(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
             0..0x80 => text(i64::from(first)),
             0x80..0xc0 => reader.take(usize::from(first & 0x3f))?.to_vec(),
             0xc0..0xe0 => {
-                // 13 bits with a sign.
+                // A signed 13-bit number.
                 let bits = i64::from(first & 0x1f) << 8 | i64::from(reader.byte()?);
                 text(bits << 51 >> 51)
             }
@@ -120,7 +120,7 @@ impl Listpack {
     }
 }
 
-/// The elements of a ziplist, the older form.
+/// The elements of a ziplist, the predecessor of the listpack.
 pub(super) fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut reader = Reader::new(bytes);
     reader.take(4 + 4 + 2)?;
@@ -167,7 +167,7 @@ pub(super) fn zipmap(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
             0xfe => reader.u32()?,
             length => length.into(),
         };
-        // Free bytes follow each value.
+        // Unused bytes can follow a value. This byte gives their number.
         let free = if elements.len() % 2 == 1 { reader.byte()? } else { 0 };
         elements.push(reader.take(length as usize)?.to_vec());
         reader.take(free.into())?;

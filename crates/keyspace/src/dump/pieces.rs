@@ -45,8 +45,8 @@ pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Word
     Some(pieces.commands)
 }
 
-/// The commands that add to a key what [`Dialect::Common`](super::Dialect::Common) leaves out. Servers of
-/// older versions do not know these commands.
+/// The commands that set what [`Dialect::Common`](super::Dialect::Common) leaves out: the TTLs of hash
+/// fields, and the counters of streams. Older versions of Redis do not know these commands.
 pub fn details(key: &[u8], payload: &[u8]) -> Vec<Words> {
     let mut pieces = Pieces { key, bytes_max: 0, commands: Vec::new() };
     match load(payload, 0, true) {

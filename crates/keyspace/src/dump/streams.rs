@@ -2,7 +2,7 @@
 //!
 //! A listpack begins with the number of its entries, the number of deleted entries, the number of fields of
 //! the first entry, the names of those fields, and a 0. Each entry consists of flags, its id minus the id of
-//! the listpack, its fields, and the number of these elements.
+//! the listpack, its fields, and the number of listpack elements that these parts take.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ fn names<'a>(fields: &[Cow<'a, [u8]>]) -> Vec<Cow<'a, [u8]>> {
     fields.iter().step_by(2).cloned().collect()
 }
 
-/// Writes one listpack with the entries from `start` on. Returns the place of the next entry.
+/// Writes one listpack with the entries from `start` on. Returns the index of the next entry.
 fn put_entries(out: &mut Vec<u8>, stream: &Collection, start: usize) -> usize {
     let entries = stream.entries(start..stream.len().min(start + ENTRIES_MAX));
     let (mut packed, mut count, mut head) = (Listpack::default(), 0, None);
@@ -135,7 +135,7 @@ fn counter(reader: &mut Reader<'_>) -> Option<u64> {
     reader.length().filter(|number| i64::try_from(*number).is_ok())
 }
 
-/// Appends the entries of a listpack.
+/// Decodes the entries of a listpack, and appends them to `stream`.
 fn load_entries(stream: &mut Collection, first: Id, packed: &[u8], last: &mut Id) -> Option<()> {
     let origin_ms = stream.state().origin_ms;
     let elements = listpack(packed)?;

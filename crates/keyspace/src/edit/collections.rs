@@ -1,4 +1,7 @@
 //! How a command changes a collection.
+//!
+//! A small collection is *packed*: it is stored as one block of bytes. To *open* a collection is to prepare
+//! it for a change, which costs more if it is packed or has expired fields.
 
 use super::Edit;
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed};
@@ -16,7 +19,8 @@ pub(crate) const ITEM_WORK: u64 = 10;
 /// The most bytes that an item of a collection needs besides its content: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;
 
-/// A key that is missing or has this type. The command was already charged for opening its collection.
+/// A key that is known to be missing or to have the type `kind`. The command was already charged for opening
+/// its collection.
 #[derive(Clone, Copy)]
 pub(crate) struct Opened<'k> {
     key: Hashed<'k>,
@@ -24,7 +28,8 @@ pub(crate) struct Opened<'k> {
 }
 
 impl Edit<'_> {
-    /// Checks that a collection may get these fields, values, members or elements, and estimates the work.
+    /// Checks the size limits for adding these fields, values, members or elements to a collection, and
+    /// estimates the work.
     pub(crate) fn admit(&self, key: &[u8], kind: Kind, added: &Args<'_>) -> Result<(), CommandError> {
         self.admitted(key, kind, added).map(drop)
     }
@@ -97,9 +102,9 @@ impl Edit<'_> {
         self.change_opened(self.open(key, kind)?, |_, _| None, edit)
     }
 
-    /// Changes a key that [`Edit::open`] has just opened. If the collection is packed, `in_block` gets the
-    /// block and the seed first, and can return the changed block, so that `edit` is not called. Both
-    /// functions must have equal results and costs, and the block must not become empty.
+    /// Changes a key that [`Edit::open`] has just opened. If the collection is packed, `in_block` is tried
+    /// first, with the block and the hash seed. If `in_block` returns a changed block, `edit` is not called.
+    /// Both functions must have equal results and costs, and the block must not become empty.
     pub(crate) fn change_opened<R>(
         &mut self,
         Opened { key, kind }: Opened<'_>,

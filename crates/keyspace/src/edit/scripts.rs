@@ -23,7 +23,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Notes that a script was used. The note stays even if the changes of the script are undone.
+    /// Notes that a script was used. The note stays even if the script's writes are undone.
     pub(crate) fn note_use(&mut self, script: &Script) -> Result<(), CommandError> {
         let state = self.state()?;
         let version = state.version();
@@ -33,7 +33,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Keeps a script until [`Edit::forget_scripts`].
+    /// Keeps a script until `SCRIPT FLUSH` calls [`Edit::forget_scripts`].
     pub(crate) fn load_script(&mut self, script: Arc<Script>) -> Result<(), CommandError> {
         self.change_scripts()?.load(script)
     }

@@ -53,7 +53,7 @@ impl Keyspace {
         }
     }
 
-    /// The databases in which keys expire.
+    /// The databases in which keys expire: all except those into which an import writes.
     fn expiring(&self) -> impl Iterator<Item = (u8, &Database)> {
         (0..).zip(&self.databases).filter(|(number, _)| !self.imported.contains(*number))
     }
@@ -63,7 +63,7 @@ impl Keyspace {
         self.now_ms = 0;
     }
 
-    /// When the next key or field expires.
+    /// The earliest deadline of all keys and fields, even if it has passed already.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let all = self.expiring().flat_map(|(_, database)| [&database.deadlines, &database.field_deadlines]);
         all.filter_map(Deadlines::first).map(|(due, _)| due).min()

@@ -33,7 +33,7 @@ impl Keyspace {
         self.imported
     }
 
-    /// Begins or ends an import.
+    /// Sets the databases into which an import copies data, when an import begins or ends.
     pub fn set_imported(&mut self, databases: Imported) {
         self.imported = databases;
     }
@@ -41,12 +41,13 @@ impl Keyspace {
     /// Runs a command or a transaction from the log.
     ///
     /// `room` is given if memory is full and the reply will be stored. The command then takes effect only if
-    /// the data and the reply together need at most `room` bytes more than the data before.
+    /// the data and the reply together need at most `room` bytes more than the data needed before the
+    /// command.
     pub fn write_within(&mut self, command: &Command, context: &Context, room: Option<u64>) -> Reply {
         if !context.is_import() {
             return self.run_write(command, context, room);
         }
-        // For an import, nothing has expired.
+        // The command runs with the time 0, so that an import sees no key as expired.
         let now_ms = std::mem::take(&mut self.now_ms);
         let reply = self.run_write(command, context, room);
         self.now_ms = now_ms;
@@ -62,7 +63,8 @@ impl Edit<'_> {
 
     /// Fails if this command would change a database that only an import may change.
     pub(crate) fn check_import(&self, spec: &Spec, database: u8) -> Result<(), CommandError> {
-        // Scripts may still read. Commands without keys call `check_imported` themselves.
+        // A script passes this check, because reading is allowed, and each command of the script is checked
+        // separately. Commands without keys call `check_imported` themselves.
         if self.view().state().is_ok_and(|state| state.imported == Imported::default())
             || !spec.is_write()
             || spec.runs_script()

@@ -12,8 +12,8 @@ use crate::value::{Body, More};
 /// The most keys that are fetched into the processor's cache together. The processor can wait for about this
 /// number of memory accesses at once.
 pub const PREFETCHED_MAX: usize = 32;
-/// The offsets that are read in a long value: one in each of the first cache lines. The processor prefetches
-/// the following lines by itself.
+/// The offsets that are read in a long value: one in each of the first five cache lines. The processor
+/// prefetches the following lines by itself.
 const TOUCHED: [usize; 5] = [0, 56, 120, 184, 248];
 
 fn touch(body: &Body) -> usize {

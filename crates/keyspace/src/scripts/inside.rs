@@ -19,15 +19,16 @@ use crate::spec::{Args, CommandResult, Function, Keys, Spec};
 use crate::view::{Context, LEVEL_OF_REAL_WORK, View};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-/// The factor by which bytes of arguments and replies are charged. A reply is copied twice before the script
-/// has it. A value in the arguments is stored, and the old value is kept for undoing the script.
+/// The bytes of arguments and replies are charged this many times, because they are copied. A reply is copied
+/// twice before the script has it. A value in the arguments is stored, and the old value is kept for undoing
+/// the script.
 const COPIES: usize = 3;
 /// The estimated overhead of a command in a script: finding the command, its reply, and its undo records.
 const WRITE_WORK: u64 = 30;
 const READ_WORK: u64 = 6;
 
-/// The number of bytes of arguments that cost one unit of work. They are charged even if the command is
-/// refused.
+/// The number of bytes of arguments that cost one unit of work (`WORK_NS`). The bytes are charged even if the
+/// command is refused.
 const BYTES_PER_WORK: usize = 100;
 /// From [`LEVEL_OF_REAL_WORK`] on: the costs of finding a command, of each of its words, and of the text of
 /// an error.
@@ -43,7 +44,7 @@ pub(crate) enum Data<'a, 'b> {
     View(&'a View<'b>),
 }
 
-/// Commands that need no keys. The server has them in its own table.
+/// Commands without keys that scripts may run. The server defines its own versions for clients.
 static WITHOUT_DATA: [Spec; 4] = [
     Spec::read(0, "ping", -1, Keys::NONE, |_, args| match args {
         [] => Ok(Reply::Status("PONG")),
@@ -59,8 +60,8 @@ static WITHOUT_DATA: [Spec; 4] = [
     }),
     SELECT,
 ];
-/// Commands about the connection, the server or the cluster, which scripts may not run. The server has them
-/// in its own table.
+/// Commands about the connection, the server or the cluster, which scripts may not run. The server defines
+/// them, so this crate knows only their names.
 const NOT_FOR_SCRIPTS: &[&str] = &[
     "acl",
     "auth",
@@ -140,7 +141,8 @@ pub(super) struct Inside<'a, 'b> {
 }
 
 impl Inside<'_, '_> {
-    /// Charges the command for the script's own work since the last call.
+    /// Charges the command that runs the script, such as `EVAL`, for the steps of the script since the last
+    /// charge.
     pub(super) fn count(&mut self, left: Left) -> Result<(), CommandError> {
         let before = std::mem::replace(&mut self.left, left);
         self.context.charge((before.steps - left.steps).div_ceil(STEPS_PER_WORK))?;
@@ -170,7 +172,7 @@ impl Inside<'_, '_> {
 
     fn run(&mut self, words: &Args<'_>, protocol: u8) -> Result<quorate_lua::Reply, CommandError> {
         let error = |text: &str| Ok(quorate_lua::Reply::Error(text.as_bytes().to_vec()));
-        // Even a command that is refused is charged, because permissions are checked first.
+        // Even a command that is refused is charged, because checking its permissions takes work.
         self.charge_for_words(words)?;
         let Some(spec) = find(words).filter(|spec| self.context.knows(spec)) else {
             let also = if self.context.is_corrected() { ALSO_NOT_FOR_SCRIPTS } else { &[] };
@@ -209,8 +211,8 @@ impl Inside<'_, '_> {
         Ok(reply_for_script(reply, protocol))
     }
 
-    /// Fails if the command would silently miss the keys of other groups. An import sends its commands to
-    /// each group itself.
+    /// Fails if the command would silently miss the keys of other groups. An import is exempt, because it
+    /// sends its commands to each group itself.
     fn check_scope(&self, spec: &Spec, arguments: &Args<'_>) -> Result<(), CommandError> {
         if self.scope.allows(spec, self.database, arguments) {
             return Ok(());

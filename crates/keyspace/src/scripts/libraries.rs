@@ -41,7 +41,7 @@ impl Library {
     /// Runs the text, which registers the functions. `left` is its budget. Also returns the remaining budget.
     ///
     /// # Errors
-    /// The text of the error, or why the library was stopped.
+    /// `Ok` with the text of an error in the library, or `Err` if the library has exceeded its budget.
     pub(crate) fn new(
         text: &[u8],
         edition: Edition,
@@ -86,7 +86,7 @@ impl Library {
         self.places.keys().map(|name| &name[..])
     }
 
-    /// The accounted memory of the library. In the first edition, the functions add nothing.
+    /// The accounted memory of the library. In `Edition::First`, only the text counts, and not the functions.
     pub(crate) fn bytes(&self) -> u64 {
         let texts =
             |function: &Function| function.name.len() + function.description.as_ref().map_or(0, Vec::len);
@@ -163,7 +163,8 @@ pub(crate) fn flags_of(function: &Function) -> Flags {
     Flags { no_writes: has("no-writes"), allow_oom: has("allow-oom") }
 }
 
-/// Reads the line `#!lua name=…`. The body begins with the end of that line.
+/// Reads the line `#!lua name=…`. Returns the name, and the body, which begins with the line break of that
+/// line.
 fn split_head(text: &[u8], edition: Edition) -> Result<(String, &[u8]), String> {
     let end = text.iter().position(|byte| *byte == b'\n').filter(|_| text.starts_with(b"#!"));
     let end = end.ok_or("Missing library metadata")?;

@@ -15,7 +15,7 @@ use crate::reply::Reply;
 use crate::spec::{Args, CommandResult};
 use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_REAL_WORK, WORK_MAX};
 
-/// The number of steps of a script that count as one unit of work.
+/// The number of steps (Lua instructions) of a script that count as one unit of work (`WORK_NS`).
 pub(crate) const STEPS_PER_WORK: u64 = 8;
 
 /// The most steps of one script.
@@ -82,15 +82,16 @@ impl<'a> Given<'a> {
     }
 }
 
-/// The budget that a script gets. Its steps and its data budget add up to what is left of the command's
-/// budget. Below format level 10, the data budget has no limit.
+/// The budget that a script gets: steps for its instructions, and a data budget for access to its strings and
+/// tables. Both add up to what is left of the command's budget. Below format level 10, the data budget has no
+/// limit.
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
     if !context.has_level(LEVEL_OF_DATA_BUDGETS) {
         return Left { steps, data_budget: u64::MAX };
     }
     let all = context.data_budget().work_left().saturating_mul(STEPS_PER_WORK);
-    // The estimates of commands limit the steps only at lower format levels.
+    // Only below `LEVEL_OF_REAL_WORK` does the command's estimated work limit the steps.
     let steps = if context.has_level(LEVEL_OF_REAL_WORK) { all } else { steps.min(all) };
     Left { steps, data_budget: all - steps }
 }

@@ -1,8 +1,9 @@
 //! Which commands on whole databases a script may run in a sharded cluster.
 //!
 //! A script runs in one group. In database 0, `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE` and `FLUSHDB` see only
-//! the keys of that group, and so does `FLUSHALL` in every database. These commands would report success for
-//! a part of the keys, so they fail unless the caller has chosen that part.
+//! the keys of that group, and so does `FLUSHALL` in every database. These commands would report success
+//! although they have missed the keys of other groups. So they fail, unless the caller has limited the script
+//! to one slot or one group.
 
 use crate::commands::is_word;
 use crate::flags::Flags;
@@ -17,7 +18,7 @@ pub const LEVEL_OF_SCRIPT_SCOPES: u16 = 12;
 /// master.
 pub const WHOLE_GROUP: &str = "group";
 
-/// Whether these arguments (without names) run a script with [`WHOLE_GROUP`].
+/// Whether these arguments (without the name of the command) run a script with [`WHOLE_GROUP`].
 pub fn is_for_whole_group(spec: &Spec, arguments: &[impl AsRef<[u8]>]) -> bool {
     spec.runs_script() && arguments.get(1).is_some_and(|count| is_word(count.as_ref(), WHOLE_GROUP))
 }

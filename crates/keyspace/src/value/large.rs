@@ -1,4 +1,4 @@
-//! A long string in chunks, so that a change copies and checks only the chunks that it touches.
+//! A long string in chunks, so that a change copies and checksums only the chunks that it touches.
 
 use std::sync::{Arc, LazyLock};
 
@@ -121,7 +121,8 @@ impl Chunk {
 mod tests {
     use super::*;
 
-    /// Otherwise a thousand readers of a value that grows would hold a thousand copies of it.
+    /// If a change copied the whole value, a thousand readers of a growing value would hold a thousand
+    /// copies.
     #[test]
     fn a_change_under_a_reader_copies_only_the_chunk_that_it_touches() {
         let mut new = Large::of(&vec![b'x'; 8 << 20]);

@@ -1,4 +1,6 @@
 //! Compiles expressions. A value moves into a register as late as possible.
+//!
+//! A *cell* holds a variable that an inner function captures. The variable's register refers to the cell.
 
 use super::{Compiled, Compiler, Scope};
 use crate::lexer::Token;
@@ -14,7 +16,7 @@ pub(super) enum Expression {
     Nil,
     Bool(bool),
     Number(f64),
-    /// The number of a constant.
+    /// A string, given by its index among the constants.
     Text(u32),
     Register(u8),
     /// The value is in the cell that this register holds.
@@ -139,7 +141,7 @@ impl<'a> Compiler<'a> {
         (table as u8, key)
     }
 
-    /// The location of a table. A variable that can still change is read later.
+    /// The location of a table that is indexed. A variable is not read yet, because it can still change.
     fn table_part(&mut self, table: Expression) -> Compiled<Part> {
         match table {
             Expression::Cell(cell) if self.program.edition.is_exact() => Ok(Part::Cell(cell)),
@@ -147,7 +149,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// The location of a key. A variable that can still change is read later.
+    /// The location of a key. A variable is not read yet, because it can still change.
     fn key_part(&mut self, key: Expression) -> Compiled<Part> {
         match key {
             Expression::Cell(cell) if self.program.edition.is_exact() => Ok(Part::Cell(cell)),
@@ -219,7 +221,7 @@ impl<'a> Compiler<'a> {
         self.operation(0)
     }
 
-    /// Reads operators that bind stronger than `limit`.
+    /// Compiles an expression, up to the first operator whose priority is not above `limit`.
     fn operation(&mut self, limit: u8) -> Compiled<Expression> {
         self.enter()?;
         let mark = self.scope().free;

@@ -365,7 +365,7 @@ impl<'a> Compiler<'a> {
             if !self.is(",") {
                 return self.store(target, value);
             }
-            // Further values are computed and forgotten.
+            // Surplus values, such as the 2 in `a = 1, 2`, are evaluated and discarded.
             let value = self.put_next(value)?;
             self.advance()?;
             self.list()?;

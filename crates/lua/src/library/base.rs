@@ -46,7 +46,7 @@ pub(super) const COROUTINES: &[Row] = &[
     ("coroutine", "yield", |machine, _, arguments| machine.yield_values(arguments)),
 ];
 
-/// Cost units for compiling one byte.
+/// The charge to the script's data budget for compiling one byte.
 const COMPILE_COST: u64 = 2;
 
 /// Raises the error for reading a global variable that does not exist.
@@ -108,7 +108,8 @@ fn assert(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Resu
 }
 
 impl Machine {
-    /// Moves the arguments from number `from` on to the place of the results.
+    /// Turns the arguments from number `from` on into the results of the function, by moving them down the
+    /// stack.
     pub(super) fn shift(&mut self, arguments: Arguments, from: usize) -> Result<()> {
         self.move_values(arguments.at + from, arguments.at, (arguments.count + 1).saturating_sub(from))
     }
@@ -470,7 +471,7 @@ fn resume_own(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) 
     let is_done = machine.resume(host, thread, &values)?;
     let values = machine.take_transfer();
     if !is_done {
-        // Lua prefixes the text with its own location, too.
+        // As in Lua, the error of the coroutine also gets the location of this call as a prefix.
         return machine.raise_value(values[0], i64::from(machine.edition.is_exact()));
     }
     machine.charge(values.len() as u64 / 8, 0)?;

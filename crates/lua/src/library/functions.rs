@@ -1,5 +1,5 @@
-//! `redis.register_function`, with which a library declares its functions. It exists only while the text of
-//! the library runs.
+//! `redis.register_function`, with which a library declares its functions. Scripts can call
+//! `register_function` only while the text of the library runs.
 
 use crate::machine::{Arguments, Fail, Function, Host, Machine, Result};
 use crate::value::Value;

@@ -9,8 +9,8 @@ pub(super) const FUNCTIONS: &[Row] = &[("cjson", "decode", decode), ("cjson", "e
 
 /// The deepest nesting of tables.
 const DEPTH_MAX: usize = 1_000;
-/// The highest index of a list may be at most `SPARSE_RATIO` times the number of its elements, if that index
-/// is above [`SPARSE_MIN`].
+/// A list is too sparse to encode if its highest index exceeds both [`SPARSE_MIN`] and `SPARSE_RATIO` times
+/// the number of its elements.
 const SPARSE_RATIO: u64 = 2;
 const SPARSE_MIN: u64 = 10;
 

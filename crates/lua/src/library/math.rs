@@ -1,5 +1,5 @@
-//! The `math` library. The system's functions differ in their last digits from machine to machine, so `libm`
-//! computes them.
+//! The `math` library. The system's functions differ in their last digits from machine to machine, so the
+//! crate `libm` computes the results instead.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -58,7 +58,7 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("math", "tanh", |machine, _, arguments| of_one(machine, arguments, libm::tanh)),
 ];
 
-/// The generator has 48 bits, as `drand48`.
+/// The state of the random number generator has 48 bits, like that of `drand48`.
 const RANDOM_MASK: u64 = (1 << 48) - 1;
 /// The initial state of the generator. It gives the random numbers of a Redis server that has just started.
 pub(crate) const FIRST_RANDOM: u64 = 0x1234_ABCD_330E;

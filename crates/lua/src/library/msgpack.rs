@@ -30,8 +30,8 @@ fn pack(machine: &mut Machine, _: &mut dyn Host, arguments: Arguments) -> Result
     machine.give(arguments, &[text])
 }
 
-/// Writes the head of a value with a length: the short form if the length is below `short`, and otherwise a
-/// longer form.
+/// Writes the type and length of a string, list or map. A length below `short` shares one byte with the type
+/// `first`. `longer` has the types for lengths of 1, 2 and 4 bytes.
 fn head(out: &mut Vec<u8>, length: usize, (short, first): (usize, u8), longer: [Option<u8>; 3]) {
     let (length, [one, two, four]) = (length as u64, longer);
     if length < short as u64 {

@@ -1,4 +1,4 @@
-//! `struct`: binary formats.
+//! The `struct` library, which packs values into binary strings and unpacks them.
 
 use super::Row;
 use crate::machine::{Arguments, Host, Machine, Result};
@@ -56,7 +56,7 @@ impl Format {
         }
     }
 
-    /// The next field, and the bytes that must be skipped before it if it begins at `length`.
+    /// The next field, and the number of padding bytes that align it after `length` bytes of data.
     fn next(&mut self, machine: &mut Machine, length: usize) -> Result<Option<(Field, usize)>> {
         loop {
             let Some(kind) = self.format.get(self.at).copied() else { return Ok(None) };

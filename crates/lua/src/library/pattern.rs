@@ -7,7 +7,7 @@ use crate::value::Value;
 const CAPTURES_MAX: usize = 32;
 /// The deepest recursion of the matcher.
 const DEPTH_MAX: usize = 200;
-/// The number of bytes of a set such as `[a-z]` that are examined for one cost unit.
+/// Examining this many bytes of a set such as `[a-z]` costs one unit of the script's data budget.
 const SET_BYTES: usize = 4;
 /// The steps that are charged for trying one part of a pattern.
 const STEPS_PER_TRY: u64 = 4;
@@ -24,7 +24,7 @@ pub(super) enum Capture {
 /// Why a search has ended without a result.
 pub(super) enum Wrong {
     Pattern(&'static str),
-    /// The steps are used up.
+    /// The script has used up the steps of its budget.
     Exhausted,
     Spent,
 }
@@ -42,7 +42,7 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     data_budget: &'a DataBudget,
     depth: usize,
-    /// Where each capture begins, and what it is.
+    /// The start offset and the state of each capture.
     pub(super) captures: Vec<(usize, Capture)>,
 }
 
@@ -297,7 +297,7 @@ fn is_of_class(byte: u8, class: u8) -> bool {
     is_in != class.is_ascii_uppercase()
 }
 
-/// A match, independent of the strings that were searched.
+/// A match as offsets, so that it does not borrow the strings that were searched.
 pub(super) struct Match {
     pub(super) from: usize,
     pub(super) to: usize,

@@ -26,7 +26,8 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("redis", "status_reply", |machine, _, arguments| named(machine, arguments, b"ok")),
 ];
 
-/// `redis.REDIS_VERSION` and `redis.REDIS_VERSION_NUM` in the first edition, and in later editions.
+/// `redis.REDIS_VERSION` and `redis.REDIS_VERSION_NUM` in `Edition::First`, and in later editions of the
+/// interpreter.
 pub(super) const VERSIONS: [(&str, u32); 2] = [("7.0.15", 0x0007_000F), (crate::REDIS_VERSION, 0x0007_0400)];
 
 pub(super) fn constants(mut set: impl FnMut(&str, f64)) {
@@ -109,8 +110,8 @@ fn is_allowed(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) 
     Err(Fail::Raised(error))
 }
 
-/// Normalises the text of an error. A text without a space has no class, so it gets the class `ERR`. Line
-/// ends are trimmed from both ends of the message, but not from the class.
+/// Normalises the text of an error. The first word is the class of the error. A text without a space gets the
+/// class `ERR`. Line ends are trimmed from both ends of the message, but not from the class.
 fn error_text(text: &[u8]) -> Vec<u8> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = text.strip_prefix(b"-").unwrap_or(text);

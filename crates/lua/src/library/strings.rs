@@ -243,7 +243,7 @@ fn gsub(machine: &mut Machine, host: &mut dyn Host, arguments: Arguments) -> Res
         replace(machine, host, (text, replacement), &found, &mut result)?;
         at = found.to;
         if found.to == found.from {
-            // An empty match: the next character stays.
+            // After an empty match, the next character is copied unchanged, so that the search advances.
             if at >= length {
                 at = length + 1;
                 break;

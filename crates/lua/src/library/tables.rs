@@ -16,7 +16,8 @@ pub(super) const FUNCTIONS: &[Row] = &[
     ("table", "sort", sort),
 ];
 
-/// Cost units for moving an element, which may not be in the array part of its table.
+/// The charge to the script's data budget for moving an element, which can lie outside the table's array
+/// part.
 const MOVED_COST: u64 = 2;
 
 fn at(machine: &mut Machine, table: u32, index: i64) -> Result<Value> {

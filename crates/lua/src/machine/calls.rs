@@ -10,7 +10,7 @@ const CALLS_MAX: usize = 19_998;
 const DEPTH_MAX: u32 = 180;
 /// The steps that are charged for a call.
 const CALL_STEPS: u64 = 10;
-/// The number of spare stack places that a library function may use without calling `reserve`.
+/// The number of spare stack slots that a library function may use without calling `reserve`.
 const MARGIN: usize = 16;
 
 /// The stack index of a called function, and the number of arguments that follow it. The results begin at
@@ -91,8 +91,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Calls a value from a library function. Returns the number of results, which begin at the place of the
-    /// function.
+    /// Lets a library function call the value at the stack index `at`, with `count` arguments. Returns the
+    /// number of results, which begin at `at`.
     pub(crate) fn call(&mut self, host: &mut dyn Host, at: usize, count: usize) -> Result<usize> {
         if self.depth >= DEPTH_MAX {
             return self.raise("C stack overflow");
@@ -189,7 +189,7 @@ impl Machine {
         Ok(self.threads.len() as u32 - 1)
     }
 
-    /// `suspended`, `running`, `normal` or `dead`.
+    /// The result of `coroutine.status`: `suspended`, `running`, `normal` or `dead`.
     pub(crate) fn thread_state(&self, thread: u32) -> &'static str {
         match self.threads[thread as usize].state {
             ThreadState::Suspended => "suspended",

@@ -19,7 +19,7 @@ enum Then {
 }
 
 impl Machine {
-    /// Runs the latest function until it returns. Returns the number of results.
+    /// Runs the function of the top call frame until it returns. Returns the number of results.
     pub(super) fn execute(&mut self, host: &mut dyn Host) -> Result<usize> {
         let result = self.run_frames(host);
         if let Err(Fail::Raised(_)) = result
@@ -245,7 +245,7 @@ impl Machine {
                     let count = frame.others;
                     self.reserve(to + count + 32)?;
                     self.charge(count as u64 / 8, 0)?;
-                    // The first edition lets surplus values overwrite the next variables, and the replay of
+                    // `Edition::First` lets surplus values overwrite the next variables, and the replay of
                     // existing log entries depends on that.
                     let is_short = self.edition.is_exact() && wanted != ALL;
                     let count = if is_short { count.min(wanted.into()) } else { count };
@@ -370,7 +370,7 @@ impl Machine {
                 self.frames[running].next = self.next;
                 self.call_library_from(host, arguments, ALL)?;
             } else {
-                // In the first edition, `__call` loses an argument here, and the replay of existing log
+                // In `Edition::First`, `__call` loses an argument here, and the replay of existing log
                 // entries depends on that.
                 self.call_from(host, at, count, ALL)?;
             }

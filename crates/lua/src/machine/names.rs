@@ -4,10 +4,10 @@ use super::{ChunkName, Fail, Frame, Machine, Result};
 use crate::opcode::{CONSTANT, Op, Operand, Prototype};
 use crate::value::Value;
 
-/// The number of instructions that the search for a name examines for one cost unit.
+/// The search for a name is charged one unit of the script's data budget for this many instructions.
 const OPS_PER_COST_UNIT: u64 = 8;
 
-/// The name of a chunk as Lua shortens it for errors.
+/// Shortens the name of a chunk (a loaded source text) as Lua does for error messages.
 fn short_name(name: &[u8], length_max: usize) -> String {
     let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = match name.split_first() {
@@ -26,8 +26,8 @@ fn short_name(name: &[u8], length_max: usize) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// The instruction that has given a register its value. As in Lua, jumps forward are always taken, so the
-/// value of `a or b` has no name.
+/// Finds the instruction that has given a register its value. As in Lua, the search follows every forward
+/// jump, so the value of `a or b` has no name.
 fn latest_write(code: &[Op], register: u8) -> Option<usize> {
     let (mut at, mut latest) = (0, None);
     while at < code.len() {
@@ -98,7 +98,7 @@ impl Machine {
             }
             ChunkName::Source(source) => {
                 let length = self.strings.length(source);
-                // 45 characters have at most 180 bytes.
+                // 200 bytes are enough, because the 45 characters that are shown have at most 180 bytes.
                 let text = String::from_utf8_lossy(self.strings.get_part(source, 0..length.min(200))?);
                 let line: String = text.lines().next().unwrap_or_default().chars().take(45).collect();
                 Ok(format!("[string \"{line}{}\"]", if line.len() < text.len() { "..." } else { "" }))

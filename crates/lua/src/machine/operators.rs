@@ -8,9 +8,9 @@ use crate::value::{Text, Value};
 
 /// The longest chain of tables that refer to each other by `__index`.
 const CHAIN_MAX: usize = 100;
-/// Cost units for each table of such a chain from the third on.
+/// The charge to the script's data budget for each table of such a chain, from the third table on.
 const CHAIN_COST: u64 = 7;
-/// Cost units for formatting a number that is not whole.
+/// The charge to the script's data budget for formatting a number that is not whole.
 const FRACTION_COST: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Machine {
         match value {
             Value::Number(number) => Ok(Some(number)),
             Value::Text(text) => {
-                // Commands send short numbers most of the time.
+                // A fast path: most numbers in arguments and replies of commands are short.
                 if let Some(number) = number::parse_digits(self.strings.unpaid_start(text)) {
                     return Ok(Some(number));
                 }
@@ -214,7 +214,7 @@ impl Machine {
         Ok(functions.into_iter().find(|function| !function.is_nil()))
     }
 
-    /// Joins the values in these places of the stack.
+    /// Concatenates `count` values of the stack, from the index `from` on.
     pub(super) fn concat(&mut self, host: &mut dyn Host, from: usize, count: usize) -> Result<Value> {
         let is_text = |value: &Value| matches!(value, Value::Text(_) | Value::Number(_));
         let mut end = from + count;
@@ -247,7 +247,7 @@ impl Machine {
             self.stack[at] = Value::Text(text);
             length += self.strings.length(text) as u64;
         }
-        // Only a small charge at first, because a string that is extended in place is not copied.
+        // The first charge is small, because a string that is extended in place is not copied.
         self.charge(length / 256 + 1, 0)?;
         if length > self.budget.bytes {
             return self.charge(0, length).map(|()| Value::Nil);

@@ -1,4 +1,4 @@
-//! Replies of commands as values, and the result of a script as a reply.
+//! Converts the replies of commands to Lua values, and the result of a script to a reply.
 
 use super::{Fail, Machine, Outcome, Result};
 use crate::value::{Text, Value, to_integer};
@@ -9,7 +9,7 @@ const DEPTH_MAX: usize = 100;
 /// The reply of a command or of a script.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// No value, or no list.
+    /// The null value or the null array.
     Nil,
     /// A whole number.
     Integer(i64),
@@ -17,7 +17,7 @@ pub enum Reply {
     Text(Vec<u8>),
     /// A status, for example `OK`.
     Status(Vec<u8>),
-    /// An error with its class.
+    /// An error, which begins with its class, such as `ERR`.
     Error(Vec<u8>),
     /// Several replies.
     Array(Vec<Reply>),
@@ -78,7 +78,7 @@ impl Machine {
         Ok(Value::Table(table))
     }
 
-    /// `{ok = text}` or `{err = text}`.
+    /// Creates a table with the one field `name`, such as `{ok = text}` or `{err = text}`.
     pub(crate) fn named(&mut self, name: &[u8], text: &[u8]) -> Result<Value> {
         let text = self.text(text)?;
         self.wrapped(name, text)

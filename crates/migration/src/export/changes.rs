@@ -1,6 +1,7 @@
-//! The queue of keys that have changed and must be sent to the replica, in the order of their changes. The
-//! queue holds only names, and each name once. So a key that changes constantly needs no extra memory, and a
-//! replica can be slow or disconnected for a while.
+//! The queue of keys that have changed and must be sent to the replica (a Redis or Valkey server that
+//! replicates the cluster), in the order of their changes. The queue holds only names, and each name once. So
+//! a key that changes constantly needs no extra memory, and a replica can be slow or disconnected for a
+//! while.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -28,7 +28,8 @@ impl Cluster {
                     (position, has_failed) = (next, false);
                 }
                 Ok(None) => {}
-                // The error ends with the position from which the cluster still knows the changes.
+                // The cluster has forgotten some changes. The error ends with the position at which to
+                // continue.
                 Err(error) if error.to_string().contains("CHANGESLOST") => {
                     let text = error.to_string();
                     position = text.rsplit(' ').next().and_then(feed::parse_position).unwrap_or(position);

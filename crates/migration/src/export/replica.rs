@@ -2,7 +2,10 @@
 //! RDB file, and then each key that changes.
 //!
 //! Every version since Redis 5.0 must understand the whole file, because a server exits if it meets an
-//! unknown type. Newer features of a value therefore follow as commands that may fail.
+//! unknown type. Newer features of a value, such as the TTLs of hash fields, therefore follow as commands
+//! whose errors the replica ignores.
+//!
+//! A *position* is an offset in bytes in the replication stream.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Warns about users that change in the cluster, because users are not sent to the replica.
+//! Warns when a user of the cluster changes while migrating back, because users are not replicated to the
+//! source.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

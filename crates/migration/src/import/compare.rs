@@ -2,7 +2,10 @@
 //!
 //! A key is first read from the source. It is read from the cluster once the cluster has applied all changes
 //! up to that read. A key that has changed in between is compared again later. So only the most recently
-//! changed keys are left for the pause of the cutover.
+//! changed keys remain to be compared while the cutover pauses writes.
+//!
+//! A *position* is an offset in the source's stream of changes. In names, `old` is the source, and `new` is
+//! the cluster.
 
 mod large;
 
@@ -23,13 +26,13 @@ use large::Large;
 /// The most keys, and bytes of values, that are compared at once. Their `DUMP` takes a few milliseconds.
 const KEYS_MAX: usize = 1_000;
 const BYTES: u64 = 1 << 20;
-/// How long the comparison in the pause may take.
+/// How long the last comparison may take, which runs while writes are paused.
 const LAST_MAX: Duration = Duration::from_millis(300);
 /// The most rounds of comparing the changed keys. The rounds end earlier if a round takes less than
 /// [`LAST_MAX`].
 const ROUNDS_MAX: usize = 50;
-/// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report them
-/// exactly.
+/// The most milliseconds by which the expiry times of a key may differ. Redis 6.2 does not report expiry
+/// times exactly.
 const DEADLINE_MS: u64 = 1_000;
 /// The most key names in a message.
 const NAMES_SHOWN: usize = 5;
@@ -126,8 +129,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Compares keys, and copies again those that differ. Keys can differ because some commands round numbers
-    /// differently from the source.
+    /// Compares keys, and copies again those that differ. Keys can differ because, in some commands, the
+    /// cluster rounds numbers differently from the source.
     fn compare(&mut self, names: &[Name], follower: &mut Follower<'_>) -> anyhow::Result<()> {
         for names in names.chunks(KEYS_MAX) {
             follower.keep_sessions()?;

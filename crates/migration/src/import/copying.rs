@@ -1,5 +1,8 @@
 //! Gets the data of the source: first a full copy, and then the changes. A *run* is one execution of `quorate
 //! import`.
+//!
+//! The *record* is a key in the cluster that stores how far the import has come. The *spool* buffers the data
+//! of the source on disk until the cluster has it.
 
 use std::sync::Arc;
 
@@ -30,7 +33,7 @@ pub(super) struct Stream {
 
 impl<'a> Executor<'a> {
     /// Asks the source for all its data before the migration begins. So if the source refuses, no database of
-    /// the cluster has been closed or emptied.
+    /// the cluster has been emptied or closed to the writes of applications.
     pub(super) fn ask_for_everything(&self) -> anyhow::Result<Stream> {
         let live = self.live;
         if live.copies_users {
@@ -132,7 +135,8 @@ impl<'a> Executor<'a> {
         drop(progress);
         ended.context("the copy is incomplete; run the same command again")?;
         print(format!("copied {found}"))?;
-        // The earlier sessions may have expired during the copy, or been evicted by its many sessions.
+        // Opens new sessions. The earlier sessions may have expired during the copy, or the many sessions of
+        // the copy may have evicted them.
         self.writer.enrol(&self.membership())?;
         let databases = self.databases();
         let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };
@@ -159,7 +163,8 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Deletes the partial value that an earlier run leaves if it ends while it builds a large value.
+    /// Deletes the temporary key that remains if an earlier run has ended while it was building a large
+    /// value.
     fn delete_parts(&self, databases: u16) -> anyhow::Result<()> {
         for database in databases_in(databases) {
             self.writer.select(database)?;
@@ -169,8 +174,9 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// Fails at the first key outside `databases`. The source has emptied that database since its snapshot, so
-/// the migration does not own it. The key could overwrite a key of an application or of another migration.
+/// Passes the items on, but fails at the first key outside `databases`. Such a key occurs if the source has
+/// emptied its database just after the snapshot, so that the migration has not claimed that database. The key
+/// could overwrite a key of an application or of another migration.
 fn only_in(databases: u16, mut items: Items) -> Items {
     Box::new(move || {
         let next = items()?;

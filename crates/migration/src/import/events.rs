@@ -1,6 +1,6 @@
 //! Follows a source that allows no replica, such as many managed services. Keyspace notifications report
-//! which keys have changed, and the import then reads their values. Each notification is appended to the
-//! spooled stream as a `TOUCH` command.
+//! which keys have changed, and the import then reads their values. Each notification becomes a `TOUCH`
+//! command in the *spool*, the buffer on disk that otherwise holds the replication stream.
 
 use std::io;
 use std::path::Path;
@@ -105,13 +105,15 @@ impl Events {
         let delete = "DEL k";
         let probes: Vec<Vec<String>> =
             CHANGES.iter().flat_map(|change| [delete, change]).chain([delete]).map(words).collect();
-        // A server that cannot save refuses `PING`, too. On this connection, the error comes with advice.
+        // A server that cannot save its data refuses even `PING`. Ask on this connection first, because
+        // `Questions` adds advice to that error.
         questions.ask(&["PING"])?;
         // The subscription must be in place before the first change.
         self.arrived()?;
         questions.ask_all(&probes)?;
         self.arrived()?;
-        // The first deletion changes nothing.
+        // Each change and the deletion after it cause two notifications. The first deletion finds no key, so
+        // it causes none.
         if self.state.lock().probed < 2 * CHANGES.len() {
             bail!(
                 "{source} does not report all changes of keys: set notify-keyspace-events to AE there (for a \
@@ -241,8 +243,8 @@ fn report(frame: &Frame) -> Option<(&str, &[u8])> {
 }
 
 /// Whether this frame answers `PING`. Redis answers a subscriber with a list, and other servers with a plain
-/// status, so every frame outside the subscription counts. Fails on an error reply, because no notifications
-/// would follow.
+/// status, so every frame that does not belong to the subscription counts as the answer. Fails on an error
+/// reply, because no notifications would follow.
 fn is_pong(frame: &Frame) -> io::Result<bool> {
     if let Frame::Error(why) = frame {
         let why = String::from_utf8_lossy(why);

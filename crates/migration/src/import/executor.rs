@@ -28,8 +28,8 @@ use super::writer::Writer;
 use crate::server_connection::Info;
 use crate::{complain, pause};
 
-/// The pause of the cutover begins when the cluster lags by at most `NEAR_BYTES`, or by no more than it
-/// applies in `NEAR_TIME`.
+/// The cutover pauses the writes of the source once the cluster lags by at most `NEAR_BYTES`, or by no more
+/// than the cluster applies in `NEAR_TIME`.
 const NEAR_BYTES: u64 = 64 << 10;
 const NEAR_TIME: Duration = Duration::from_millis(500);
 /// An import that makes no progress for this long counts as stopped.
@@ -62,9 +62,9 @@ pub(super) struct Executor<'a> {
     pub(super) master_password: Option<String>,
     /// The cluster had keys of an earlier copy.
     pub(super) had_keys: bool,
-    /// How often the source had run commands without a notification when the comparison began.
+    /// The source's count of commands that cause no keyspace notification, at the start of the comparison.
     silent: u64,
-    /// The position after the last write of the source.
+    /// The position in the stream of changes after the last write of the source.
     end: u64,
     pub(super) paused: Option<Instant>,
     pub(super) sentinels: Option<Sentinels>,
@@ -209,7 +209,8 @@ impl<'a> Executor<'a> {
         let now = self.now();
         if let Some(now) = now.as_ref().filter(|now| now.run == self.run) {
             self.keepalive = Some(Keepalive::begin(self.live.groups, self.membership())?);
-            // The run has taken a new number, which has closed its earlier sessions.
+            // The run has joined with a new number. That has closed its earlier sessions, so it opens new
+            // sessions.
             if self.writer.is_enrolled() && now.phase < Phase::TakenOver {
                 self.writer.enrol(&self.membership())?;
             }
@@ -232,7 +233,7 @@ impl<'a> Executor<'a> {
             words.push(&note);
         }
         if next == Some(Phase::TakenOver) {
-            // The takeover closes the session of the keepalive.
+            // The cutover closes the session through which this run reports that it is still running.
             self.keepalive = None;
         }
         let found = self.step(&words)?;
@@ -371,7 +372,7 @@ impl<'a> Executor<'a> {
             let sizes = databases_in(databases).map(|database| sizes(info, database));
             sizes.map(|(keys, expiring)| keys - expiring).sum()
         };
-        // The record of the import does not count.
+        // Each group has one key in which the import stores its position. That key does not count.
         Ok((
             lasting(&old, u16::MAX),
             new.iter().map(|info| lasting(info, self.databases()).saturating_sub(1)).sum(),

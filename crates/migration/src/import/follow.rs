@@ -50,7 +50,8 @@ pub(super) struct Follower<'a> {
     /// With `--scan`: the stream only names the keys that have changed.
     pub(super) events: Option<Events>,
     pub(super) stream: Stream,
-    /// The record as the cluster has it. `selected` is the database that is selected at [`Record::to`].
+    /// The record as the cluster has stored it. `selected` is the database that the stream has selected at
+    /// [`Record::to`].
     pub(super) record: Record,
     pub(super) selected: u8,
     /// The record as each group has stored it.
@@ -69,9 +70,9 @@ pub(super) struct Follower<'a> {
 #[derive(Default)]
 pub(super) struct Touched {
     pub(super) names: Vec<Name>,
-    /// The cluster does not know a command, or its keys are in several groups.
+    /// The cluster does not know one of the commands, or the keys of a command are in several groups.
     is_unknown: bool,
-    /// A command names no keys, such as `FLUSHDB`.
+    /// One of the commands names no keys, such as `FLUSHDB`, and so concerns all keys.
     pub(super) concerns_all: bool,
     /// The databases that `SWAPDB` has swapped, one bit for each.
     pub(super) swapped: u16,
@@ -129,7 +130,8 @@ impl<'a> Follower<'a> {
             let offset = found.offset;
             return Ok((found, offset));
         };
-        // The values may contain later changes too. Such keys are read once more.
+        // The values may contain later changes too. The earlier position ensures that such keys are read once
+        // more.
         found.offset = before;
         Ok((found, events.arrived()?))
     }
@@ -162,16 +164,16 @@ impl<'a> Follower<'a> {
             }
             let rest = units.split_off(place);
             self.commit(units)?;
-            // Copy the keys of all later commands too. Otherwise those commands would meet keys that are
-            // ahead, one after another.
+            // Copy the keys of all later commands too. Otherwise each of those commands could meet a key that
+            // is ahead, and cause another copy.
             return self.read_until(self.inflow.end(), rest.into(), 0).map(drop);
         }
         self.commit(units)
     }
 
     /// Whether a command or transaction can run as it is. If not, its keys must be copied again, because the
-    /// cluster does not know a command or already has later changes of some keys. If the cluster has later
-    /// changes of all keys, the commands are dropped from `unit`.
+    /// cluster does not know one of its commands, or because some of its keys are ahead. If all of its keys
+    /// are ahead, the commands are dropped from `unit`.
     fn can_run(&mut self, unit: &mut Unit) -> anyhow::Result<bool> {
         let Touched { names, is_unknown, concerns_all, .. } = self.touched(unit)?;
         let is_ahead = |offset: &u64| *offset >= unit.end;
@@ -237,7 +239,7 @@ impl<'a> Follower<'a> {
             } else if let Some([first, second]) = swapped(words) {
                 let home = self.writer.home();
                 commands.push((home, words.clone()));
-                // `SWAPDB` has moved the record too.
+                // `SWAPDB` also moves the record into the other database, so delete it there.
                 if first != second && [first, second].contains(&home) {
                     let other = if first == home { second } else { first };
                     let delete = ["DEL", RECORD].map(|word| Bytes::from_static(word.as_bytes()));

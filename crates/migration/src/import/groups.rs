@@ -1,4 +1,5 @@
-//! Takes a step of a migration in all groups. [`GroupStep`] decides the order.
+//! Takes a step of a migration, such as a change of its phase, in all groups of the cluster. [`GroupStep`]
+//! decides the order.
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 

@@ -32,10 +32,11 @@ pub(super) struct LiveMigration<'a> {
     pub(super) source: Source,
     /// Each group of the cluster.
     pub(super) groups: &'a [Target],
-    /// The directory for the spool files.
+    /// The directory for the files that buffer the data of the source.
     pub(super) spool: PathBuf,
     pub(super) copies_users: bool,
-    /// Existing keys of the cluster are deleted first, if no application can need them.
+    /// Existing keys of the cluster are deleted first, unless applications may have written them after an
+    /// earlier migration.
     pub(super) replaces: bool,
     /// The cluster may take over although keys differ.
     pub(super) accepts_differences: bool,
@@ -63,8 +64,8 @@ impl LiveMigration<'_> {
 
     /// Runs a command until it ends.
     pub(super) fn run(&self, command: Command) -> Result<(), Failed> {
-        // Only a plain import can afford to wait long. The other commands can hold up the writes of
-        // applications.
+        // Only a plain import can afford to wait long for a cluster that does not answer. The other commands
+        // can hold up the writes of applications.
         let patience = match command {
             Command::Import => self.timeout().max(OUTAGE_MAX),
             Command::Switch { .. } | Command::Abort { .. } | Command::GiveBack => self.timeout(),
@@ -204,7 +205,7 @@ impl LiveMigration<'_> {
                     .to_vec()
             },
         );
-        // Without a previous replication id, that field has only zeros.
+        // `master_replid2` has only zeros if the source has no previous replication id.
         let ids = ids.into_iter().filter(|id| id.bytes().any(|byte| byte != b'0'));
         ids.chain([format!("{address}{place}")]).collect::<Vec<_>>().join(" ")
     }
@@ -235,9 +236,9 @@ impl LiveMigration<'_> {
         self.groups.iter().map(|group| ask_any(group, ask)).collect()
     }
 
-    /// Whether a migration can probably begin in these databases. In a sharded cluster, existing keys are an
-    /// error here. The group with the keys would refuse the import too, but by then the first group could
-    /// have closed the databases for applications.
+    /// Whether a migration can probably begin in these databases: they are empty, or `--replace` is given. In
+    /// a sharded cluster, this function fails if keys exist. The group with the keys would refuse the import
+    /// too, but by then the first group could already refuse the writes of applications to those databases.
     pub(super) fn has_room(&self, databases: u16) -> anyhow::Result<bool> {
         if self.replaces {
             return Ok(true);
@@ -257,8 +258,8 @@ impl LiveMigration<'_> {
         Ok(true)
     }
 
-    /// Tells the user which databases a failed import leaves closed, and how to open them. Empty if there are
-    /// none.
+    /// The text that tells the user which databases still refuse writes after a failed import, and how to
+    /// open them. Empty if there are no such databases.
     fn left_closed(&self, why: &str, now: Option<&Migration>, run: u64) -> String {
         // If another run has superseded this run, this run no longer knows the phase.
         let is_overtaken = why.contains(OVERTAKEN) || why.contains("SESSIONEXPIRED");

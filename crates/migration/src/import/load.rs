@@ -48,7 +48,8 @@ struct Batch {
     /// A large value, which is built before `request` is sent. It is the only key of its batch.
     pieces: Option<Pieces>,
     request: BytesMut,
-    /// What each command writes. All commands for a large value share one subject.
+    /// The *subject* of each command: the key, library or script that it writes. All commands for a large
+    /// value share one subject.
     subjects: Vec<Subject>,
     /// How much of the file was read.
     position: u64,
@@ -306,8 +307,8 @@ pub(super) async fn join_run(
     database: u64,
 ) -> anyhow::Result<Cluster> {
     let cluster = Cluster::open(target, patience)?;
-    // The next run closes this session. In a new session, stale values could overwrite what applications have
-    // written since the cutover.
+    // A later run of the import closes this session. The connection must not open a new session then, because
+    // its stale values could overwrite what applications have written since the cutover.
     let cluster = if import.is_some() { cluster.in_one_session() } else { cluster };
     let mut commands = vec![vec!["SELECT".to_owned(), database.to_string()]];
     commands.extend(import.map(|join| [&["IMPORT", "MOVE"].map(str::to_owned)[..], join].concat()));
@@ -343,7 +344,8 @@ async fn settle(sent: &mut Sent, found: &mut Found) -> anyhow::Result<u64> {
             (Subject::Library, Some(text)) => {
                 found.leave_out(b"a library of functions", format_args!("the error {text}"));
             }
-            // Errors are harmless here: clients send the text of a missing script.
+            // Errors are harmless here, because clients send the text of a script that the cluster does not
+            // know.
             (Subject::Script, _) => {}
         }
     }

@@ -1,4 +1,5 @@
-//! Compares a large value in parts. Both sides are in use, and `DUMP` would block each side for seconds.
+//! Compares a large value in parts. The source (`old`) and the cluster (`new`) are both in use, and `DUMP`
+//! would block each of them for seconds.
 
 use anyhow::{Context as _, bail};
 use quorate_resp::Frame;
