@@ -19,6 +19,10 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The number of failures after which the command gives up. A single failure can be followed by a success.
 const FAILURES_MAX: u64 = 3;
 
+/// No progress is visible while the leader writes or verifies a snapshot, or while the joining server loads
+/// it. The command allows for these steps at this speed, in bytes per second.
+const SLOW_BYTES_PER_SECOND: u64 = 10_000_000;
+
 /// Notices that a joining server receives the snapshot again and again, because it cannot store it.
 #[derive(Debug, Default)]
 struct Storage {
@@ -98,6 +102,7 @@ pub(super) fn wait(
             let text = format!("server {} cannot store the data: {why}. Make room there; {HINT}", joiner.id);
             return Err(Failed::unknown(text));
         }
+        let patience = patience + unseen_work(&report);
         if moved.elapsed() >= patience {
             if let (Goal::Leads(_), Stage::Lost) = (goal, &stage) {
                 let text = format!("the transfer failed: server {} is still the leader", report.leader);
@@ -170,11 +175,26 @@ fn stage(report: &Report, goal: &Goal, before: &Report, index: u64) -> Stage {
     }
 }
 
+/// The time for the step of a joining server that shows no progress; zero in any other step.
+fn unseen_work(report: &Report) -> Duration {
+    let is_unseen = |member: &&Member| {
+        member.vote == "joining" && [0, member.snapshot_bytes].contains(&member.snapshot_sent)
+    };
+    let bytes = report.members.iter().find(is_unseen).map_or(0, |joiner| joiner.snapshot_bytes);
+    Duration::from_secs(bytes / SLOW_BYTES_PER_SECOND)
+}
+
 /// The progress of a joining server, which votes once it has caught up.
 fn catching_up(joiner: &Member, commit: u64) -> Stage {
     let id = joiner.id;
     if joiner.health == "down" {
         return Stage::UnderWay(format!("server {id} at {} does not answer", joiner.address), None);
+    }
+    if joiner.snapshot_bytes > 0 && joiner.snapshot_sent == 0 {
+        return Stage::UnderWay(format!("the leader prepares the snapshot for server {id}"), None);
+    }
+    if joiner.snapshot_bytes > 0 && joiner.snapshot_sent == joiner.snapshot_bytes {
+        return Stage::UnderWay(format!("server {id} loads the snapshot"), None);
     }
     if joiner.snapshot_bytes > 0 {
         let how_far = (joiner.snapshot_sent >> 20, joiner.snapshot_bytes >> 20);
@@ -254,5 +274,15 @@ mod tests {
         let member = receiving.members.last_mut().unwrap();
         (member.snapshot_sent, member.snapshot_bytes) = (3 << 20, 12 << 20);
         assert_eq!(of(&receiving), under_way("server 4 receives the snapshot (MiB)", Some((3, 12))));
+        assert_eq!(unseen_work(&receiving), Duration::ZERO);
+        for (sent, step) in [
+            (0, "the leader prepares the snapshot for server 4"),
+            (3_000_000_000, "server 4 loads the snapshot"),
+        ] {
+            let member = receiving.members.last_mut().unwrap();
+            (member.snapshot_sent, member.snapshot_bytes) = (sent, 3_000_000_000);
+            assert_eq!(of(&receiving), under_way(step, None));
+            assert_eq!(unseen_work(&receiving), Duration::from_secs(300));
+        }
     }
 }
