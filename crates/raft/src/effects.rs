@@ -12,6 +12,7 @@ use crate::types::{Entry, HardState, Index, NodeId, Position, ReadToken, WriteId
 /// 4. Apply the entries of `apply`. If `more_to_apply` is set, step [`crate::Input::ApplyMore`] afterwards.
 /// 5. Answer `reads` once the state machine has applied the index that each read names.
 /// 6. Download the snapshot of `fetch`, and step [`crate::Input::Install`] once it is durable.
+/// 7. Read the entries of each `load` from the disk, and step [`crate::Input::Loaded`].
 #[must_use = "dropping effects loses votes and acknowledgements"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
@@ -25,7 +26,7 @@ pub struct Effects {
     /// Committed entries in order. Each is returned only once while the process runs. Their total size is
     /// limited by [`crate::Limits::apply_bytes_max`].
     pub apply: Vec<Entry>,
-    /// More committed entries wait to be applied, after a start perhaps the whole log. Only
+    /// More committed entries wait to be applied, and the next one is in memory. Only
     /// [`crate::Input::ApplyMore`] returns more of them: if every incoming message returned more entries, a
     /// busy server would answer nothing meanwhile.
     pub more_to_apply: bool,
@@ -35,6 +36,21 @@ pub struct Effects {
     pub reads: Vec<ReadOutcome>,
     /// A snapshot that this node needs from the leader.
     pub fetch: Option<Fetch>,
+    /// Entries that this node needs from its own disk.
+    pub load: Vec<Load>,
+}
+
+/// A request for entries that are only on disk. All of them are durable. Each request must be answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Load {
+    /// The first entry to read.
+    pub first: Position,
+    /// Read no entry after this index. The answer may end earlier.
+    pub last: Index,
+    /// The most bytes of entries to read. A single entry may be larger.
+    pub bytes_max: usize,
+    /// The follower that needs the entries; `None` if this node needs them itself.
+    pub to: Option<NodeId>,
 }
 
 /// A snapshot that the leader offers.

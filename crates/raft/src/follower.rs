@@ -26,8 +26,8 @@ pub(crate) fn on_append(node: &mut NodeState, from: NodeId, run: LogSlice, leade
     }
     match fit(node, run)? {
         Fit::Rejected => {
-            // The append's base is not below this log's base, or the append would not have been rejected.
-            let hint = node.log.highest_not_above(base).unwrap_or(node.log.base());
+            // The append's base is not below this log's start, or the append would not have been rejected.
+            let hint = node.log.outline().highest_not_above(base).unwrap_or(node.log.start());
             node.promise(from, Body::Rejected { base: base.index, hint });
             return Ok(());
         }
@@ -51,15 +51,15 @@ fn fit(node: &NodeState, run: LogSlice) -> Result<Fit, DropReason> {
     if base.index > log.last().index {
         return Ok(Fit::Rejected);
     }
-    // Everything below our base is committed, so it is equal in the log of every leader.
-    if base.index >= log.base().index && !log.holds(base) {
+    let start = committed_start(node);
+    if base.index >= start && !log.holds(base) {
         return if base.index <= log.commit() {
             Err(DropReason::ContradictsCommitted)
         } else {
             Ok(Fit::Rejected)
         };
     }
-    let is_here = |entry: &Entry| entry.position.index < log.base().index || log.holds(entry.position);
+    let is_here = |entry: &Entry| entry.position.index < start || log.holds(entry.position);
     let known = entries.iter().take_while(|entry| is_here(entry)).count();
     let new = entries.split_off(known);
     let Some(first) = new.first().map(|entry| entry.position.index) else { return Ok(Fit::Known) };
@@ -70,6 +70,13 @@ fn fit(node: &NodeState, run: LogSlice) -> Result<Fit, DropReason> {
         return Err(DropReason::ContradictsCommitted);
     }
     Ok(Fit::Replaces(new))
+}
+
+/// Everything below this index is committed, so it is equal in the log of every leader. That does not hold
+/// for the entries that are only on disk.
+fn committed_start(node: &NodeState) -> Index {
+    sabotage!(committed_start(node));
+    node.log.start().index
 }
 
 /// Takes the commit index and confirms the read round.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::effects::Load;
 use crate::membership::Membership;
 use crate::message::Message;
-use crate::types::{Index, NodeId, Position, ReadToken, WriteId};
+use crate::types::{Entry, Index, NodeId, Position, ReadToken, WriteId};
 
 /// Everything that can happen to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,18 +49,31 @@ pub enum Input {
         /// `Compact` or `Install`.
         snapshot: Position,
         /// Remove the entries up to here, at most up to `snapshot.index`. If some entries remain, a follower
-        /// that is slightly behind need not download the whole snapshot. The log on disk may be shortened
+        /// that is behind need not download the whole snapshot. The log on disk may be shortened
         /// only after all writes that were issued before this step, because those writes may still replace
         /// entries on disk.
         through: Index,
     },
-    /// Remove entries from memory that are applied and on this node's disk. Nothing else changes. A follower
-    /// that still needs one of them gets a snapshot. If the newest snapshot ends before
-    /// [`crate::Node::base`], the caller must take a new snapshot: the follower is then in
-    /// [`ProgressState::Snapshot`](crate::ProgressState::Snapshot).
+    /// Remove entries from memory that are committed and on this node's disk. If the node needs one of them
+    /// again, it asks for the entry with a [`Load`].
     Forget {
-        /// Remove the entries up to here, at most up to [`crate::Node::applied`] and
+        /// Remove the entries up to here, at most up to [`crate::Node::commit`] and
         /// [`crate::Node::durable`].
+        through: Index,
+    },
+    /// The answer to a [`Load`]. It may arrive at any later time. If it has no entry that the node can use,
+    /// and the node still needs the entries, the node asks again.
+    Loaded {
+        /// The request.
+        load: Load,
+        /// The entries that the disk has returned.
+        entries: Vec<Entry>,
+    },
+    /// The disk has damaged an entry, so the log must start after that entry. A follower that still needs it
+    /// gets a snapshot. If the newest snapshot ends before the new start, the caller must take a new
+    /// snapshot.
+    Unreadable {
+        /// Remove the entries up to here, at most up to [`crate::Node::applied`].
         through: Index,
     },
     /// The snapshot of [`crate::Effects::fetch`] is complete, verified and durable: this node would start

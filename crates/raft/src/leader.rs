@@ -1,6 +1,7 @@
 //! A leader in one term: it replicates its log, commits entries, confirms reads, and steps down if it cannot
 //! reach a majority. More methods of `Leader` are in `fan_out.rs` (which follower gets entries when),
-//! `read.rs`, `change.rs` (members) and `transfer.rs` (of leadership).
+//! `load.rs` (entries that are only on disk), `read.rs`, `change.rs` (members) and `transfer.rs` (of
+//! leadership).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::clocks::ClockReading;
 use crate::effects::{ReadOutcome, Refusal};
 use crate::fan_out::FanOut;
 use crate::membership::Membership;
-use crate::message::Body;
+use crate::message::{Body, LogSlice};
 use crate::node_state::NodeState;
 use crate::progress::{Progress, ProgressState};
 use crate::read::Reads;
@@ -172,15 +173,26 @@ impl Leader {
         while self.progress[&to].may_send(last, &node.limits) && self.send_next(node, to, last) {}
     }
 
-    /// Sends the next entries to a follower, or offers the snapshot if they are gone. Returns false if there
-    /// is a gap between the snapshot and this log: then the follower must wait for a newer snapshot.
+    /// Sends one append with the entries from `next_index` to `last`, or offers the snapshot if they are
+    /// gone. An append without entries asks whether the follower has everything before `next_index`.
+    ///
+    /// Returns false if the follower must wait: for entries from this node's disk, or for a newer snapshot,
+    /// because there is a gap between the snapshot and this log.
     pub(crate) fn send_next(&mut self, node: &mut NodeState, to: NodeId, last: Index) -> bool {
         sabotage!(send_next(self, node, to, last));
-        let (base, snapshot) = (node.log.base(), node.log.snapshot());
+        let (start, snapshot) = (node.log.start().index, node.log.snapshot());
         let progress = self.progress_of(to);
-        if progress.next_index() > base.index {
-            self.send_append(node, to, last);
-        } else if snapshot.index >= base.index {
+        let next = progress.next_index();
+        if next > start {
+            // A probe needs no entries, so the disk is read only once the follower's position is known.
+            let is_on_disk = next <= last.min(node.log.base().index);
+            if is_on_disk && progress.state() == ProgressState::Replicate {
+                self.load_next(node, to);
+                return false;
+            }
+            let run = node.log.run_between(next.previous(), last, node.limits.append_bytes_max);
+            self.send_run(node, to, run);
+        } else if snapshot.index >= start {
             progress.offered(node.ticks);
             node.send(to, Body::InstallSnapshot { last: snapshot });
         } else {
@@ -190,15 +202,11 @@ impl Leader {
         true
     }
 
-    /// Sends one append with the entries from `next_index` to `last`. An append without entries asks whether
-    /// the follower has everything before `next_index`.
-    fn send_append(&mut self, node: &mut NodeState, to: NodeId, last: Index) {
-        let progress = self.progress_of(to);
-        let after = progress.next_index().previous();
-        let run = node.log.run_between(after, last, node.limits.append_bytes_max);
+    /// Sends entries that begin at the follower's `next_index`.
+    pub(crate) fn send_run(&mut self, node: &mut NodeState, to: NodeId, run: LogSlice) {
         let commit = node.log.commit();
         let bytes = run.entries().iter().map(Entry::cost).sum();
-        progress.sent(run.last().index, bytes, commit, node.ticks);
+        self.progress_of(to).sent(run.last().index, bytes, commit, node.ticks);
         node.send(to, Body::Append { run, commit });
     }
 
@@ -217,7 +225,7 @@ impl Leader {
         node.send(to, Body::Heartbeat { round: self.reads.round(), commit });
     }
 
-    fn progress_of(&mut self, member: NodeId) -> &mut Progress {
+    pub(crate) fn progress_of(&mut self, member: NodeId) -> &mut Progress {
         self.progress.get_mut(&member).expect("every other member has progress")
     }
 
@@ -227,7 +235,7 @@ impl Leader {
         if matched > node.log.last().index {
             return Err(DropReason::BeyondLog);
         }
-        self.heard(node, from).advance(matched, node.log.base().index);
+        self.heard(node, from).advance(matched, node.log.start().index);
         self.advance(node);
         Ok(())
     }
@@ -244,10 +252,10 @@ impl Leader {
             return Err(DropReason::StaleRejection);
         }
         // `hint` is the highest position in the follower's log that both logs could share. Continue from the
-        // highest position in this log that is not above it. If that is below our base, the follower needs a
+        // highest position in this log that is not above it. If that is below our start, the follower needs a
         // snapshot.
-        let common = node.log.highest_not_above(hint).map(|position| position.index);
-        progress.regress_next(base, common.unwrap_or(node.log.base().index.previous()));
+        let common = node.log.outline().highest_not_above(hint).map(|position| position.index);
+        progress.regress_next(base, common.unwrap_or(node.log.start().index.previous()));
         self.advance(node);
         Ok(())
     }

@@ -15,6 +15,7 @@
 //! 3. Replace the state machine by the snapshot of `install`, then apply the entries of `apply`.
 //! 4. Answer `reads` once the state machine has applied the index that each one names.
 //! 5. Download the snapshot of `fetch`.
+//! 6. Read the entries of each `load` from the disk, and step [`Input::Loaded`].
 //!
 //! Sending and writing may overlap. Messages may be lost, repeated, delayed and reordered. Writes to the disk
 //! must complete in the order of their numbers. A process that cannot sync must stop.
@@ -123,12 +124,21 @@
 //! transfer. Otherwise, the other nodes would reject the requests, because those nodes still hear from the
 //! leader. If nothing happens for the longest election timeout, the leader continues.
 //!
+//! # Entries that are only on disk (`outline`, `load`)
+//!
+//! A log can be much larger than the memory. Entries leave memory ([`Input::Forget`]) once they are committed
+//! and on disk, and a restart keeps only the end of the log ([`Restored`]). The position before the first
+//! entry in memory is the **base** of the log. Of the earlier entries, the node keeps an [`Outline`] with
+//! their terms, which is enough for elections and for comparing logs.
+//!
+//! If a follower or the node's own state machine needs such entries, the node asks its caller to read them
+//! ([`Load`]). The answer may be late, so each entry in it is checked against the outline.
+//!
 //! # Snapshots (`snapshot`, `log`)
 //!
 //! The log cannot grow without limit. Once the caller has a durable snapshot of its state machine,
 //! [`Input::Compact`] removes the entries that the snapshot covers (§5). The position before the first
-//! remaining entry is the **base** of the log. Entries may leave memory earlier ([`Input::Forget`]), once
-//! they are applied and on disk.
+//! remaining entry is the **start** of the log.
 //!
 //! If the next entry for a follower is gone, the leader offers its newest snapshot instead. The offer
 //! contains only a position. The follower's caller downloads the data ([`Effects::fetch`]), makes it durable
@@ -183,11 +193,13 @@ mod input;
 mod keepalive;
 mod leader;
 mod limits;
+mod load;
 mod log;
 mod membership;
 mod message;
 mod node;
 mod node_state;
+mod outline;
 mod prng;
 mod progress;
 mod quorum;
@@ -211,6 +223,7 @@ pub use limits::*;
 pub use membership::{MEMBER_INFO_BYTES_MAX, MEMBERS_MAX, MalformedMembership, Membership};
 pub use message::*;
 pub use node::*;
+pub use outline::Outline;
 pub use progress::{Progress, ProgressState};
 pub use quorum::{joint_majority, majority};
 pub use role::Role;

@@ -1,36 +1,38 @@
-//! The replicated log in memory. The module `writes` knows which part of the log is durable.
+//! The replicated log: its outline, and the entries that are in memory. The module `writes` knows which part
+//! of the log is durable.
 
 use std::collections::VecDeque;
 
 use crate::message::LogSlice;
+use crate::outline::Outline;
 use crate::types::{Entry, Index, Position, Term};
 
-/// The entries after a base position, the commit index, and the position of the newest snapshot.
+/// The entries of a node, the commit index, and the position of the newest snapshot.
 ///
 /// ```text
-///    base         snapshot       commit              last
-///      │             │             │                  │
-/// ─ 4@2 │ 5@2  6@3  7@3  8@3  9@3  10@3 │ 11@3  12@5  13@5
-///
-/// snapshot          base         commit              last
-///      │             │             │                  │
-/// ─ 4@2   5@2 … 7@3 │ 8@3  9@3  10@3 │ 11@3  12@5  13@5
+///   start       snapshot    base      commit              last
+///      │           │          │          │                  │
+/// ─ 4@2 │ 5@2  6@3  7@3  8@3 │ 9@3  10@3 │ 11@3  12@5  13@5
+///       └─── only on disk ───┴────────── in memory ─────────┘
 /// ```
 ///
-/// Entries up to the base are no longer in memory. Usually some entries before the snapshot remain, so that a
-/// follower that is slightly behind does not need the snapshot. The base may also be ahead of the snapshot:
-/// the entries in between are applied and on disk, and a follower that still needs them must wait for a new
-/// snapshot.
+/// Entries up to the start are gone. Usually some entries before the snapshot remain, so that a follower that
+/// is behind does not need the snapshot. The start is ahead of the snapshot only if the disk has damaged an
+/// entry in between; a follower that needs such an entry must wait for a new snapshot.
+///
+/// Entries up to the base are only on disk. After a restart, they may be uncommitted, and then a leader may
+/// replace them.
 ///
 /// Invariants, asserted by the methods:
-/// - The first entry follows `base`, and indexes have no gaps.
-/// - Terms never decrease from one entry to the next.
-/// - `base` ≤ `commit` ≤ last, and `snapshot` ≤ `commit`. The snapshot ends at a position of this log.
-/// - Base, snapshot and commit index never decrease.
+/// - Indexes have no gaps, and terms never decrease from one entry to the next.
+/// - start ≤ `base` ≤ last, and start ≤ `commit` ≤ last. `entries` follow `base`.
+/// - `snapshot` ≤ `commit`. The snapshot ends at a position of this log, or before its start.
+/// - Start, snapshot and commit index never decrease.
 /// - Only entries above the commit index can be removed from the end.
-/// - `bytes` is the size of all entries, `uncommitted_bytes` that of the entries above the commit index.
+/// - `bytes` is the size of `entries`, and `uncommitted_bytes` of those above the commit index.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
+    outline: Outline,
     base: Position,
     snapshot: Position,
     entries: VecDeque<Entry>,
@@ -40,20 +42,36 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The log after recovery. The commit index is not stored, so it starts at the snapshot.
-    pub(crate) fn new(base: Position, entries: Vec<Entry>, snapshot: Position) -> Self {
-        let entries_after_base = entries;
-        let entries = VecDeque::new();
-        let commit = base.index;
-        let mut log = Self { base, snapshot: base, entries, commit, bytes: 0, uncommitted_bytes: 0 };
-        log.append(entries_after_base);
-        assert!(log.holds(snapshot), "a log from {base} to {} beside a snapshot of {snapshot}", log.last());
+    /// The log after recovery: the entries that are only on disk, and those after them. The commit index is
+    /// not stored, so it starts at the snapshot.
+    pub(crate) fn new(on_disk: Outline, entries: Vec<Entry>, snapshot: Position) -> Self {
+        let (start, base) = (on_disk.start(), on_disk.last());
+        let mut log = Self {
+            outline: on_disk,
+            base,
+            snapshot,
+            entries: VecDeque::new(),
+            commit: start.index,
+            bytes: 0,
+            uncommitted_bytes: 0,
+        };
+        log.append(entries);
+        assert!(log.holds(snapshot), "a log from {start} to {} beside a snapshot of {snapshot}", log.last());
         log.commit_to(snapshot.index);
-        log.snapshot = snapshot;
         log
     }
 
+    /// The terms and sizes of all entries.
+    pub(crate) fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
     /// The position before the first entry.
+    pub(crate) fn start(&self) -> Position {
+        self.outline.start()
+    }
+
+    /// The position before the first entry in memory.
     pub(crate) fn base(&self) -> Position {
         self.base
     }
@@ -73,12 +91,12 @@ impl Log {
         self.commit
     }
 
-    /// The size of all entries.
+    /// The size of the entries in memory.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The size of the entries above the commit index.
+    /// The size of the entries in memory that are above the commit index.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
         self.uncommitted_bytes
     }
@@ -89,25 +107,27 @@ impl Log {
         usize::try_from(offset).ok()
     }
 
-    /// The entry at `index`.
+    /// The entry at `index`, if it is in memory.
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
         self.entries.get(self.offset(index)?.checked_sub(1)?)
     }
 
-    /// The term at `index`. Also known for the base.
+    /// The term at `index`. Also known for the start.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.base.index {
-            return Some(self.base.term);
-        }
-        self.entry(index).map(|entry| entry.position.term)
+        self.entry(index).map(|entry| entry.position.term).or_else(|| self.outline.term_at(index))
     }
 
-    /// Whether the log contains this position. True for the base.
+    /// The position at `index`, which must be the start or an entry of this log.
+    pub(crate) fn position_at(&self, index: Index) -> Position {
+        Position::new(self.term_at(index).expect("an index that this log holds"), index)
+    }
+
+    /// Whether the log contains this position. True for the start.
     pub(crate) fn holds(&self, position: Position) -> bool {
         self.term_at(position.index) == Some(position.term)
     }
 
-    /// The entries after `after`, up to `last`.
+    /// The entries in memory after `after`, up to `last`.
     pub(crate) fn between(&self, after: Index, last: Index) -> impl Iterator<Item = &Entry> {
         let last = last.min(self.last().index).max(self.base.index);
         let after = after.max(self.base.index).min(last);
@@ -117,9 +137,9 @@ impl Log {
     }
 
     /// The entries after `after`, up to `last` and `bytes_max`, but at least one entry if there is any.
-    /// Payloads are shared, not copied.
+    /// Empty if the first of them is only on disk. Payloads are shared, not copied.
     pub(crate) fn run_between(&self, after: Index, last: Index, bytes_max: usize) -> LogSlice {
-        let term = self.term_at(after).expect("a base that this log holds");
+        let last = if after < self.base.index { after } else { last };
         let mut bytes = 0;
         let mut entries = Vec::new();
         for entry in self.between(after, last) {
@@ -129,32 +149,13 @@ impl Log {
             }
             entries.push(entry.clone());
         }
-        LogSlice::parse(Position::new(term, after), entries).expect("our own log is well-formed")
-    }
-
-    /// The highest position whose index and term are not above those of `ceiling`; `None` if even the base is
-    /// above `ceiling`. After a rejected append, leader and follower use this function to skip whole terms
-    /// (thesis §5.3).
-    pub(crate) fn highest_not_above(&self, ceiling: Position) -> Option<Position> {
-        let by_index = self.offset(ceiling.index)?;
-        let by_term = self.entries.partition_point(|entry| entry.position.term <= ceiling.term);
-        match by_term.min(by_index).checked_sub(1) {
-            Some(last) => Some(self.entries[last].position),
-            None => (self.base.term <= ceiling.term).then_some(self.base),
-        }
+        LogSlice::parse(self.position_at(after), entries).expect("our own log is well-formed")
     }
 
     /// Adds entries at the end.
     pub(crate) fn append(&mut self, entries: Vec<Entry>) {
         for entry in entries {
-            let last = self.last();
-            assert!(
-                entry.position.index == last.index.next(),
-                "{} after {last} leaves a gap",
-                entry.position
-            );
-            assert!(entry.position.term >= last.term, "{} after {last}: terms fall", entry.position);
-            assert!(entry.position.term > Term::ZERO, "an entry of term zero");
+            self.outline.push(&entry);
             self.bytes += entry.cost();
             self.uncommitted_bytes += entry.cost();
             self.entries.push_back(entry);
@@ -171,34 +172,40 @@ impl Log {
             self.uncommitted_bytes -= entry.cost();
             self.entries.pop_back();
         }
+        self.outline.truncate_from(first);
+        if first <= self.base.index {
+            self.base = self.outline.last();
+        }
     }
 
     /// Records that a newer snapshot is durable. Removes no entries.
     pub(crate) fn cover(&mut self, snapshot: Position) {
         assert!(snapshot.index >= self.snapshot.index, "the snapshot would fall to {snapshot}");
         assert!(snapshot.index <= self.commit, "a snapshot of {snapshot}, which is not committed");
-        let is_gone = snapshot.index < self.base.index;
+        let is_gone = snapshot.index < self.start().index;
         assert!(is_gone || self.holds(snapshot), "a snapshot of {snapshot}, which is not of this log");
         self.snapshot = snapshot;
     }
 
-    /// Removes entries from memory that the snapshot covers.
+    /// Removes entries that the snapshot covers.
     pub(crate) fn compact(&mut self, through: Index) {
         assert!(through <= self.snapshot.index, "entries up to {through}: no snapshot stands for them");
-        self.leave(through);
+        self.discard(through);
     }
 
-    /// Removes committed entries from memory. Removed entries that no snapshot covers remain only on disk.
+    /// Removes committed entries from the log.
+    pub(crate) fn discard(&mut self, through: Index) {
+        self.forget(through);
+        self.outline.discard(through);
+    }
+
+    /// Removes committed entries from memory. They remain on disk.
     pub(crate) fn forget(&mut self, through: Index) {
         assert!(
             through <= self.commit,
             "entries up to {through} are forgotten, committed up to {}",
             self.commit
         );
-        self.leave(through);
-    }
-
-    fn leave(&mut self, through: Index) {
         while let Some(entry) = self.entries.front()
             && entry.position.index <= through
         {
@@ -217,7 +224,7 @@ impl Log {
     pub(crate) fn reset(&mut self, snapshot: Position) {
         assert!(snapshot.index > self.commit, "a snapshot of {snapshot} over commit {}", self.commit);
         assert!(!self.holds(snapshot), "a snapshot of {snapshot} over a log that holds it");
-        *self = Self::new(snapshot, Vec::new(), snapshot);
+        *self = Self::new(Outline::new(snapshot), Vec::new(), snapshot);
     }
 
     /// Marks all entries up to `index` as committed.
@@ -247,7 +254,7 @@ mod tests {
 
     fn filled(terms: &[u64]) -> Log {
         let entries = terms.iter().zip(1..).map(|(&term, index)| entry(term, index, 1)).collect();
-        Log::new(Position::ZERO, entries, Position::ZERO)
+        Log::new(Outline::new(Position::ZERO), entries, Position::ZERO)
     }
 
     /// An operation on a log. The test adjusts the numbers so that they are valid.
@@ -283,7 +290,8 @@ mod tests {
         ) {
             let mut base = if base_index == 0 { Position::ZERO } else { Position::new(Term(1), Index(base_index)) };
             let mut snapshot = base;
-            let mut log = Log::new(base, Vec::new(), base);
+            let mut start = base;
+            let mut log = Log::new(Outline::new(base), Vec::new(), base);
             let mut model: Vec<Entry> = Vec::new();
             let mut commit = base_index;
             // The last position at each index, including removed entries.
@@ -312,6 +320,9 @@ mod tests {
                         let through = Index(snapshot.index.0.saturating_sub(kept));
                         log.cover(snapshot);
                         log.compact(through);
+                        if through > start.index {
+                            start = all_time[&through];
+                        }
                         if through > base.index {
                             base = all_time[&through];
                             model.retain(|entry| entry.position.index > through);
@@ -328,13 +339,14 @@ mod tests {
                     Change::Reset { more, term_step } => {
                         let position = Position::new(Term(last.term.0.max(1) + term_step), Index(commit + more));
                         if !log.holds(position) {
-                            (base, snapshot, commit) = (position, position, position.index.0);
+                            (start, base, snapshot, commit) = (position, position, position, position.index.0);
                             all_time.insert(position.index, position);
                             model.clear();
                             log.reset(position);
                         }
                     }
                 }
+                prop_assert_eq!(log.start(), start);
                 prop_assert_eq!((log.base(), log.snapshot(), log.commit()), (base, snapshot, Index(commit)));
             }
             let all: Vec<Entry> = log.between(Index::ZERO, Index(u64::MAX)).cloned().collect();
@@ -348,8 +360,8 @@ mod tests {
             }
             let ceiling = Position::new(Term(ceiling.0), Index(ceiling.1));
             let is_below = |at: &Position| at.term <= ceiling.term && at.index <= ceiling.index;
-            let highest = std::iter::once(base).chain(all.iter().map(|entry| entry.position)).filter(is_below).last();
-            prop_assert_eq!(log.highest_not_above(ceiling), highest);
+            let highest = all_time.range(start.index..=log.last().index).map(|(_, at)| *at).rfind(is_below);
+            prop_assert_eq!(log.outline().highest_not_above(ceiling), highest);
             let run = log.run_between(base.index, log.last().index, bytes_max);
             let cost: usize = run.entries().iter().map(Entry::cost).sum();
             prop_assert!(cost <= bytes_max || run.entries().len() == 1);
@@ -361,10 +373,10 @@ mod tests {
     fn hint_skips_whole_terms() {
         let log = filled(&[1, 1, 4, 4, 4, 6, 6]);
         let at = |term, index| Position::new(Term(term), Index(index));
-        assert_eq!(log.highest_not_above(at(5, 7)), Some(at(4, 5)));
-        assert_eq!(log.highest_not_above(at(3, 7)), Some(at(1, 2)));
-        assert_eq!(log.highest_not_above(at(9, 4)), Some(at(4, 4)));
-        assert_eq!(log.highest_not_above(at(0, 4)), Some(Position::ZERO));
+        assert_eq!(log.outline().highest_not_above(at(5, 7)), Some(at(4, 5)));
+        assert_eq!(log.outline().highest_not_above(at(3, 7)), Some(at(1, 2)));
+        assert_eq!(log.outline().highest_not_above(at(9, 4)), Some(at(4, 4)));
+        assert_eq!(log.outline().highest_not_above(at(0, 4)), Some(Position::ZERO));
     }
 
     #[test]
@@ -376,9 +388,9 @@ mod tests {
         log.compact(Index(3));
         assert_eq!((log.base(), log.snapshot(), log.last()), (at(4, 3), at(4, 4), at(6, 5)));
         assert_eq!((log.term_at(Index(2)), log.term_at(Index(3))), (None, Some(Term(4))));
-        assert_eq!(log.highest_not_above(at(4, 3)), Some(at(4, 3)));
-        assert_eq!(log.highest_not_above(at(4, 2)), None);
-        assert_eq!(log.highest_not_above(at(3, 9)), None);
+        assert_eq!(log.outline().highest_not_above(at(4, 3)), Some(at(4, 3)));
+        assert_eq!(log.outline().highest_not_above(at(4, 2)), None);
+        assert_eq!(log.outline().highest_not_above(at(3, 9)), None);
     }
 
     #[test]
@@ -399,16 +411,27 @@ mod tests {
     }
 
     #[test]
-    fn base_may_be_ahead_of_the_snapshot() {
+    fn entries_that_are_only_on_disk_keep_their_terms() {
         let at = |term, index| Position::new(Term(term), Index(index));
         let mut log = filled(&[1, 1, 4, 4, 6]);
         log.commit_to(Index(4));
-        log.forget(Index(3));
-        assert_eq!((log.base(), log.snapshot(), log.last()), (at(4, 3), Position::ZERO, at(6, 5)));
+        log.forget(Index(4));
         log.cover(at(1, 2));
         log.compact(Index(2));
-        assert_eq!((log.base(), log.snapshot(), log.commit()), (at(4, 3), at(1, 2), Index(4)));
-        assert_eq!((log.term_at(Index(2)), log.term_at(Index(3))), (None, Some(Term(4))));
+        assert_eq!((log.start(), log.base(), log.last()), (at(1, 2), at(4, 4), at(6, 5)));
+        assert_eq!((log.term_at(Index(1)), log.term_at(Index(3))), (None, Some(Term(4))));
+        assert_eq!(log.entry(Index(3)), None);
+        assert_eq!(log.run_between(Index(2), Index(5), usize::MAX).entries(), []);
+    }
+
+    #[test]
+    fn uncommitted_entries_on_disk_can_be_replaced() {
+        let on_disk = filled(&[1, 1, 4, 4]).outline;
+        let mut log = Log::new(on_disk, vec![entry(4, 5, 1)], Position::ZERO);
+        log.truncate_from(Index(3));
+        assert_eq!((log.base(), log.uncommitted_bytes()), (Position::new(Term(1), Index(2)), 0));
+        log.append(vec![entry(5, 3, 1)]);
+        assert_eq!((log.entry(Index(3)), log.term_at(Index(4))), (Some(&entry(5, 3, 1)), None));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::limits::Limits;
 use crate::membership::Membership;
 use crate::message::{Body, Message};
 use crate::node_state::NodeState;
+use crate::outline::Outline;
 use crate::progress::Progress;
 use crate::role::{Role, RoleState};
 use crate::snapshot;
@@ -42,16 +43,40 @@ pub struct Config {
 pub struct Restored {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The position before the first entry of the log on disk.
+    /// The entries up to `base`, which recovery has checked but not kept. `None` if the log starts at `base`.
+    pub on_disk: Option<OnDisk>,
+    /// The position before the first of `entries`.
     pub base: Position,
-    /// The entries after `base`, without gaps.
+    /// The end of the log, without gaps.
     pub entries: Vec<Entry>,
     /// The position of the snapshot that the state machine was restored from; (0, 0) without one. The
-    /// position must be `base` or the position of one of `entries`. If the log does not contain the position,
+    /// position must be the start of the log or one of its entries. If the log does not contain the position,
     /// recovery must drop the log and start a new one at the snapshot.
     pub snapshot: Position,
     /// The membership in the snapshot, if it is not the founding one.
     pub membership: Option<Arc<Membership>>,
+}
+
+/// What recovery keeps of the entries that stay on disk.
+#[derive(Clone, Debug)]
+pub struct OnDisk {
+    /// The terms and sizes of the entries.
+    pub outline: Outline,
+    /// Those of the entries that contain a membership, in order. A membership counts as soon as it is in the
+    /// log.
+    pub memberships: Vec<Entry>,
+}
+
+impl Restored {
+    /// The position before the first entry of the log.
+    pub fn start(&self) -> Position {
+        self.on_disk.as_ref().map_or(self.base, |on_disk| on_disk.outline.start())
+    }
+
+    /// The entries in memory, preceded by the earlier entries that contain a membership.
+    pub fn known_entries(&self) -> impl Iterator<Item = &Entry> {
+        self.on_disk.iter().flat_map(|on_disk| &on_disk.memberships).chain(&self.entries)
+    }
 }
 
 /// One node of a Raft cluster.
@@ -91,6 +116,8 @@ impl Node {
             Input::Read { token } => self.read(token),
             Input::Compact { snapshot, through } => self.compact(snapshot, through),
             Input::Forget { through } => self.forget(through),
+            Input::Loaded { load, entries } => self.loaded(&load, entries),
+            Input::Unreadable { through } => self.unreadable(through),
             Input::Install { last, membership } => self.install(last, membership),
             Input::Reconfigure { target } => self.reconfigure(&target),
             Input::ClientWaiting { to } => self.on_client_waiting(to),
@@ -395,17 +422,27 @@ impl Node {
         self.state.log.last()
     }
 
+    /// The position before the first entry, in memory or on disk.
+    pub fn start(&self) -> Position {
+        self.state.log.start()
+    }
+
+    /// The terms and sizes of all entries, in memory or on disk.
+    pub fn outline(&self) -> &Outline {
+        self.state.log.outline()
+    }
+
     /// The position before the first entry in memory.
     pub fn base(&self) -> Position {
         self.state.log.base()
     }
 
-    /// The position of the newest snapshot. A leader offers it to followers, unless it ends before the base.
+    /// The position of the newest snapshot. A leader offers it to followers, unless it ends before the start.
     pub fn snapshot(&self) -> Position {
         self.state.log.snapshot()
     }
 
-    /// The last durable index of the log on disk. May be below the base for a while, because a snapshot can
+    /// The last durable index of the log on disk. May be below the start for a while, because a snapshot can
     /// become durable first.
     pub fn durable(&self) -> Index {
         self.state.writes.durable()
@@ -416,17 +453,17 @@ impl Node {
         self.state.writes.issued()
     }
 
-    /// The term of the entry at `index`. Also known for the base.
+    /// The term of the entry at `index`. Also known for the start.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.state.log.term_at(index)
     }
 
-    /// The entry at `index`.
+    /// The entry at `index`, if it is in memory.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
-        self.state.log.entry(index)
+        self.state.log.entry(index).or_else(|| self.state.read_ahead.entry(index))
     }
 
-    /// The entries after `after`, in order.
+    /// The entries after `after` and after the base, in order.
     pub fn entries_after(&self, after: Index) -> impl Iterator<Item = &Entry> {
         self.state.log.between(after, self.state.log.last().index)
     }
@@ -446,7 +483,7 @@ impl Node {
         self.state.log.uncommitted_bytes()
     }
 
-    /// The size of the entries that are not applied yet, committed or not.
+    /// The size of the entries in memory that are not applied yet, committed or not.
     pub fn unapplied_bytes(&self) -> usize {
         let log = &self.state.log;
         let committed = log.between(self.applied(), log.commit()).map(Entry::cost);

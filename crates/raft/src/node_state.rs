@@ -8,10 +8,12 @@ use bytes::Bytes;
 use crate::clocks::ClockReading;
 use crate::effects::{Effects, Persist};
 use crate::limits::Limits;
+use crate::load::ReadAhead;
 use crate::log::Log;
 use crate::membership::{Membership, Memberships};
 use crate::message::{Body, Envelope, Message};
-use crate::node::{Config, Restored};
+use crate::node::{Config, OnDisk, Restored};
+use crate::outline::Outline;
 use crate::prng::Prng;
 #[cfg(feature = "sabotage")]
 use crate::state_encoder::StateEncoder;
@@ -46,6 +48,7 @@ pub(crate) struct NodeState {
     pub(crate) apply_until: Option<Index>,
     /// The last index that was handed to the state machine.
     applied: Index,
+    pub(crate) read_ahead: ReadAhead,
     /// Whether committed entries are handed out only after the next [`crate::Input::ApplyMore`].
     pub(crate) applies_later: bool,
     /// The caller's clocks; see [`crate::Node::set_clock`].
@@ -73,15 +76,24 @@ struct StepWrites {
     send_after: Vec<Envelope>,
 }
 
+fn memberships_on_disk(on_disk: &OnDisk) -> &[Entry] {
+    sabotage!(memberships_on_disk());
+    &on_disk.memberships
+}
+
 impl NodeState {
     pub(crate) fn new(config: Config, restored: Restored) -> Self {
         let Config { id, membership, own_info, limits, seed } = config;
         limits.check();
-        let Restored { hard_state, base, entries, snapshot, membership: of_snapshot } = restored;
-        let is_log_empty = entries.is_empty();
+        let Restored { hard_state, on_disk, base, entries, snapshot, membership: of_snapshot } = restored;
+        let on_disk =
+            on_disk.unwrap_or_else(|| OnDisk { outline: Outline::new(base), memberships: Vec::new() });
+        assert_eq!(on_disk.outline.last(), base, "the entries in memory do not follow those on disk");
         let mut memberships = Memberships::new(membership, snapshot.index, of_snapshot);
+        memberships.append(memberships_on_disk(&on_disk));
         memberships.append(&entries);
-        let log = Log::new(base, entries, snapshot);
+        let log = Log::new(on_disk.outline, entries, snapshot);
+        let is_log_empty = log.last() == log.start();
         let last = log.last();
         // A snapshot is a separate file, so it may have become durable before the term in the log.
         let is_term_lost = is_log_empty && last.term > hard_state.term;
@@ -96,6 +108,7 @@ impl NodeState {
             is_withdrawn: false,
             apply_until: None,
             applied: log.commit(),
+            read_ahead: ReadAhead::default(),
             applies_later: false,
             log,
             clock: ClockReading::default(),
@@ -195,7 +208,7 @@ impl NodeState {
         self.writes.rewrite_from(self.log.commit().next());
         self.log.reset(snapshot);
         self.memberships.reset(snapshot.index, membership);
-        self.applied = snapshot.index;
+        (self.applied, self.read_ahead) = (snapshot.index, ReadAhead::default());
         self.step.reset_to = Some(snapshot);
         self.effects.install = Some(snapshot);
     }
@@ -205,7 +218,7 @@ impl NodeState {
     pub(crate) fn skip_to(&mut self, snapshot: Position) {
         self.log.commit_to(snapshot.index.max(self.log.commit()));
         self.log.cover(snapshot);
-        self.applied = snapshot.index;
+        (self.applied, self.read_ahead) = (snapshot.index, ReadAhead::default());
         self.effects.install = Some(snapshot);
     }
 
@@ -338,6 +351,7 @@ impl NodeState {
         let last = self.log.last().index;
         out.membership(self.membership());
         out.number(self.memberships.latest_index().0);
+        assert_eq!(self.log.base(), self.log.start(), "entries that are only on disk are not encoded");
         out.position(self.log.base());
         out.position(self.log.snapshot());
         out.number(self.log.commit().0);
@@ -351,11 +365,20 @@ impl NodeState {
     fn apply_committed(&mut self) {
         let commit = self.apply_until.unwrap_or(self.log.commit()).min(self.log.commit());
         if self.applied < commit && !self.applies_later {
-            let run = self.log.run_between(self.applied, commit, self.limits.apply_bytes_max);
-            self.applied = run.last().index;
-            (_, self.effects.apply) = run.into_parts();
+            let bytes_max = self.limits.apply_bytes_max;
+            self.effects.apply = match self.read_ahead.is_empty() {
+                true => self.log.run_between(self.applied, commit, bytes_max).into_parts().1,
+                false => self.read_ahead.take(commit, bytes_max),
+            };
+            self.applied = self.effects.apply.last().map_or(self.applied, |entry| entry.position.index);
         }
-        self.effects.more_to_apply = self.applied < commit;
+        let is_on_disk = self.applied < self.log.base().index;
+        if is_on_disk {
+            let load = self.read_ahead.next_load(&self.log, self.applied, self.limits.append_bytes_max);
+            self.effects.load.extend(load);
+        }
+        let must_wait = is_on_disk && self.read_ahead.is_empty();
+        self.effects.more_to_apply = self.applied < commit && !must_wait;
         self.applies_later |= self.effects.more_to_apply;
     }
 

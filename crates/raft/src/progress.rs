@@ -33,7 +33,7 @@ pub enum ProgressState {
 /// - `match_index` < `next_index`.
 /// - `match_index` never decreases: the follower has this part on disk.
 /// - Only entries between the two indexes are in flight, and only in the state `Replicate`.
-/// - In the state `Snapshot`, `next_index` is at most the base of the leader's log.
+/// - In the state `Snapshot`, `next_index` is at most the start of the leader's log.
 #[derive(Clone, Debug)]
 pub struct Progress {
     match_index: Index,
@@ -44,6 +44,8 @@ pub struct Progress {
     inflight_bytes: usize,
     /// The follower has received everything up to this index, perhaps only in memory.
     received: Index,
+    /// The first index of the entries that the leader's disk is reading for this follower.
+    loading: Option<Index>,
     /// A probe or a snapshot offer has been sent and not answered.
     is_probe_out: bool,
     /// How many probes or offers in a row were lost.
@@ -72,6 +74,7 @@ impl Progress {
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             received: Index::ZERO,
+            loading: None,
             is_probe_out: false,
             probes_lost: 0,
             sent_tick: now_tick,
@@ -188,6 +191,18 @@ impl Progress {
         self.advertise_commit(commit.min(last));
     }
 
+    /// Records that the next entries are read from the disk, and returns their first index. `None` if an
+    /// earlier read has not ended.
+    pub(crate) fn begin_load(&mut self) -> Option<Index> {
+        self.loading.is_none().then(|| *self.loading.insert(self.next_index))
+    }
+
+    /// Records the end of the read that began at `first`. Returns whether its entries are to be sent now.
+    pub(crate) fn end_load(&mut self, first: Index) -> bool {
+        let is_awaited = self.loading.take_if(|loading| *loading == first).is_some();
+        is_awaited && self.state == ProgressState::Replicate && self.next_index == first
+    }
+
     /// Enters the state `Snapshot` without an offer. The follower's next entry is no longer in the leader's
     /// log.
     pub(crate) fn await_snapshot(&mut self) {
@@ -206,8 +221,9 @@ impl Progress {
         self.check();
     }
 
-    /// Records that the follower has the log up to `matched` on disk. `base` is the base of the leader's log.
-    pub(crate) fn advance(&mut self, matched: Index, base: Index) {
+    /// Records that the follower has the log up to `matched` on disk. `start` is the start of the leader's
+    /// log.
+    pub(crate) fn advance(&mut self, matched: Index, start: Index) {
         let is_news = matched > self.match_index;
         self.match_index = self.match_index.max(matched);
         let is_found = match self.state {
@@ -215,7 +231,7 @@ impl Progress {
             ProgressState::Probe => matched.next() >= self.next_index,
             ProgressState::Replicate => false,
             // Entries can follow again, wherever the follower got the earlier ones from.
-            ProgressState::Snapshot => self.match_index >= base,
+            ProgressState::Snapshot => self.match_index >= start,
         };
         if is_found {
             self.state = ProgressState::Replicate;
@@ -363,6 +379,7 @@ impl Progress {
             inflight,
             inflight_bytes: _,
             received: _,
+            loading: _,
             is_probe_out,
             probes_lost,
             sent_tick,

@@ -128,7 +128,7 @@ pub(crate) fn next_index_min() -> Option<Index> {
 pub(crate) fn send_next(leader: &mut Leader, node: &mut NodeState, to: NodeId, last: Index) -> Option<bool> {
     let progress = leader.progress.get_mut(&to)?;
     let base = node.log.base().index;
-    if !is_on("purged-log-to-send") || progress.next_index().previous() >= base {
+    if !is_on("purged-log-to-send") || progress.next_index() > node.log.start().index {
         return None;
     }
     let run = node.log.run_between(base, last, node.limits.append_bytes_max);
@@ -137,6 +137,20 @@ pub(crate) fn send_next(leader: &mut Leader, node: &mut NodeState, to: NodeId, l
     progress.sent(run.last().index, bytes, commit, node.ticks);
     node.send(to, Body::Append { run, commit });
     Some(true)
+}
+
+/// Uses whatever the disk has returned, without a look at the terms.
+pub(crate) fn verified(entries: &[Entry]) -> Option<Vec<Entry>> {
+    is_on("replaced-entry-used").then(|| entries.to_vec())
+}
+
+/// With this bug, all entries that are only on disk count as committed.
+pub(crate) fn committed_start(node: &NodeState) -> Option<Index> {
+    is_on("entries-on-disk-committed").then(|| node.log.base().index.next())
+}
+
+pub(crate) fn memberships_on_disk() -> Option<&'static [Entry]> {
+    is_on("members-on-disk-ignored").then_some(&[])
 }
 
 pub(crate) fn tick_fan_out(leader: &Leader) -> Option<()> {

@@ -76,11 +76,10 @@ impl Node {
         }
     }
 
-    /// Removes entries from memory that are applied and durable.
+    /// Removes entries from memory that are committed and durable.
     pub(crate) fn forget(&mut self, through: Index) {
         let node = &mut self.state;
-        let (applied, durable) = (node.applied(), node.writes.durable());
-        assert!(through <= applied, "entries up to {through} are forgotten, applied up to {applied}");
+        let durable = node.writes.durable();
         assert!(through <= durable, "entries up to {through} are forgotten, durable up to {durable}");
         node.log.forget(through);
     }

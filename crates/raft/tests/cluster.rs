@@ -192,6 +192,8 @@ struct Run {
     /// needed them.
     forgotten: usize,
     taken_for_laggards: usize,
+    /// Answered loads.
+    loads: usize,
     /// Accepted changes of members.
     changes: usize,
 }
@@ -218,6 +220,7 @@ impl Run {
             healing_rarity: dice.pick(&[1, 4, 10]),
             paused: None,
         };
+        (cluster.auto_load, cluster.in_memory) = (false, dice.pick(&[0, 2, usize::MAX]));
         Self {
             cluster,
             dice,
@@ -230,6 +233,7 @@ impl Run {
             installs: 0,
             forgotten: 0,
             taken_for_laggards: 0,
+            loads: 0,
             changes: 0,
         }
     }
@@ -239,7 +243,7 @@ impl Run {
     }
 
     /// The weights of the events, in the order of [`Self::event`].
-    fn weights(&self) -> [usize; 17] {
+    fn weights(&self) -> [usize; 18] {
         let Weather { tick, duplicate, lose, crash, cut, compact, forget, change, transfer, .. } =
             self.weather;
         [
@@ -260,6 +264,7 @@ impl Run {
             change,
             transfer,
             forget,
+            30,
         ]
     }
 
@@ -314,6 +319,7 @@ impl Run {
             14 => self.change(),
             15 => self.transfer(id),
             16 if self.cluster.is_up(id) => self.forget(id),
+            17 => self.loads += usize::from(self.cluster.answer_load(id, self.dice.roll(3))),
             _ => {}
         }
     }
@@ -366,14 +372,18 @@ impl Run {
         let before = self.cluster.node(id).base();
         self.cluster.forget(id, kept);
         self.forgotten += usize::from(self.cluster.node(id).base() != before);
+        let node = self.cluster.node(id);
+        if self.dice.roll(4) == 0 {
+            self.cluster.step(id, Input::Unreadable { through: node.base().index.min(node.applied()) });
+        }
     }
 
-    /// A follower needs entries that have left memory and are in no snapshot, so the leader takes a new one.
+    /// A follower needs entries that were unreadable and are in no snapshot, so the leader takes a new one.
     fn take_for_laggards(&mut self, id: NodeId) {
         let node = self.cluster.node(id);
         let mut followers = node.progress().into_iter().flatten();
         let waits = followers.any(|(_, progress)| progress.state() == ProgressState::Snapshot);
-        if waits && node.snapshot().index < node.base().index {
+        if waits && node.snapshot().index < node.start().index {
             self.compact(id);
             self.taken_for_laggards += 1;
         }
@@ -455,7 +465,7 @@ impl Run {
     /// Ends all faults. The cluster must then agree soon.
     fn calm(&mut self) {
         self.cluster.cut.clear();
-        self.cluster.auto_persist = true;
+        (self.cluster.auto_persist, self.cluster.auto_load) = (true, true);
         for id in self.cluster.ids() {
             if self.cluster.is_up(id) {
                 self.cluster.persist(id, usize::MAX);
@@ -488,7 +498,7 @@ impl Run {
             let node = self.cluster.node(id);
             assert_eq!(node.membership(), &membership, "{id}");
             assert_eq!((node.last(), node.commit(), node.leader()), (last, last.index, Some(leader)), "{id}");
-            assert_eq!(node.uncommitted_bytes(), 0);
+            assert_eq!((node.uncommitted_bytes(), node.applied()), (0, last.index));
         }
         assert!(self.cluster.confirmed.iter().any(|read| read.1.0 + 1 == self.reads.len() as u64));
         self.check_reads();
@@ -500,7 +510,7 @@ impl Run {
 fn random_schedules_keep_the_invariants() {
     let (mut commits, mut confirmed, mut terms, mut snapshots, mut installs, mut changes) =
         (0, 0, 0, 0, 0, 0);
-    let (mut forgotten, mut taken_for_laggards) = (0, 0);
+    let (mut forgotten, mut taken_for_laggards, mut loads) = (0, 0, 0);
     for seed in 0..600 {
         let mut run = Run::new(seed);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -521,6 +531,7 @@ fn random_schedules_keep_the_invariants() {
             installs += run.installs;
             changes += run.changes;
             forgotten += run.forgotten;
+            loads += run.loads;
             taken_for_laggards += run.taken_for_laggards;
         }));
         assert!(outcome.is_ok(), "seed {seed}");
@@ -532,6 +543,6 @@ fn random_schedules_keep_the_invariants() {
     );
     assert!(commits > 4_000 && confirmed > 1_000 && terms > 800, "{commits} {confirmed} {terms}");
     assert!(snapshots > 1_000 && installs > 100, "{snapshots} {installs}");
-    assert!(changes > 500, "{changes}");
+    assert!(changes > 500 && loads > 1_000, "{changes} {loads}");
     assert!(forgotten > 1_000 && taken_for_laggards > 10, "{forgotten} {taken_for_laggards}");
 }

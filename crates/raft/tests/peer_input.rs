@@ -152,6 +152,7 @@ fn started() -> Node {
         [1, 1, 2, 4].iter().zip(1..).map(|(&term, index)| entry(Position::new(Term(term), Index(index))));
     let restored = Restored {
         hard_state: HardState { term: Term(4), vote: None },
+        on_disk: None,
         base: Position::ZERO,
         entries: entries.collect(),
         snapshot: Position::ZERO,
@@ -278,10 +279,10 @@ proptest! {
             prop_assert!(node.last().term <= node.term());
             fetch = effects.fetch.or(fetch);
             prop_assert!(node.base().index >= base.index);
-            prop_assert!(node.base().index <= node.snapshot().index.max(node.applied()));
+            prop_assert!(node.start().index <= node.snapshot().index.max(node.applied()));
             for envelope in &effects.send_now {
                 if let Body::InstallSnapshot { last } = envelope.message.body {
-                    prop_assert!(last.index >= node.base().index, "an offer that leads nowhere");
+                    prop_assert!(last.index >= node.start().index, "an offer that leads nowhere");
                 }
             }
             prop_assert!(node.snapshot().index >= snapshot.index && node.snapshot().index <= commit.max(node.commit()));

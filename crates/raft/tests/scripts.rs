@@ -123,6 +123,8 @@ impl goldenscript::Runner for Player {
             "apply_until" => self.apply_until(&mut args)?,
             "client_waiting" => self.client_waiting(&mut args)?,
             "forget" => self.forget(&mut args)?,
+            "unreadable" => self.unreadable(&mut args)?,
+            "loaded" => self.loaded(&mut args)?,
             "own" => self.own(&mut args)?,
             "offer" => self.offer(&mut args)?,
             "read" => self.read(&mut args)?,
@@ -158,10 +160,13 @@ impl Player {
         limits.notice_ticks = number(args, "notice_ticks", limits.notice_ticks)?;
         limits.defers_entries = number(args, "defers_entries", limits.defers_entries)?;
         let auto_persist = number(args, "auto", true)?;
+        let auto_load = number(args, "auto_load", true)?;
+        let in_memory = number(args, "in_memory", usize::MAX)?;
         args.reject_next()?;
         let trace = self.cluster.trace.take();
         self.cluster = Cluster::with_spares(count, spares, SEED, limits);
         self.cluster.auto_persist = auto_persist;
+        (self.cluster.auto_load, self.cluster.in_memory) = (auto_load, in_memory);
         self.cluster.trace = trace;
         Ok(())
     }
@@ -474,11 +479,27 @@ impl Player {
         Ok(())
     }
 
-    /// `forget n1 keep=2`: removes applied and durable entries from memory, except two.
+    /// `forget n1 keep=2`: removes committed and durable entries from memory, except two.
     fn forget(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let keep: u64 = number(args, "keep", 0)?;
         for id in nodes(&self.cluster, args)? {
             self.cluster.forget(id, keep);
+        }
+        Ok(())
+    }
+
+    /// `unreadable n1`: the disk has damaged an entry, so the node gives up those that are only on disk.
+    fn unreadable(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
+        for id in nodes(&self.cluster, args)? {
+            self.cluster.step(id, Input::Unreadable { through: self.cluster.node(id).base().index });
+        }
+        Ok(())
+    }
+
+    /// `loaded n1`: answers the oldest load, with what the disk had when the node asked.
+    fn loaded(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
+        for id in nodes(&self.cluster, args)? {
+            self.cluster.answer_load(id, 0).then_some(()).ok_or("no load waits")?;
         }
         Ok(())
     }
@@ -668,6 +689,11 @@ fn read() {
 #[test]
 fn restart() {
     play_all("restart");
+}
+
+#[test]
+fn log_on_disk() {
+    play_all("log_on_disk");
 }
 
 #[test]

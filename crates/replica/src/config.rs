@@ -66,6 +66,8 @@ pub struct Config {
     pub quick_read_work_max: u64,
     /// Bytes of log entries after which a snapshot is taken.
     pub log_bytes_max: u64,
+    /// Raises `log_bytes_max` to the size of the data, as far as the disk has room.
+    pub log_grows: bool,
     /// A snapshot is also taken when applying the log again would need this work, in the units of
     /// [`WORK_MAX`].
     pub replay_work_max: u64,
@@ -73,16 +75,16 @@ pub struct Config {
     pub history_bytes_max: usize,
     /// Bytes of log entries that are kept before a snapshot, for followers that are slightly behind.
     pub log_tail_bytes: u64,
-    /// Bytes of applied entries that stay in memory for followers that are slightly behind.
+    /// Lengthens the tail until the log has the size of the data, as far as the disk has room.
+    pub log_tail_grows: bool,
+    /// Bytes of committed entries that stay in memory. Earlier entries are read from the disk when needed.
     pub log_memory_bytes: u64,
-    /// Raises `log_memory_bytes` to this fraction (1/n) of the state's memory, if that is more. Without these
-    /// entries, a follower would have to receive the whole state.
-    pub log_memory_part: u64,
     /// Milliseconds between two comparisons of the state of all servers.
     pub check_interval_ms: u64,
     /// Bytes of a snapshot in one message to another server, at most [`SNAPSHOT_CHUNK_BYTES_MAX`].
     pub snapshot_chunk_bytes: usize,
-    /// Bytes of a snapshot that this server requests per second. Increases automatically if that is too slow.
+    /// Bytes of a snapshot that this server sends per second. The speed rises with the size of the data, and
+    /// with the writes of clients.
     pub snapshot_bytes_per_second: u64,
     /// Records which write is running, so that a crash can be traced to that write.
     pub marks: Arc<dyn WriteMarks>,
@@ -103,8 +105,6 @@ pub const REPLAY_WORK_MAX: u64 = 50 * WORK_MAX;
 pub const LOG_TAIL_BYTES: u64 = 32 << 20;
 /// Default for [`Config::log_memory_bytes`].
 pub const LOG_MEMORY_BYTES: u64 = 32 << 20;
-/// Default for [`Config::log_memory_part`]: one eighth.
-pub const LOG_MEMORY_PART: u64 = 8;
 
 const _: () = assert!(LOG_TAIL_BYTES < LOG_BYTES_MAX);
 
@@ -115,7 +115,7 @@ pub const BUNDLE_BYTES_MAX: usize = 1 << 20;
 pub const QUICK_READ_WORK_MAX: u64 = 20_000;
 /// Bytes of a snapshot in one message: the maximum, and the default.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 << 10;
-/// The speed at which a snapshot is requested, in bytes per second.
+/// Default for [`Config::snapshot_bytes_per_second`].
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 /// The most bytes of one proposal: enough for one write of [`WRITE_BYTES_MAX`].
 const ENTRY_BYTES_MAX: usize = 12 << 20;
@@ -176,7 +176,8 @@ impl Config {
             history_bytes_max: HISTORY_BYTES_MAX,
             log_tail_bytes: LOG_TAIL_BYTES,
             log_memory_bytes: LOG_MEMORY_BYTES,
-            log_memory_part: LOG_MEMORY_PART,
+            log_grows: true,
+            log_tail_grows: true,
             check_interval_ms: CHECK_INTERVAL_MS,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES_MAX,
             snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,

@@ -9,7 +9,7 @@
 use foldhash::fast::FixedState;
 use quorate_keyspace::view::FULL_DISK;
 use quorate_raft::{
-    Effects, Entry, Envelope, Input, Membership, Node, NodeId, Payload, Persist, Position, ReadToken,
+    Effects, Entry, Envelope, Index, Input, Membership, Node, NodeId, Payload, Persist, Position, ReadToken,
     Refusal, Restored, Role, Term, WriteId,
 };
 use quorate_storage::{ClusterId, Incarnation};
@@ -24,13 +24,16 @@ use crate::gateway::pending::{Connections, Reads};
 use crate::machine::Machine;
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::entry;
+use crate::status::{LogDamage, Shortfall};
 use crate::transfer::backup::Backups;
 use crate::transfer::{Piece, SnapshotJob, Transfers};
 use crate::wire::{PeerMessage, ServiceMessage};
 use apply_slice::ApplySlice;
+use catch_up::CatchUps;
 use eviction::Eviction;
 use founding::FoundingProposal;
 use log_retention::LogRetention;
+use log_room::LogRoom;
 use memory_limit::MemoryLimit;
 use proposals::Proposals;
 use quarantine::Quarantine;
@@ -42,12 +45,14 @@ pub(crate) mod admission;
 mod apply_slice;
 mod archivers;
 mod backups;
+mod catch_up;
 mod checks;
 mod eviction;
 mod founding;
-mod log_marks;
 mod log_pieces;
+mod log_reads;
 mod log_retention;
+mod log_room;
 mod memory_limit;
 pub(crate) mod proposals;
 mod quarantine;
@@ -85,6 +90,10 @@ pub(crate) struct Group {
     held: Quarantine,
     pub(crate) checks: Checks,
     retention: LogRetention,
+    room: LogRoom,
+    catch_ups: CatchUps,
+    /// The latest damage that was found in the log, and the applied index at that time.
+    log_damage: Option<(Index, LogDamage)>,
     pub(crate) transfers: Transfers,
     /// The term and the leader when they were last checked for a change.
     seen_leader: (Term, Option<NodeId>),
@@ -108,7 +117,7 @@ impl Group {
         let (id, seed) = (config.id, config.seed);
         let raft = quorate_raft::Config { id, membership: founding, own_info, limits, seed };
         let retention = LogRetention::new(config, &restored);
-        let base = restored.base.index;
+        let start = restored.start().index;
         let restored = Restored { membership: machine.membership().cloned(), ..restored };
         Self {
             cluster,
@@ -116,7 +125,7 @@ impl Group {
             node: Node::new(raft, restored),
             clock: ReplicatedClock::new(machine.now_ms(), now),
             replay: Replay::new(machine.applied()),
-            held: Quarantine::new(config, machine.applied(), base),
+            held: Quarantine::new(config, machine.applied(), start),
             transfers: Transfers::new(config, machine.now_ms()),
             backups: Backups::default(),
             archiver: None,
@@ -125,6 +134,9 @@ impl Group {
             memory_limit: MemoryLimit::new(config.memory_bytes_max),
             eviction: Eviction::new(config.eviction, config.seed),
             retention,
+            room: LogRoom::new(config),
+            catch_ups: CatchUps::default(),
+            log_damage: None,
             gateway: Gateway::new(config),
             connections: Connections::with_hasher(FixedState::with_seed(config.seed)),
             reads: Reads::default(),
@@ -160,6 +172,11 @@ impl Group {
             && self.reads.is_empty()
             && !self.gateway.has_long_reads()
             && !self.backups.is_awaited()
+    }
+
+    /// Why this server, or one of its followers, cannot catch up.
+    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
+        self.catch_ups.shortfall()
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -206,13 +223,13 @@ impl Group {
         self.choose_memory_limit();
         // A server that has stopped at a quarantined write needs a snapshot although its log has the entries.
         let commit = self.node.apply_until().unwrap_or(self.node.commit()).min(self.node.commit());
-        self.transfers.tick(self.uptime_ms, commit, out);
+        self.transfers.tick(self.uptime_ms, commit, self.data_bytes(), out);
     }
 
     /// At the end of each tick: takes and requests snapshots, and removes old log entries.
     pub(crate) fn tick_log(&mut self, out: &mut Outbox) {
-        self.snapshot_for_lagging();
-        self.note_caught_up();
+        self.snapshot_after_damage();
+        self.tick_catch_ups();
         if !self.is_in_doubt() && self.transfers.is_due(self.uptime_ms, self.log_max()) {
             self.take_snapshot(out);
         }
@@ -281,10 +298,10 @@ impl Group {
     }
 
     fn perform(&mut self, effects: Effects, out: &mut Outbox) {
-        let Effects { send_now, persist, install, apply, reads, fetch, proposed: _, more_to_apply } = effects;
+        let Effects { send_now, persist, install, apply, reads, fetch, load, proposed: _, more_to_apply } =
+            effects;
         self.apply_slice.has_more = more_to_apply;
         for mut envelope in send_now {
-            self.note_offer(&envelope);
             self.held.amend(&mut envelope.message);
             out.send(envelope.to, PeerMessage::Raft(envelope.message));
         }
@@ -295,6 +312,7 @@ impl Group {
             self.follow_time(&entries);
             out.actions.persist.push(DiskWrite { write, hard_state, reset_to, entries, send_after });
         }
+        load.into_iter().for_each(|load| Self::read_log(load, None, out));
         if let Some(position) = install {
             self.install(position, out);
         }
@@ -358,7 +376,6 @@ impl Group {
             self.memory_limit.in_log = Some(limit);
         }
         self.transfers.applied(entry.cost(), self.machine.work());
-        self.retention.applied(entry.position.index, entry.cost());
         self.eviction.applied(entry.position.index);
         self.note_time();
         self.note_current();
@@ -413,7 +430,6 @@ impl Group {
             out.actions.snapshot_jobs.push(SnapshotJob::Free(discarded));
         }
         out.actions.has_more_work |= self.apply_slice.has_more;
-        self.retention.applied_before = self.node.applied();
     }
 
     /// After a change of term or leader, writes and reads in progress may be lost: they are all sent again.

@@ -64,5 +64,5 @@ pub use machine::Machine;
 pub use machine::memory::Memory;
 pub use machine::snapshot::{Loader, MachineSnapshot};
 pub use replica::{Replica, Standing};
-pub use status::{ArchiveStatus, Status};
+pub use status::{ArchiveStatus, LogDamage, Shortfall, Status};
 pub use transfer::SnapshotStatus;

@@ -18,7 +18,7 @@ use crate::cluster::versions::Programs;
 use crate::group::Group;
 use crate::machine::Machine;
 use crate::member::Member;
-use crate::status::Status;
+use crate::status::{LogDamage, Status};
 use crate::transfer::SnapshotNews;
 use crate::transfer::backup::BackupNews;
 use joining::Joining;
@@ -34,9 +34,7 @@ mod peer_identity;
 mod routes;
 pub(crate) mod stale_peers;
 
-pub use crate::config::{
-    Config, LOG_BYTES_MAX, LOG_MEMORY_BYTES, LOG_MEMORY_PART, LOG_TAIL_BYTES, WRITE_BYTES_MAX,
-};
+pub use crate::config::{Config, LOG_BYTES_MAX, LOG_MEMORY_BYTES, LOG_TAIL_BYTES, WRITE_BYTES_MAX};
 pub use crate::event::{
     Actions, Answer, Compaction, ConnectionId, DiskSpace, DiskWrite, Event, Notice, Now, PeerReport, Request,
     Shutdown, TICK_MS,
@@ -252,9 +250,10 @@ impl Replica {
                     self.with_member(|member, out| member.group.note_memory_left(out.id, bytes));
                 }
                 Event::TakeSnapshot => self.with_member(|member, _| member.group.transfers.ask()),
-                Event::Snapshot(SnapshotNews::Backup(BackupNews::Read { to, .. }))
-                    if self.member().is_none() =>
-                {
+                Event::Snapshot(
+                    SnapshotNews::Backup(BackupNews::Read { to, .. })
+                    | SnapshotNews::LogRead { archiver: Some(to), .. },
+                ) if self.member().is_none() => {
                     self.refuse(to);
                 }
                 Event::Snapshot(news) => self.with_member(|member, out| member.snapshot_news(news, out)),
@@ -322,6 +321,11 @@ impl Replica {
     /// Whether this server's state agrees with that of the others, if it is a member.
     pub fn agreement(&self) -> Option<&Agreement> {
         self.group().map(|group| group.checks.agreement())
+    }
+
+    /// The latest damage that this process has found in its log.
+    pub fn log_damage(&self) -> Option<&LogDamage> {
+        self.group()?.log_damage()
     }
 
     /// Whether this server knows how much time has passed since the latest entry.

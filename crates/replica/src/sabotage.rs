@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{Command, Context};
 use quorate_raft::sabotage::{correctly, is_on};
-use quorate_raft::{Index, Membership, Node, NodeId, Position, ReadToken};
+use quorate_raft::{Entry, Index, Input, Load, Membership, Node, NodeId, Position, ReadToken};
 use quorate_storage::known_boots::Verdict;
 use quorate_storage::{
     ClusterId, DiskError, Founder, Identity, Incarnation, SnapshotError, Wal, WriteError, WritePlace,
@@ -19,7 +19,7 @@ use crate::cluster::member_info::founding_membership;
 use crate::cluster::versions::Greeted;
 use crate::command::ReplyError;
 use crate::disk_queue::DiskQueue;
-use crate::event::{ConnectionId, DiskWrite, Outbox};
+use crate::event::{Compaction, ConnectionId, DiskWrite, Outbox};
 use crate::gateway::pending::Reads;
 use crate::group::proposals::Proposals;
 use crate::group::{Group, admission};
@@ -219,12 +219,40 @@ pub(crate) fn confirm_backup(backups: &mut Backups, to: (ConnectionId, u64)) -> 
 }
 
 /// Entries leave memory before they are durable.
-pub(crate) fn applied_and_durable(applied: Index) -> Option<Index> {
-    is_on("forget-before-sync").then_some(applied)
+pub(crate) fn committed_and_durable(commit: Index) -> Option<Index> {
+    is_on("forget-before-sync").then_some(commit)
 }
 
-pub(crate) fn snapshot_for_lagging() -> Option<()> {
+pub(crate) fn snapshot_after_damage() -> Option<()> {
     is_on("no-snapshot-for-laggards").then_some(())
+}
+
+/// The log keeps a damaged entry, so that it is read again and again.
+pub(crate) fn give_up_log() -> Option<()> {
+    is_on("damaged-log-kept").then_some(())
+}
+
+/// The disk deletes everything that the snapshot covers.
+pub(crate) fn deleted(compaction: Compaction) -> Option<Compaction> {
+    is_on("kept-log-deleted").then_some(Compaction { through: compaction.snapshot.index, ..compaction })
+}
+
+thread_local! {
+    /// The current step sends entries that were read from the disk.
+    static IS_LOADED: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn step_loaded(group: &mut Group, load: Load, entries: &[Entry], out: &mut Outbox) -> Option<()> {
+    is_on("skipped-write-read-back").then(|| {
+        IS_LOADED.set(true);
+        group.step(Input::Loaded { load, entries: entries.to_vec() }, out);
+        IS_LOADED.set(false);
+    })
+}
+
+/// Entries from the disk are sent with their skipped writes.
+pub(crate) fn amend() -> Option<()> {
+    IS_LOADED.get().then_some(())
 }
 
 // --- the disk ---

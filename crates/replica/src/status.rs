@@ -73,6 +73,14 @@ pub struct Status {
     pub disk_held_bytes: u64,
     /// Bytes of log entries in memory.
     pub log_memory_bytes: u64,
+    /// Bytes of log entries on disk, including those that the snapshot covers.
+    pub log_disk_bytes: u64,
+    /// The index before the first entry on disk.
+    pub log_start: u64,
+    /// The latest damage that this process has found in its log.
+    pub log_damage: Option<LogDamage>,
+    /// Why this server, or one of its followers, cannot catch up.
+    pub shortfall: Option<Shortfall>,
     /// Backups in progress.
     pub backups: u64,
     /// How far the archive reaches; `None` if no archive is expected.
@@ -102,6 +110,53 @@ pub struct Status {
     pub level: Option<u16>,
     /// Messages of other servers that were dropped, for example because they belong to another cluster.
     pub dropped_messages: u64,
+}
+
+/// A part of the log that the disk cannot return.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDamage {
+    /// The name of the file, if it is known.
+    pub file: Option<String>,
+    /// What is wrong.
+    pub why: String,
+}
+
+/// Why a server cannot catch up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortfall {
+    /// Clients write faster than the server stores or applies the log.
+    Speed {
+        /// The server that is behind.
+        server: NodeId,
+        /// Bytes of entries that the server has not stored or applied yet.
+        behind_bytes: u64,
+        /// Bytes of entries that the server stores or applies in a second.
+        taken_per_second: u64,
+        /// Bytes of entries that clients write in a second.
+        written_per_second: u64,
+    },
+    /// The leader's disk had no room for the entries that were written while the server caught up.
+    Room {
+        /// The server that is behind.
+        server: NodeId,
+        /// The size of the leader's log when the leader had to delete entries that the server needed.
+        log_bytes: u64,
+        /// The room for the log at that time, beside the next snapshot and `--disk-reserve`.
+        room_bytes: u64,
+    },
+}
+
+impl Shortfall {
+    /// `taken` and `written` are each an amount of bytes and the milliseconds that it took.
+    pub(crate) fn speed(server: NodeId, behind_bytes: u64, taken: (u64, u64), written: (u64, u64)) -> Self {
+        let per_second = |(bytes, ms): (u64, u64)| bytes.saturating_mul(1_000) / ms;
+        Self::Speed {
+            server,
+            behind_bytes,
+            taken_per_second: per_second(taken),
+            written_per_second: per_second(written),
+        }
+    }
 }
 
 /// What a server knows of the archive of its cluster. All times are replicated times in milliseconds.
@@ -179,6 +234,10 @@ impl Status {
             disk_held_bytes: member.map_or(0, |member| member.disks.held_bytes),
             memory_bytes_max: group.map_or(0, |group| group.memory_limit.own),
             log_memory_bytes: node.map_or(0, |node| node.log_bytes() as u64),
+            log_disk_bytes: group.map_or(0, Group::log_disk_bytes),
+            log_start: node.map_or(0, |node| node.start().index.0),
+            log_damage: group.and_then(Group::log_damage).cloned(),
+            shortfall: group.and_then(Group::shortfall),
             backups: group.map_or(0, |group| group.backups.count() as u64),
             archive: group.and_then(Group::archive_status),
             imported: machine

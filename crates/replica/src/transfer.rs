@@ -3,8 +3,8 @@
 //!
 //! The receiver controls a transfer. The leader only announces its snapshot
 //! ([`quorate_raft::Body::InstallSnapshot`]); the follower then requests it piece by piece, a few pieces at a
-//! time, at a limited speed. So the sender keeps no state for a transfer, several followers can read the same
-//! file, and after an interruption the receiver continues where its own file ends.
+//! time, and the sender answers at a limited speed. So several followers can read the same file, and after an
+//! interruption the receiver continues where its own file ends.
 
 pub mod backup;
 pub(crate) mod jobs;
@@ -13,7 +13,7 @@ pub mod snapshot_worker;
 mod pace;
 mod pieces;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use quorate_raft::{Fetch, Index, NodeId, Position};
 
@@ -135,7 +135,9 @@ pub(crate) struct Transfers {
     pace: Pace,
     /// [`Config::snapshot_chunk_bytes`].
     chunk_bytes: usize,
-    /// Pieces that are being read, and for which server.
+    /// The jobs for requested pieces that wait for the speed limit.
+    paced: VecDeque<SnapshotJob>,
+    /// Pieces that wait in `paced` or are being read, and for which server.
     reading: BTreeSet<(NodeId, u64)>,
     /// When a server last requested a piece; `None` if no file is open for that.
     served_ms: Option<u64>,
@@ -179,6 +181,7 @@ impl Transfers {
 
     /// An entry was applied, and its writes needed this work.
     pub(crate) fn applied(&mut self, bytes: usize, work: u64) {
+        self.pace.applied(bytes as u64);
         self.log.bytes += bytes as u64;
         self.log.work += bytes as u64 / BYTES_PER_WORK + work;
     }
@@ -188,6 +191,11 @@ impl Transfers {
         let is_over = |sum: u64, max: u64| sum.saturating_add((max / 8).saturating_mul(self.stagger.1)) > max;
         let is_long = is_over(self.log.bytes, max.bytes) || is_over(self.log.work, max.work);
         self.is_asked_for && self.taking.is_none() || is_long && self.may_take(now_ms)
+    }
+
+    /// Bytes of the applied entries that no snapshot covers.
+    pub(crate) fn uncovered_bytes(&self) -> u64 {
+        self.log.bytes
     }
 
     /// The index of the snapshot that is being written.
@@ -249,32 +257,39 @@ impl Transfers {
             Some(fetching) if now_ms.saturating_sub(fetching.progress_ms) < GIVE_UP_MS => {}
             None if now_ms < self.fetch_not_before_ms => {}
             _ => {
-                self.pace.begin(now_ms);
                 self.fetching = Some(Fetching { from, last, pieces: None, progress_ms: now_ms });
                 out.actions.snapshot_jobs.push(SnapshotJob::Receive { cluster, last });
             }
         }
     }
 
-    /// Ends what is no longer needed, and requests the next pieces.
-    pub(crate) fn tick(&mut self, now_ms: u64, commit: Index, out: &mut Outbox) {
+    /// Ends what is no longer needed, and requests and sends the next pieces. `data_bytes` is the accounted
+    /// memory.
+    pub(crate) fn tick(&mut self, now_ms: u64, commit: Index, data_bytes: u64, out: &mut Outbox) {
         if let Some(unused) = self.fetching.take_if(|fetching| fetching.last.index <= commit) {
             out.actions.snapshot_jobs.push(SnapshotJob::Abandon { last: unused.last });
         }
         if self.served_ms.take_if(|served| now_ms.saturating_sub(*served) >= CLOSE_AFTER_MS).is_some() {
             out.actions.snapshot_jobs.push(SnapshotJob::Close);
         }
-        self.pace.tick();
+        self.pace.tick(data_bytes);
+        self.read_pieces(out);
         self.ask_for_pieces(now_ms, out);
     }
 
-    /// Requests the next pieces as far as the speed limit allows it.
+    /// Reads the requested pieces as far as the speed limit allows it.
+    fn read_pieces(&mut self, out: &mut Outbox) {
+        while self.pace.allows_more()
+            && let Some(job) = self.paced.pop_front()
+        {
+            self.pace.spend(self.chunk_bytes);
+            out.actions.snapshot_jobs.push(job);
+        }
+    }
+
     fn ask_for_pieces(&mut self, now_ms: u64, out: &mut Outbox) {
         let Some(Fetching { from, last, pieces: Some(pieces), .. }) = &mut self.fetching else { return };
-        while self.pace.allows_more()
-            && let Some(offset) = pieces.ask(now_ms)
-        {
-            self.pace.spend(pieces.piece_bytes());
+        while let Some(offset) = pieces.ask(now_ms) {
             out.send(*from, ServiceMessage::FetchSnapshot { last: *last, offset });
         }
     }
@@ -287,11 +302,7 @@ impl Transfers {
         let bytes = piece.bytes.len();
         if bytes == 0 && pieces.lacks(piece.offset) {
             self.fetching = None;
-            self.pace.end(now_ms);
         } else if bytes > 0 && bytes <= SNAPSHOT_CHUNK_BYTES_MAX {
-            if pieces.piece_bytes() == 0 {
-                self.pace.spend(bytes);
-            }
             let ready = pieces.arrive(piece, now_ms).into_iter();
             let store = |(offset, bytes)| SnapshotJob::Store { last, offset, bytes };
             out.actions.snapshot_jobs.extend(ready.map(store));
@@ -311,10 +322,8 @@ impl Transfers {
     }
 
     /// The transfer is over.
-    pub(crate) fn complete(&mut self, last: Position, now_ms: u64) {
-        if self.fetching.take_if(|fetching| fetching.last == last).is_some() {
-            self.pace.end(now_ms);
-        }
+    pub(crate) fn complete(&mut self, last: Position) {
+        self.fetching.take_if(|fetching| fetching.last == last);
     }
 
     /// The state was replaced by a snapshot, so no applied entry remains that no snapshot covers.
@@ -339,7 +348,8 @@ impl Transfers {
             && self.reading.insert((to, offset))
         {
             let length = self.chunk_bytes;
-            out.actions.snapshot_jobs.push(SnapshotJob::Read { to, cluster, last, offset, length });
+            self.paced.push_back(SnapshotJob::Read { to, cluster, last, offset, length });
+            self.read_pieces(out);
         }
     }
 

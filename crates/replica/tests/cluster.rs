@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_keyspace::{Command, Reply as Data};
-use quorate_raft::{Index, NodeId, Payload, Restored, Role};
+use quorate_raft::{Entry, Index, Load, NodeId, Payload, Restored, Role};
 use quorate_replica::command::{Operation, Reply, ReplyError, Seq, SessionId};
 use quorate_replica::machine::entry::{self, EntryPayload, Item, LoggedWrite, StateLimits};
 use quorate_replica::machine::users::Caller;
 use quorate_replica::replica::{Compaction, DiskSpace, DiskWrite, Notice, Now};
-use quorate_replica::transfer::SnapshotJob;
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
+use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_replica::wire::{self, PeerEnvelope, PeerMessage, ServiceMessage};
-use quorate_replica::{Actions, Answer, Config, ConnectionId, Event, Machine, Replica, Request, Standing};
+use quorate_replica::{
+    Actions, Answer, Config, ConnectionId, Event, LogDamage, Machine, Replica, Request, Standing,
+};
 use quorate_storage::{Boot, ClusterId, Identity, Incarnation, KnownBoots, SimDisk};
 
 struct Server {
@@ -31,6 +33,18 @@ struct Server {
     snapshot_worker: SnapshotWorker,
     /// The disk with the snapshots.
     files: SimDisk,
+    /// The disk cannot return the entries up to this index.
+    damaged: Index,
+}
+
+impl Server {
+    fn read_log(&self, load: &Load) -> Result<Vec<Entry>, LogDamage> {
+        if load.first.index <= self.damaged {
+            return Err(LogDamage { file: None, why: "a bit has flipped".to_owned() });
+        }
+        let is_wanted = |entry: &&Entry| (load.first.index..=load.last).contains(&entry.position.index);
+        Ok(self.log.entries.iter().filter(is_wanted).take(20).cloned().collect())
+    }
 }
 
 struct Cluster {
@@ -139,6 +153,7 @@ impl Cluster {
         (config.log_bytes_max, config.log_tail_bytes, config.snapshot_chunk_bytes) = self.bytes_max;
         // Most tests do not want to wait for a tick.
         config.raft.defers_entries = false;
+        (config.log_grows, config.log_tail_grows) = (false, false);
         (self.configure)(&mut config);
         let (replica, actions) =
             Replica::new(config, identity.clone(), known_boots, log.clone(), machine, self.now_of(node));
@@ -151,8 +166,9 @@ impl Cluster {
             answers: Vec::new(),
             notices: Vec::new(),
             jobs: VecDeque::new(),
-            snapshot_worker: SnapshotWorker::new(Arc::new(files.clone())),
+            snapshot_worker: worker::worker_on(Arc::new(files.clone())),
             files,
+            damaged: Index::ZERO,
         };
         self.servers.insert(node, server);
         self.perform(node, actions);
@@ -184,7 +200,15 @@ impl Cluster {
         server.disk.extend(actions.persist);
         server.answers.extend(actions.answers);
         server.notices.extend(actions.notices);
-        server.jobs.extend(actions.snapshot_jobs);
+        let mut log_reads = Vec::new();
+        for job in actions.snapshot_jobs {
+            match job {
+                SnapshotJob::ReadLog { load, archiver } => {
+                    log_reads.push(SnapshotNews::LogRead { load, archiver, entries: server.read_log(&load) });
+                }
+                job => server.jobs.push_back(job),
+            }
+        }
         self.network.extend(actions.send);
         for envelope in actions.announce {
             let others = self.servers.keys().copied().filter(|to| *to != node);
@@ -196,6 +220,7 @@ impl Cluster {
         for read in actions.long_reads {
             self.step(node, Event::Read(read.run()));
         }
+        log_reads.into_iter().for_each(|news| self.step(node, Event::Snapshot(news)));
         if actions.has_more_work && !self.busy.contains(&node) {
             let now = self.now_of(node);
             let server = self.servers.get_mut(&node).unwrap();
@@ -696,3 +721,6 @@ mod snapshots;
 mod succession;
 #[path = "cluster/upgrades.rs"]
 mod upgrades;
+
+#[path = "cluster/worker.rs"]
+mod worker;

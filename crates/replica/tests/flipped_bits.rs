@@ -165,7 +165,7 @@ fn config() -> FolderConfig {
         node: node(),
         fresh_incarnation: Incarnation(101),
         segment_bytes: SEGMENT_BYTES,
-        tail_bytes: u64::MAX,
+        memory_bytes: u64::MAX,
     }
 }
 

@@ -1,11 +1,15 @@
 //! Snapshots that the worker must refuse.
 
+#[path = "cluster/worker.rs"]
+mod worker;
+
 use std::sync::Arc;
 
 use quorate_raft::{Index, Position, Term};
 use quorate_replica::transfer::snapshot_worker::{SnapshotWorker, Worked};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
 use quorate_storage::{ClusterId, Disk, SimDisk, SnapshotWriter, snapshot};
+use worker::worker_on;
 
 fn cluster() -> ClusterId {
     ClusterId::new(7).expect("not zero")
@@ -34,7 +38,7 @@ fn a_received_snapshot_that_cannot_be_loaded_is_refused() {
     let bytes = file.read_at(0, usize::MAX).unwrap();
 
     let ours = Arc::new(SimDisk::new());
-    let mut worker = SnapshotWorker::new(Arc::clone(&ours) as Arc<dyn Disk>);
+    let mut worker = worker_on(Arc::clone(&ours) as Arc<dyn Disk>);
     worker.push(SnapshotJob::Receive { cluster: cluster(), last });
     assert!(matches!(news(&mut worker), SnapshotNews::Received { bytes: 0, .. }));
     worker.push(SnapshotJob::Store { last, offset: 0, bytes });
@@ -46,7 +50,7 @@ fn a_received_snapshot_that_cannot_be_loaded_is_refused() {
 
 #[test]
 fn a_snapshot_of_an_impossible_position_is_refused() {
-    let mut worker = SnapshotWorker::new(Arc::new(SimDisk::new()));
+    let mut worker = worker_on(Arc::new(SimDisk::new()));
     for (term, index) in [(1, u64::MAX - 1), (1, 1 << 62), (0, 1), (1, 0)] {
         let last = Position::new(Term(term), Index(index));
         worker.push(SnapshotJob::Receive { cluster: cluster(), last });

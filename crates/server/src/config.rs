@@ -223,12 +223,13 @@ pub struct ServeConfig {
     /// Disk space to keep free. If less is free, writes that add data fail with OOM. 0: no reserve
     #[arg(long, value_name = "BYTES", env = "QUORATE_DISK_RESERVE", value_parser = parse_bytes, default_value = "256MiB")]
     pub(crate) disk_reserve: u64,
-    /// Size of the Raft log at which a snapshot replaces the log; at least 1MiB [default: a 16th of this
-    /// machine's memory, at most 1GiB]
+    /// Size of the Raft log at which a snapshot replaces the log; at least 1MiB. With much data, a low value
+    /// causes many writes to the disk [default: a 16th of this machine's memory, at most 1GiB; or the size of
+    /// the data, if that is more and the disk has room]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_MAX", value_parser = parse_bytes)]
     log_max: Option<u64>,
-    /// Size of the end of the Raft log that is kept after a snapshot, for servers that are slightly behind
-    /// [default: a 32nd of --log-max]
+    /// Size of the Raft log that is kept before a snapshot, for servers that are behind [default: a 32nd of
+    /// --log-max; if neither is set, as much as makes the log as large as the data, if the disk has room]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_TAIL", value_parser = parse_bytes)]
     log_tail: Option<u64>,
     /// Format of the log messages on standard error
@@ -450,6 +451,16 @@ impl ServeConfig {
     /// log until that snapshot is complete.
     pub(crate) fn disk_needed(&self, data_bytes: u64) -> u64 {
         self.disk_reserve.saturating_add(self.log_max().saturating_mul(2)).saturating_add(data_bytes)
+    }
+
+    /// Whether the log may grow beyond [`Self::log_max`] with the data.
+    pub(crate) fn log_grows(&self) -> bool {
+        self.log_max.is_none()
+    }
+
+    /// Whether the log may keep more than [`Self::log_tail`] before a snapshot.
+    pub(crate) fn log_tail_grows(&self) -> bool {
+        self.log_grows() && self.log_tail.is_none()
     }
 
     /// Bytes of the log to keep after a snapshot.

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | main (`replica_loop.rs`) | `Replica::step`, commands, and one task for each socket | one owner of all state, so there are no locks |
 //! | disk (`disk_thread.rs`) | writes and syncs the log | heartbeats must not wait for an fsync |
-//! | snapshots (`snapshot_thread.rs`) | writes, sends and receives snapshots | a snapshot takes seconds |
+//! | snapshots (`snapshot_thread.rs`) | writes, sends and receives snapshots, and reads entries back from the log | a snapshot takes seconds |
 //! | reads (`read_thread.rs`) | reads that take more than a few milliseconds | a leader that is busy for an election timeout is replaced |
 //! | keepalive (`replica/keepalive.rs`) | sends keepalives while the main thread applies a long write | a leader that is silent for an election timeout is replaced |
 //! | watchdog (`replica/running_write.rs`) | ends the process if one write blocks the main thread | a server that hangs helps no one |

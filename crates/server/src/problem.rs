@@ -55,6 +55,8 @@ kinds! {
     DataRefused = "data-refused", true;
     ServersMissing = "servers-missing", true;
     ServersApart = "servers-apart", true;
+    CannotCatchUp = "cannot-catch-up", true;
+    LogDamaged = "log-damaged", true;
     DiskFull = "disk-full", true;
     DiskLow = "disk-low", false;
     DiskSlow = "disk-slow", true;

@@ -18,7 +18,6 @@ use quorate_basis::{log_output, open_files};
 use quorate_replica::Standing;
 use quorate_replica::cluster::members::quorum;
 use quorate_replica::replica::{Config, Replica};
-use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
 use quorate_replica::write_marks::WriteMarks;
 use quorate_sockets::listener;
 use quorate_storage::{Disk, Folder, FolderError, Identity, QuarantinedWrites};
@@ -187,14 +186,16 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
         }
     };
     let Loaded { disk, folder, machine } = *loaded;
-    let Folder { identity, boots: starts, held, wal, restored, snapshot: _, lock } = folder;
+    let Folder { identity, boots: starts, held, wal, restored, snapshot, lock } = folder;
+    // An open file would keep its disk space after the next snapshot has replaced it.
+    drop(snapshot);
     let (replica_config, running_write) =
         watched(&server, replica_config(&server, random()?), &*disk, &identity, held)?;
     if let (Some(cluster), false) = (identity.cluster(), config.join.is_empty()) {
         info!("--join is ignored: the data folder {} belongs to cluster {cluster}", config.data.display());
     }
-    let worker = SnapshotWorker::new(Arc::clone(&disk) as Arc<dyn Disk>);
-    let mut snapshots = SnapshotThread::start(&server, worker).context("the snapshot thread")?;
+    let mut snapshots =
+        SnapshotThread::start(&server, disk.clone(), wal.reader()).context("the snapshot thread")?;
     let mut disk = DiskThread::start(&server, disk, wal).context("the disk thread")?;
     let mut reads = ReadThread::start().context("the thread for long reads")?;
     let (replica, first) = Replica::new(replica_config, identity, starts, restored, machine, now());
@@ -319,6 +320,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.request_timeout_ms = milliseconds(config.request_timeout);
     replica.log_bytes_max = config.log_max();
     replica.log_tail_bytes = config.log_tail();
+    (replica.log_grows, replica.log_tail_grows) = (config.log_grows(), config.log_tail_grows());
     replica.history_bytes_max = (config.log_max() / HISTORY_PART).min(HISTORY_BYTES_MAX) as usize;
     replica.memory_bytes_max = config.memory_max();
     replica.placement = config.placement();

@@ -25,7 +25,7 @@ fn append_and_sync(bencher: Bencher<'_, '_>, bytes: usize) {
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         if_missing: IfMissing::Create,
         snapshot: Position::ZERO,
-        tail_bytes: 0,
+        memory_bytes: 0,
     };
     let (mut log, _) = Wal::open(Arc::new(SimDisk::new()), &config).unwrap();
     let (term, payload) = (Term(1), Bytes::from(vec![b'v'; bytes]));

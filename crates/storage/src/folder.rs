@@ -29,9 +29,8 @@ pub struct FolderConfig {
     pub fresh_incarnation: Incarnation,
     /// The maximum size of a segment of the log, as in [`WalConfig::segment_bytes`].
     pub segment_bytes: u64,
-    /// How many bytes of entries that the snapshot already covers are returned, as in
-    /// [`WalConfig::tail_bytes`].
-    pub tail_bytes: u64,
+    /// The most bytes of entries that are returned, as in [`WalConfig::memory_bytes`].
+    pub memory_bytes: u64,
 }
 
 /// An open data directory.
@@ -217,7 +216,7 @@ impl Folder {
             segment_bytes: config.segment_bytes,
             if_missing,
             snapshot: snapshot.as_ref().map_or(Position::ZERO, SnapshotFile::position),
-            tail_bytes: config.tail_bytes,
+            memory_bytes: config.memory_bytes,
         };
         let names = Arc::clone(&disk);
         let (wal, restored) = Wal::open_reporting(disk, &config, &mut |bytes| {

@@ -16,6 +16,7 @@ use crate::disk::{Disk, DiskError, FolderLock, LOCK_FILE};
 use crate::folder::{FolderError, check_origin, check_restored};
 use crate::identity::{self, ClusterId, Founder, Identity, Incarnation};
 use crate::known_boots::KnownBoots;
+use crate::log_reader::{LogReader, ReadError};
 use crate::prefixed_disk::PrefixedDisk;
 use crate::recovery::Outcome;
 use crate::segment::segments;
@@ -90,8 +91,8 @@ pub struct MemberFolder {
     pub hard_state: HardState,
     /// The position of the newest snapshot; (0, 0) if there is none.
     pub snapshot: Position,
-    /// All later entries of the log, committed or not.
-    pub entries: Vec<Entry>,
+    last: Position,
+    reader: LogReader,
     /// The state in which the log ends.
     pub outcome: Outcome,
 }
@@ -160,30 +161,38 @@ pub fn open(
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         if_missing: IfMissing::Refuse,
         snapshot,
-        tail_bytes: 0,
+        memory_bytes: 0,
     };
     let log = read_log(&*disk, &config, &mut |bytes| {
         done += bytes;
         progress(done, total);
     })?;
     let log = log.expect("a log that must be there is there");
-    let mut entries = log.entries;
-    match log.holds_snapshot {
-        true => entries.retain(|entry| entry.position.index > snapshot.index),
-        // A start drops such a log, because the snapshot is ahead of it.
-        false => entries.clear(),
-    }
-    if snapshot == Position::ZERO && entries.is_empty() {
+    // A start drops a log that does not hold the snapshot, because the snapshot is ahead of that log.
+    let last = if log.holds_snapshot { log.last } else { snapshot };
+    if last == Position::ZERO {
         return Err(ForceRecoverError::Nothing);
     }
     let (hard_state, outcome) = (log.hard_state, log.outcome);
-    Ok(Found::Member(Box::new(MemberFolder { disk, lock, identity, hard_state, snapshot, entries, outcome })))
+    let reader = LogReader::new(Arc::clone(&disk), identity.incarnation, log.places);
+    let folder = MemberFolder { disk, lock, identity, hard_state, snapshot, last, reader, outcome };
+    Ok(Found::Member(Box::new(folder)))
 }
 
 impl MemberFolder {
     /// The position at which the new cluster starts.
     pub fn last(&self) -> Position {
-        self.entries.last().map_or(self.snapshot, |entry| entry.position)
+        self.last
+    }
+
+    /// The number of entries after the snapshot.
+    pub fn entry_count(&self) -> u64 {
+        self.last.index.distance_from(self.snapshot.index)
+    }
+
+    /// Reads the entries after the snapshot, committed or not.
+    pub fn entries(&self) -> impl Iterator<Item = Result<Entry, ReadError>> {
+        self.reader.entries(self.snapshot.index, self.last.index)
     }
 
     /// Turns the directory into that of a new cluster with this server as its only member. `incarnation` must
@@ -240,7 +249,7 @@ impl MemberFolder {
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             if_missing: IfMissing::Create,
             snapshot: last,
-            tail_bytes: 0,
+            memory_bytes: 0,
         };
         drop(Wal::open(Arc::clone(&new_folder), &config)?);
         identity::store(&*new_folder, &identity)?;

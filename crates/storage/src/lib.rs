@@ -12,6 +12,7 @@
 //! | `small_file`, `fields`, `start_reserve` | the format of these small files, and the disk space that is reserved for them |
 //! | [`entry_bytes`] | the layout of log entries |
 //! | `record`, `recovery`, [`Wal`] | format, recovery and writing of the log |
+//! | [`LogReader`], `log_places` | reading entries back from the log, and finding them in its files |
 //! | `segment`, `usage` | preparing the next segment, and tracking which segments can be deleted |
 //! | [`snapshot`] | snapshots, which replace the beginning of the log |
 //! | [`restore`], [`force_recover`], [`reinit`] | replacing the content of a data directory |
@@ -50,6 +51,8 @@ mod folder;
 pub mod force_recover;
 pub mod identity;
 pub mod known_boots;
+mod log_places;
+mod log_reader;
 mod origin;
 mod prefixed_disk;
 pub mod process_record;
@@ -76,6 +79,7 @@ pub use disk::{Disk, DiskError, DiskFile, DiskOperation, FolderLock};
 pub use folder::{Folder, FolderConfig, FolderError};
 pub use identity::{ClusterId, Founder, Identity, Incarnation};
 pub use known_boots::{Boot, KnownBoots};
+pub use log_reader::{LogReader, ReadError};
 pub use origin::Origin;
 pub use process_record::{Past, ProcessRecord};
 pub use quarantine::{QuarantinedWrites, WritePlace};

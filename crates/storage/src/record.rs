@@ -307,7 +307,7 @@ fn decode_write(payload: &[u8]) -> Result<Body, NoRecord> {
 
 /// The checksum of a record. The checksum includes the incarnation, so that records of other directories are
 /// invalid here, even if a client stores such a record as a value.
-fn checksum(owner: Incarnation, record: &[u8]) -> u32 {
+pub(crate) fn checksum(owner: Incarnation, record: &[u8]) -> u32 {
     let sum = crc32c::crc32c(&owner.0.to_le_bytes());
     let sum = crc32c::crc32c_append(sum, &record[..4]);
     crc32c::crc32c_append(sum, &record[8..])

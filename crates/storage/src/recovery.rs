@@ -14,6 +14,7 @@
 //!
 //! The caller passes the position of the newest snapshot. Segments that it covers may be missing.
 
+mod entries;
 mod error;
 mod window;
 
@@ -23,11 +24,14 @@ use quorate_raft::{Entry, HardState, Index, Position, Term};
 
 use crate::disk::DiskError;
 use crate::identity::Incarnation;
+use crate::log_places::LogPlaces;
 use crate::record::{
     self, ALIGNMENT, Body, HEAD_BYTES, HEADER_RECORD_BYTES, LogOffset, NoRecord, Record, SEGMENT_FIELD_END,
     SegmentHeader,
 };
 use crate::usage::{Older, Usage};
+use crate::wal::WalConfig;
+use entries::ScannedEntries;
 pub(crate) use error::snapshot_lost;
 pub use error::{Damage, LogError};
 pub(crate) use window::{Buffer, Window};
@@ -58,12 +62,11 @@ pub enum Outcome {
 pub(crate) struct Recovered {
     pub(crate) outcome: Outcome,
     pub(crate) hard_state: HardState,
-    /// The position before the first entry.
-    pub(crate) base: Position,
     /// The base in the last header: the snapshot at which the log was last restarted.
     pub(crate) reset: Position,
     pub(crate) last: Position,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: ScannedEntries,
+    pub(crate) places: LogPlaces,
     /// Whether the log contains the position of the snapshot.
     pub(crate) holds_snapshot: bool,
     /// Segments that a snapshot covers and that should have been deleted. A power failure may have brought
@@ -129,12 +132,6 @@ pub(crate) struct Scan {
     owner: Incarnation,
     /// The newest snapshot, or (0, 0).
     snapshot: Position,
-    /// The most bytes of entries that are kept although the snapshot covers them.
-    tail_bytes: u64,
-    /// Current size of the kept entries that the snapshot covers.
-    covered_bytes: u64,
-    /// The position before the first entry.
-    base: Position,
     /// The base in the last header; (0, 0) if the log was never restarted.
     reset: Position,
     left_over: Vec<u64>,
@@ -144,7 +141,8 @@ pub(crate) struct Scan {
     usage: Usage,
     hard_state: HardState,
     last: Position,
-    entries: VecDeque<Entry>,
+    entries: ScannedEntries,
+    places: LogPlaces,
     number: u64,
     checksum: u32,
     sealed: bool,
@@ -172,21 +170,19 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub(crate) fn new(owner: Incarnation, snapshot: Position, tail_bytes: u64, usage: Usage) -> Self {
+    pub(crate) fn new(config: &WalConfig) -> Self {
         Self {
-            owner,
-            snapshot,
-            tail_bytes,
-            covered_bytes: 0,
-            base: Position::ZERO,
+            owner: config.owner,
+            snapshot: config.snapshot,
             reset: Position::ZERO,
             left_over: Vec::new(),
             uncovered: None,
             older: VecDeque::new(),
-            usage,
+            usage: Usage::new(config.segment_bytes),
             hard_state: HardState::default(),
             last: Position::ZERO,
-            entries: VecDeque::new(),
+            entries: ScannedEntries::new(Position::ZERO, config.memory_bytes),
+            places: LogPlaces::new(config.segment_bytes),
             number: 0,
             checksum: 0,
             sealed: false,
@@ -291,7 +287,7 @@ impl Scan {
         // Bytes that later records claim are synced, so they need not be written again.
         let written = usize::try_from(self.end.offset - self.known()).expect("bytes in memory");
         let tail = self.tail.split_off(self.tail.len() - written);
-        let holds_snapshot = self.holds(self.snapshot);
+        let holds_snapshot = self.entries.position_at(self.snapshot.index) == Some(self.snapshot);
         if !holds_snapshot && self.snapshot.index <= self.reset.index {
             return Err(self.senseless(self.end, "the log begins behind another snapshot of that index"));
         }
@@ -300,10 +296,10 @@ impl Scan {
         Ok(Some(Recovered {
             outcome,
             hard_state: self.hard_state,
-            base: self.base,
             reset: self.reset,
             last: self.last,
-            entries: self.entries.into(),
+            entries: self.entries,
+            places: self.places,
             holds_snapshot,
             left_over: self.left_over,
             older: self.older,
@@ -318,15 +314,6 @@ impl Scan {
             marked: self.marked,
             claimed: self.claimed,
         }))
-    }
-
-    fn holds(&self, position: Position) -> bool {
-        if position.index <= self.base.index {
-            return position == self.base;
-        }
-        let at =
-            usize::try_from(position.index.distance_from(self.base.index)).expect("entries in memory") - 1;
-        self.entries.get(at).is_some_and(|entry| entry.position == position)
     }
 
     fn check_owner(&self, number: u64, window: &mut Window<'_>) -> Result<(), Stop> {
@@ -455,7 +442,7 @@ impl Scan {
         }
         self.hard_state = hard_state;
         self.reset = base;
-        self.base = last;
+        self.entries.restart(last);
         self.last = last;
         Ok(())
     }
@@ -491,9 +478,9 @@ impl Scan {
             return Err(LogError::MissingSnapshot { at: place, snapshot: base });
         }
         self.reset = base;
-        self.base = base;
         self.last = base;
-        self.truncate(0);
+        self.entries.restart(base);
+        self.places.forget_before(place.segment);
         Ok(())
     }
 
@@ -513,16 +500,16 @@ impl Scan {
         if first.position.index > self.last.index.next() || first.position.index <= self.reset.index {
             return Err(self.senseless(place, "entries are missing before it"));
         }
-        let sinks = first.position.index <= self.base.index;
+        self.places.wrote(place, first.position.index, self.last.index);
+        let sinks = first.position.index <= self.entries.start().index;
         if sinks {
             // The last entry that the header names was truncated later, and the segments before it are
             // deleted. So the snapshot covers everything before this write, and its first entry too.
-            self.truncate(0);
+            self.entries.restart(first.position);
             self.last = Position::new(Term::ZERO, first.position.index.previous());
         } else {
-            let keep = first.position.index.previous().distance_from(self.base.index);
-            self.truncate(usize::try_from(keep).expect("entries in memory"));
-            self.last = self.entries.back().map_or(self.base, |entry| entry.position);
+            self.entries.truncate_from(first.position.index);
+            self.last = self.entries.last();
         }
         for entry in &entries {
             if entry.position.index != self.last.index.next() || entry.position.term < self.last.term {
@@ -536,38 +523,8 @@ impl Scan {
             }
             self.last = entry.position;
         }
-        let mut entries = entries.into_iter();
-        if sinks {
-            self.base = entries.next().map_or(self.base, |entry| entry.position);
-        }
-        for entry in entries {
-            self.covered_bytes += self.covered_cost(&entry);
-            self.entries.push_back(entry);
-        }
-        self.leave_to_snapshot();
+        entries.into_iter().skip(usize::from(sinks)).for_each(|entry| self.entries.push(entry));
         Ok(())
-    }
-
-    /// Keeps only the first `keep` entries.
-    fn truncate(&mut self, keep: usize) {
-        let cut: u64 = self.entries.iter().skip(keep).map(|entry| self.covered_cost(entry)).sum();
-        self.covered_bytes -= cut;
-        self.entries.truncate(keep);
-    }
-
-    /// Size of the entry if the snapshot covers it, otherwise 0.
-    fn covered_cost(&self, entry: &Entry) -> u64 {
-        if entry.position.index <= self.snapshot.index { entry.cost() as u64 } else { 0 }
-    }
-
-    /// Drops the oldest entries that the snapshot covers, so that a long log does not fill the memory.
-    fn leave_to_snapshot(&mut self) {
-        while self.covered_bytes > self.tail_bytes
-            && let Some(entry) = self.entries.pop_front()
-        {
-            self.covered_bytes -= self.covered_cost(&entry);
-            self.base = entry.position;
-        }
     }
 
     fn check_length(&self, segment: u64, expected: u64, found: u64) -> Result<(), LogError> {

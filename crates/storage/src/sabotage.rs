@@ -5,8 +5,9 @@ use quorate_raft::sabotage::is_on;
 use quorate_raft::{Position, Restored};
 
 use crate::disk::{Disk, DiskError};
-use crate::identity::{self, Identity};
+use crate::identity::{self, Identity, Incarnation};
 use crate::quarantine::WritePlace;
+use crate::record::{self, HEAD_BYTES, NoRecord, Record};
 use crate::snapshot::{self, LoadState, SnapshotError, SnapshotFile, StateError};
 use crate::wal::{Wal, WriteError};
 
@@ -27,6 +28,23 @@ pub(crate) fn follow_snapshot(
     is_on("snapshot-and-log-disagree").then(|| {
         wal.keep_log(snapshot, restored);
         Ok(())
+    })
+}
+
+/// A write that replaces entries gets no mark, so that a read finds the replaced entries.
+pub(crate) fn note_place(replaces: bool) -> Option<()> {
+    (replaces && (is_on("replaced-entry-read") || is_on("replaced-entry-used"))).then_some(())
+}
+
+/// Accepts a record with any checksum.
+pub(crate) fn decode_read(
+    bytes: &[u8],
+    owner: Incarnation,
+    segment: u64,
+) -> Option<Result<Record, NoRecord>> {
+    (is_on("damaged-entry-read") && bytes.len() >= HEAD_BYTES).then(|| {
+        let checksum = record::checksum(owner, bytes).to_le_bytes();
+        record::decode(&[&bytes[..4], &checksum, &bytes[8..]].concat(), owner, segment)
     })
 }
 

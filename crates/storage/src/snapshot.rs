@@ -2,8 +2,9 @@
 //! log up to that position.
 //!
 //! The file is written under a temporary name, synced and renamed, and the directory is synced. Only then may
-//! the log be shortened. The newest two snapshots are kept. If the newest snapshot is damaged, an older
-//! snapshot is never used instead, because the log between them may be gone.
+//! the log be shortened. Older snapshots are deleted then: recovery could not use them, because the
+//! log between them and the newest snapshot may be gone. A file that is open for a transfer or a backup stays
+//! readable until it is closed.
 
 mod format;
 mod reader;
@@ -27,8 +28,6 @@ pub use receiver::SnapshotReceiver;
 pub use stream_check::StreamCheck;
 pub use writer::SnapshotWriter;
 
-/// The number of complete snapshots that are kept. A follower may still be downloading the older snapshot.
-pub const SNAPSHOTS_KEPT: usize = 2;
 /// Bytes that are written between two syncs. This keeps the last sync short, and limits how long a write of
 /// the log waits behind a sync of the snapshot.
 pub const SYNC_STEP_BYTES: u64 = 4 << 20;
@@ -344,7 +343,7 @@ fn complete(
 ) -> Result<SnapshotFile, SnapshotError> {
     disk.rename(aside, &file_name(position))?;
     sync_name(&**disk)?;
-    // Open the file first, because `remove_old` deletes it if two newer snapshots exist.
+    // Open the file first, because `remove_old` deletes it if a newer snapshot exists.
     let file = SnapshotFile::open(&**disk, cluster, position)?;
     remove_old(&**disk)?;
     Ok(file)
@@ -357,11 +356,11 @@ fn sync_name(disk: &dyn Disk) -> Result<(), DiskError> {
     disk.sync_folder()
 }
 
-/// Deletes all but the newest two snapshots. This is not synced: a snapshot that comes back after a power
+/// Deletes all but the newest snapshot. This is not synced: a snapshot that comes back after a power
 /// failure is deleted again.
 fn remove_old(disk: &dyn Disk) -> Result<(), DiskError> {
     let positions = list(disk)?;
-    let old = positions.len().saturating_sub(SNAPSHOTS_KEPT);
+    let old = positions.len().saturating_sub(1);
     positions[..old].iter().try_for_each(|position| disk.remove(&file_name(*position)))
 }
 

@@ -33,16 +33,19 @@ pub(crate) struct Usage {
     /// A run grows until it reaches this size.
     run_bytes: u64,
     bytes: u64,
+    /// The latest argument of [`Usage::cover`], if no record at or below it was added since.
+    covered: Option<Index>,
 }
 
 impl Usage {
     pub(crate) fn new(segment_bytes: u64) -> Self {
-        Self { runs: VecDeque::new(), run_bytes: segment_bytes / RUNS_PER_SEGMENT, bytes: 0 }
+        Self { runs: VecDeque::new(), run_bytes: segment_bytes / RUNS_PER_SEGMENT, bytes: 0, covered: None }
     }
 
     /// Adds a record. `last` is the last index of the log after it.
     pub(crate) fn add(&mut self, last: Index, bytes: u64) {
         self.bytes += bytes;
+        self.covered.take_if(|covered| last <= *covered);
         match self.runs.back_mut() {
             Some(run) if run.1 < self.run_bytes => *run = (run.0.max(last), run.1 + bytes),
             Some(_) | None => self.runs.push_back((last, bytes)),
@@ -51,6 +54,10 @@ impl Usage {
 
     /// Stops counting the records that a snapshot up to `index` covers.
     pub(crate) fn cover(&mut self, index: Index) {
+        // A long log is shortened in many steps with the same snapshot.
+        if self.covered.replace(index) == Some(index) {
+            return;
+        }
         self.runs.retain(|run| run.0 > index);
         self.bytes = self.runs.iter().map(|run| run.1).sum();
     }

@@ -1,6 +1,6 @@
 //! Checks every byte of a stopped server's directory without changing anything.
 
-use quorate_raft::{Entry, Position};
+use quorate_raft::Position;
 
 use crate::LogOffset;
 use crate::disk::{Disk, DiskError};
@@ -21,7 +21,7 @@ pub struct Verified {
     /// Position and size of each complete snapshot, the oldest first.
     pub snapshots: Vec<(Position, u64)>,
     /// Position of the first entry of the log, and the number of entries.
-    pub entries: Option<(Position, usize)>,
+    pub entries: Option<(Position, u64)>,
     /// The state in which the log ends.
     pub outcome: Outcome,
 }
@@ -85,11 +85,13 @@ fn verify_log(
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         if_missing: if identity.founding.is_empty() { IfMissing::Create } else { IfMissing::Refuse },
         snapshot: snapshots.last().map_or(Position::ZERO, |(position, _)| *position),
-        tail_bytes: u64::MAX,
+        memory_bytes: 0,
     };
     let recovered = read_log(disk, &config, progress)?;
-    let (outcome, entries): (_, &[Entry]) =
-        recovered.as_ref().map_or((Outcome::Clean, &[]), |log| (log.outcome, &log.entries));
-    let entries = entries.first().map(|first| (first.position, entries.len()));
+    let outcome = recovered.as_ref().map_or(Outcome::Clean, |log| log.outcome);
+    let entries = recovered.and_then(|log| {
+        let start = log.entries.start().index;
+        Some((log.entries.position_at(start.next())?, log.last.index.distance_from(start)))
+    });
     Ok(Verified { identity, snapshots, entries, outcome })
 }

@@ -16,6 +16,8 @@ use quorate_raft::{Entry, HardState, Index, Position, Restored, Term};
 
 use crate::disk::{Disk, DiskError, DiskFile};
 use crate::identity::Incarnation;
+use crate::log_places::LogPlaces;
+use crate::log_reader::LogReader;
 use crate::record::{
     ENTRY_BYTES_MAX, Encoder, HEADER_RECORD_BYTES, Head, LogOffset, MARKER_RECORD_BYTES,
     RECORD_PAYLOAD_BYTES_MAX, SEAL_RECORD_BYTES, SegmentHeader, WRITE_FIXED_BYTES, record_bytes,
@@ -57,9 +59,9 @@ pub struct WalConfig {
     /// The position of the newest snapshot, which must be durable; (0, 0) if there is none. Segments that the
     /// snapshot covers may be missing. A log that does not contain this position is dropped.
     pub snapshot: Position,
-    /// Opening also returns the newest of the entries that the snapshot already covers, up to this total size
-    /// ([`Entry::cost`]).
-    pub tail_bytes: u64,
+    /// Opening returns the latest entries up to this total size ([`Entry::cost`]). Earlier entries stay on
+    /// disk, where [`Wal::reader`] finds them.
+    pub memory_bytes: u64,
 }
 
 /// What to do if the directory has no log.
@@ -165,6 +167,7 @@ pub struct Wal {
     /// The earlier segments.
     older: VecDeque<Older>,
     usage: Usage,
+    reader: LogReader,
     poisoned: bool,
     outcome: Outcome,
 }
@@ -221,6 +224,7 @@ impl Wal {
             floor: Index::ZERO,
             older: VecDeque::new(),
             usage: Usage::new(segment_bytes),
+            reader: LogReader::new(Arc::clone(&disk), config.owner, LogPlaces::new(segment_bytes)),
             poisoned: false,
             outcome: Outcome::Clean,
             disk,
@@ -289,6 +293,7 @@ impl Wal {
             floor: Index::ZERO,
             older: recovered.older,
             usage: recovered.usage,
+            reader: LogReader::new(Arc::clone(&disk), config.owner, recovered.places),
             poisoned: false,
             outcome: recovered.outcome,
             disk,
@@ -297,8 +302,9 @@ impl Wal {
             wal.rotate(0)?;
             wal.sync()?;
         }
-        let Recovered { hard_state, base, entries, .. } = recovered;
-        Ok((wal, Restored { hard_state, base, entries, snapshot: base, membership: None }))
+        let (on_disk, entries) = (recovered.entries.on_disk, recovered.entries.latest.into());
+        let (hard_state, base) = (recovered.hard_state, on_disk.outline.last());
+        Ok((wal, Restored { hard_state, on_disk: Some(on_disk), base, entries, ..Restored::default() }))
     }
 
     /// Writes everything that one step of consensus needs, in an order that is safe if a crash interrupts it:
@@ -385,6 +391,11 @@ impl Wal {
         self.sync()
     }
 
+    /// Reads durable entries of this log, also on another thread.
+    pub fn reader(&self) -> LogReader {
+        self.reader.clone()
+    }
+
     /// The state in which recovery found the log.
     pub fn outcome(&self) -> Outcome {
         self.outcome
@@ -412,6 +423,9 @@ impl Wal {
         let bytes = record_bytes(write_payload_bytes(entries)) as u64;
         if self.end().offset + bytes + CLOSING_BYTES > self.size {
             self.rotate(bytes)?;
+        }
+        if let Some(first) = entries.first() {
+            self.reader.places().wrote(self.end(), first.position.index, self.last.index);
         }
         let head = self.next_head();
         self.checksum = self.encoder().write(head, hard_state, entries);
@@ -504,8 +518,7 @@ pub(crate) fn read_log(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Option<Recovered>, OpenError> {
     let segments = segments(disk)?;
-    let usage = Usage::new(config.segment_bytes);
-    let mut scan = Scan::new(config.owner, config.snapshot, config.tail_bytes, usage);
+    let mut scan = Scan::new(config);
     let (left_over, run) = segments.split_at(last_run(&segments));
     left_over.iter().for_each(|number| scan.left_over(*number));
     let mut buffer = Buffer::default();

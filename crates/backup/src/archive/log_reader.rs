@@ -30,7 +30,7 @@ pub(super) enum Piece {
         digest: Option<u64>,
         entries: Vec<u8>,
     },
-    /// No server has the entries in memory any more.
+    /// No server has the entries any more.
     Gone { cluster: ClusterId, latest: Position },
 }
 
@@ -78,7 +78,7 @@ impl<'a> LogReader<'a> {
                     self.learn_members();
                     return Ok(piece);
                 }
-                // Another server may have more of its log in memory.
+                // Another server may have kept more of its log.
                 Ok(piece @ Piece::Gone { .. }) => {
                     gone = Some(piece);
                     has_given_answered |= is_given;

@@ -114,7 +114,7 @@ fn in_words(args: &RecoverArgs, survivor: &Survivor) -> String {
         servers(folder.identity.founding.iter().map(|founder| founder.id.get())),
         folder.hard_state.term.0,
         folder.last(),
-        folder.entries.len(),
+        folder.entry_count(),
         backup_file::describe(machine),
         utc(machine.now_ms()),
     )
@@ -135,7 +135,7 @@ fn in_json(survivor: &Survivor) -> String {
         last.index.0,
         snapshot.term.0,
         snapshot.index.0,
-        folder.entries.len(),
+        folder.entry_count(),
         folder.outcome != Outcome::Clean,
         machine.keyspace().keys(),
         machine.digest(),

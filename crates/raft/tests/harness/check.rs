@@ -49,8 +49,8 @@ impl Checker {
     pub(crate) fn on_step(&mut self, id: NodeId, node: &Node, install: Option<Position>, apply: &[Entry]) {
         self.monotonic(id, node, install, apply);
         assert!(node.snapshot().index <= node.commit());
-        assert!(node.base().index <= node.snapshot().index.max(node.applied()));
-        let is_gone = node.snapshot().index < node.base().index;
+        assert!(node.start().index <= node.snapshot().index.max(node.applied()));
+        let is_gone = node.snapshot().index < node.start().index;
         assert!(is_gone || node.term_at(node.snapshot().index) == Some(node.snapshot().term));
         self.state_machine_safety(id, node, apply);
         if node.role() == Role::Leader {
@@ -91,8 +91,12 @@ impl Checker {
         let Some((&last, _)) = self.committed.last_key_value() else { return };
         let from = Index(last.0.saturating_sub(8));
         for (index, (entry, term)) in self.committed.range(from..) {
-            if *term < node.term() && *index > node.base().index {
-                assert_eq!(node.entry(*index), Some(entry), "leader {id} lacks a committed entry");
+            if *term < node.term() && *index > node.start().index {
+                let is_equal = node.entry(*index).is_none_or(|own| own == entry);
+                assert!(
+                    node.outline().holds(entry.position) && is_equal,
+                    "leader {id} lacks a committed entry"
+                );
             }
         }
     }
@@ -107,6 +111,10 @@ impl Checker {
         node: Option<&Node>,
     ) {
         let HardState { term, vote } = disk.hard_state;
+        if let (Body::Append { run, .. }, Some(node)) = (&message.body, node) {
+            let is_own = run.entries().iter().all(|entry| node.outline().holds(entry.position));
+            assert!(is_own, "{from} sent entries that its log does not contain");
+        }
         match &message.body {
             Body::PreVote { .. } | Body::PreVoteReply { granted: true } => return,
             Body::Vote { .. } => {
@@ -125,8 +133,8 @@ impl Checker {
             // that of a delayed message.
             Body::Appended { matched } => {
                 let is_later = node.is_none_or(|node| node.term() > message.term);
-                // Entries that have left memory are committed, so only the disk can be checked.
-                let is_gone = node.is_some_and(|node| *matched < node.base().index);
+                // Entries that have left the log are committed, so only the disk can be checked.
+                let is_gone = node.is_some_and(|node| *matched < node.start().index);
                 let in_memory = node.and_then(|node| node.term_at(*matched));
                 let on_disk = disk.term_at(*matched);
                 let is_held =

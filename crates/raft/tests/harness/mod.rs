@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate_raft::{
-    ClockReading, Config, Effects, Entry, Envelope, Fetch, HardState, Index, Input, Limits, Membership,
-    Message, Node, NodeId, Persist, Position, ReadOutcome, ReadToken, Refusal, Restored, Term,
+    ClockReading, Config, Effects, Entry, Envelope, Fetch, HardState, Index, Input, Limits, Load, Membership,
+    Message, Node, NodeId, OnDisk, Outline, Payload, Persist, Position, ReadOutcome, ReadToken, Refusal,
+    Restored, Term,
 };
 
 use check::Checker;
@@ -63,15 +64,27 @@ impl Disk {
         }
     }
 
-    /// The state for a restart. If the log does not contain the snapshot's position, it starts again at the
-    /// snapshot.
-    fn recover(&mut self) -> Restored {
+    /// The entries that this disk has now at the indexes of `load`; at most three.
+    fn read(&self, load: &Load) -> Vec<Entry> {
+        let is_wanted = |entry: &&Entry| (load.first.index..=load.last).contains(&entry.position.index);
+        self.entries.iter().filter(is_wanted).take(3).cloned().collect()
+    }
+
+    /// The state for a restart, with the last `in_memory` entries. If the log does not contain the snapshot's
+    /// position, it starts again at the snapshot.
+    fn recover(&mut self, in_memory: usize) -> Restored {
         if self.term_at(self.snapshot.index) != Some(self.snapshot.term) {
             self.base = self.snapshot;
             self.entries.clear();
         }
-        let Self { hard_state, base, entries, snapshot, membership } = self.clone();
-        Restored { hard_state, base, entries, snapshot, membership }
+        let Self { hard_state, base, entries: mut earlier, snapshot, membership } = self.clone();
+        let entries = earlier.split_off(earlier.len().saturating_sub(in_memory));
+        let mut outline = Outline::new(base);
+        earlier.iter().for_each(|entry| outline.push(entry));
+        earlier.retain(|entry| matches!(entry.payload, Payload::Membership(_)));
+        let base = outline.last();
+        let on_disk = Some(OnDisk { outline, memberships: earlier });
+        Restored { hard_state, on_disk, base, entries, snapshot, membership }
     }
 }
 
@@ -85,6 +98,8 @@ pub(crate) struct Server {
     pub(crate) knows_time: bool,
     /// The last snapshot that the node asked for.
     pub(crate) fetch: Option<Fetch>,
+    /// Loads that the disk has read, and whose answers have not arrived yet.
+    pub(crate) loads: VecDeque<(Load, Vec<Entry>)>,
     starts: u64,
 }
 
@@ -107,6 +122,10 @@ pub(crate) struct Cluster {
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
     /// Whether writes are synced immediately.
     pub(crate) auto_persist: bool,
+    /// Whether loads are answered immediately.
+    pub(crate) auto_load: bool,
+    /// The most entries that a starting node has in memory.
+    pub(crate) in_memory: usize,
     /// A line for each event; `None` if there is no trace.
     pub(crate) trace: Option<String>,
     /// The number of messages sent, by kind.
@@ -156,6 +175,8 @@ impl Cluster {
             network: VecDeque::new(),
             cut: BTreeSet::new(),
             auto_persist: true,
+            auto_load: true,
+            in_memory: usize::MAX,
             trace: None,
             sent: BTreeMap::new(),
             confirmed: Vec::new(),
@@ -163,9 +184,17 @@ impl Cluster {
             check: Checker::default(),
         };
         for id in (1..=nodes + spares).map(node_id) {
-            let (disk, writes) = (Disk::default(), VecDeque::new());
-            let server =
-                Server { node: None, disk, writes, clock: 0, knows_time: true, fetch: None, starts: 0 };
+            let (disk, writes, loads) = (Disk::default(), VecDeque::new(), VecDeque::new());
+            let server = Server {
+                node: None,
+                disk,
+                writes,
+                clock: 0,
+                knows_time: true,
+                fetch: None,
+                loads,
+                starts: 0,
+            };
             cluster.servers.insert(id, server);
         }
         for id in cluster.ids() {
@@ -195,7 +224,7 @@ impl Cluster {
         let seed = self.seed.wrapping_mul(1_000).wrapping_add(server.starts);
         let config =
             Config { id, membership, own_info: bytes::Bytes::new(), limits: self.limits.clone(), seed };
-        let restored = server.disk.recover();
+        let restored = server.disk.recover(self.in_memory);
         let node = Node::new(config, restored);
         self.check.on_start(id, &node);
         server.node = Some(node);
@@ -205,6 +234,7 @@ impl Cluster {
     pub(crate) fn crash(&mut self, id: NodeId, survivors: usize) {
         let server = self.servers.get_mut(&id).unwrap();
         server.node = None;
+        server.loads.clear();
         server.fetch = None;
         for persist in server.writes.drain(..).take(survivors) {
             server.disk.write(&persist);
@@ -227,21 +257,30 @@ impl Cluster {
     }
 
     fn perform(&mut self, id: NodeId, effects: Effects) {
-        let Effects { send_now, persist, install, apply, more_to_apply, proposed: _, reads, fetch } = effects;
+        let Effects { send_now, persist, install, apply, more_to_apply, proposed: _, reads, fetch, load } =
+            effects;
         self.send(id, send_now);
         let server = self.servers.get_mut(&id).unwrap();
         server.writes.extend(persist);
         server.fetch = fetch.or(server.fetch);
+        server.loads.extend(load.into_iter().map(|load| (load, server.disk.read(&load))));
         self.check.on_step(id, self.servers[&id].node.as_ref().unwrap(), install, &apply);
         if more_to_apply && self.auto_persist {
             self.step(id, Input::ApplyMore);
         }
+        while self.auto_load && self.answer_load(id, 0) {}
         for outcome in reads {
             match outcome {
                 ReadOutcome::Confirmed { token, index } => self.confirmed.push((id, token, index)),
                 ReadOutcome::Refused { token, refusal } => self.refused.push((id, token, refusal)),
             }
         }
+    }
+
+    /// Delivers the answer to the load at this place in the queue. Returns false if there is none.
+    pub(crate) fn answer_load(&mut self, id: NodeId, place: usize) -> bool {
+        let answer = self.servers.get_mut(&id).unwrap().loads.remove(place);
+        answer.map(|(load, entries)| self.step(id, Input::Loaded { load, entries })).is_some()
     }
 
     fn send(&mut self, from: NodeId, envelopes: Vec<Envelope>) {
@@ -270,10 +309,10 @@ impl Cluster {
         self.step(id, Input::Compact { snapshot, through });
     }
 
-    /// Removes applied and durable entries from memory, and keeps some. The disk does not change.
+    /// Removes committed and durable entries from memory, and keeps some. The disk does not change.
     pub(crate) fn forget(&mut self, id: NodeId, kept: u64) {
         let node = self.node(id);
-        let through = node.applied().min(node.durable());
+        let through = node.commit().min(node.durable());
         self.step(id, Input::Forget { through: Index(through.0.saturating_sub(kept)) });
     }
 

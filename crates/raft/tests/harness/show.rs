@@ -214,6 +214,10 @@ fn changes(before: &Before, node: &Node, effects: &Effects) -> Vec<String> {
     if let Some(Fetch { from, last }) = effects.fetch {
         lines.push(format!("fetches snapshot {last} of {from}"));
     }
+    for load in &effects.load {
+        let user = load.to.map_or("itself".to_owned(), |to| to.to_string());
+        lines.push(format!("loads {} up to {} for {user}", load.first, load.last));
+    }
     lines
 }
 

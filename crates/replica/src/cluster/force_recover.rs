@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_raft::Position;
 use quorate_storage::force_recover::{self, ForceRecoverError, Recovered, Unfinished};
-use quorate_storage::{ClusterId, Disk, Incarnation, SnapshotWriter};
+use quorate_storage::{ClusterId, Disk, Incarnation, ReadError, SnapshotWriter};
 
 use super::recovery_marks::left_out;
 use crate::machine::entry::{amended, describe_write};
@@ -18,6 +18,9 @@ pub enum RecoverError {
     /// The storage layer cannot read or rewrite the data directory.
     #[error(transparent)]
     Folder(#[from] ForceRecoverError),
+    /// The disk failed after the log was verified.
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// The log contains an entry that this version does not understand.
     #[error(
         "the log entry at {} cannot be applied ({}). It may come from a newer version of Quorate: use that \
@@ -76,15 +79,15 @@ pub fn open(
     };
     let (skipped, mut marks) =
         left_out(&**disk, &folder.identity, machine_start).map_err(ForceRecoverError::from)?;
-    for entry in &folder.entries {
-        let amended = amended(entry, &skipped);
-        machine.apply(amended.as_ref().unwrap_or(entry), &mut marks).map_err(RecoverError::Entry)?;
+    let mut left_out = Vec::new();
+    for entry in folder.entries() {
+        let entry = entry?;
+        let amended = amended(&entry, &skipped);
+        machine.apply(amended.as_ref().unwrap_or(&entry), &mut marks).map_err(RecoverError::Entry)?;
+        let places = skipped.iter().filter(|place| place.index == entry.position.index);
+        left_out.extend(places.map(|place| describe_write(Some(&entry), *place)));
     }
     marks.finish(&**disk).map_err(ForceRecoverError::from)?;
-    let entry_of = |index| folder.entries.iter().find(|entry| entry.position.index == index);
-    let left_out =
-        skipped.iter().filter_map(|place| Some(describe_write(Some(entry_of(place.index)?), *place)));
-    let left_out = left_out.collect();
     Ok(Found::Survivor(Box::new(Survivor { folder, machine, left_out })))
 }
 

@@ -21,7 +21,7 @@ const LONG_WORK: u64 = 16;
 pub(super) struct ApplySlice {
     /// The bytes after which a slice ends ([`Config::apply_bytes_max`](crate::Config)).
     bytes_max: u64,
-    /// There are committed entries that are not applied yet: after a start, perhaps the whole log.
+    /// Committed entries wait in memory to be applied.
     pub(super) has_more: bool,
     /// The bytes that this step has applied, plus their work converted to bytes.
     bytes: u64,

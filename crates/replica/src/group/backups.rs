@@ -148,7 +148,7 @@ impl Group {
             }
             if let BackupCall::Log { after, count, stored_ms } = asked.call {
                 self.hear_archiver(stored_ms);
-                out.answer(asked.to, self.log_piece(after, count));
+                self.ask_log_piece(asked.to, after, count, out);
                 continue;
             }
             let floor = self.machine.applied();

@@ -1,27 +1,66 @@
 //! `BACKUP LOG`: gives committed entries to the archiver, for point-in-time recovery.
 
 use quorate_keyspace::Reply as Data;
-use quorate_raft::Position;
+use quorate_raft::{Entry, Load, Position};
 use quorate_storage::entry_bytes;
 
 use super::Group;
 use super::backups::texts;
 use crate::command::Reply;
+use crate::event::{ConnectionId, Outbox};
 use crate::transfer::backup::{BACKUP_PIECE_BYTES_MAX, LogPiece};
 
 impl Group {
-    /// The entries after this position, as far as they are applied. Memory holds only the end of the log.
-    pub(super) fn log_piece(&mut self, after: Position, count: usize) -> Reply {
-        let applied = self.archive_end();
-        if after.index > applied.index || self.node.term_at(after.index) != Some(after.term) {
-            let (index, term) = (applied.index.0.to_string(), applied.term.0.to_string());
-            return texts(&["gone".to_owned(), index, term, self.cluster.to_string()]);
+    /// Answers with the entries after this position, as far as they are applied. If they have left memory,
+    /// the answer waits for the disk.
+    pub(super) fn ask_log_piece(
+        &mut self,
+        to: (ConnectionId, u64),
+        after: Position,
+        count: usize,
+        out: &mut Outbox,
+    ) {
+        let (end, base) = (self.archive_end().index, self.node.base().index);
+        if after.index > end || !self.node.outline().holds(after) {
+            return out.answer(to, self.log_gone());
         }
-        let bytes_max = count.min(BACKUP_PIECE_BYTES_MAX);
-        let (mut entries, mut last) = (Vec::new(), after);
-        for entry in self.node.entries_after(after.index) {
-            let is_full = !entries.is_empty() && entries.len() + entry.cost() > bytes_max;
-            if entry.position.index > applied.index || is_full {
+        let (next, last, bytes_max) = (after.index.next(), end.min(base), count.min(BACKUP_PIECE_BYTES_MAX));
+        if let Some(term) = self.node.term_at(next).filter(|_| next <= last) {
+            self.backups.log_reads += 1;
+            return Self::read_log(
+                Load { first: Position::new(term, next), last, bytes_max, to: None },
+                Some(to),
+                out,
+            );
+        }
+        let applied = self.node.entries_after(after.index).take_while(|entry| entry.position.index <= end);
+        out.answer(to, self.log_piece(applied, after, bytes_max).into());
+    }
+
+    /// Answers with entries from the disk. There are none if they were deleted or are damaged.
+    pub(super) fn log_piece_read(&mut self, to: (ConnectionId, u64), entries: &[Entry], out: &mut Outbox) {
+        self.backups.log_reads -= 1;
+        let reply = match entries.first() {
+            _ if self.is_in_doubt() => Reply::Error(self.not_serving()),
+            None => self.log_gone(),
+            // Writes may have been acknowledged during the read, so the piece cannot claim to be complete.
+            Some(first) => {
+                LogPiece { digest: None, ..self.log_piece(entries.iter(), first.position, usize::MAX) }.into()
+            }
+        };
+        out.answer(to, reply);
+    }
+
+    /// A piece with the first of these entries, and as many more as fit. Without entries, it ends at `last`.
+    fn log_piece<'a>(
+        &self,
+        from: impl Iterator<Item = &'a Entry>,
+        mut last: Position,
+        bytes_max: usize,
+    ) -> LogPiece {
+        let mut entries = Vec::new();
+        for entry in from {
+            if !entries.is_empty() && entries.len() + entry.cost() > bytes_max {
                 break;
             }
             // The servers do not run the skipped writes of an entry, so a restore from the archive must not
@@ -29,9 +68,14 @@ impl Group {
             entry_bytes::put(&mut entries, self.held.amended(entry).as_ref().unwrap_or(entry));
             last = entry.position;
         }
-        let digest = (last == applied).then(|| self.machine.digest());
+        let digest = (last == self.archive_end()).then(|| self.machine.digest());
         let clock_ms = self.gateway.known_clock_ms().max(self.machine.now_ms());
-        LogPiece { cluster: self.cluster, clock_ms, last, digest, entries }.into()
+        LogPiece { cluster: self.cluster, clock_ms, last, digest, entries }
+    }
+
+    fn log_gone(&self) -> Reply {
+        let Position { term, index } = self.archive_end();
+        texts(&["gone".to_owned(), index.0.to_string(), term.0.to_string(), self.cluster.to_string()])
     }
 
     /// The last position that may be archived. Later entries may never be committed.

@@ -1,30 +1,30 @@
-//! How long log entries stay in memory and on disk.
+//! When a snapshot is due, and how long log entries stay in memory and on disk.
 //!
-//! - **The disk** keeps all entries that no snapshot covers, and a tail before the newest snapshot. A
-//!   snapshot is taken when the uncovered entries are too large, or when a restart would take too long to
-//!   apply them.
-//! - **Memory** keeps the entries that are not applied or not durable here, and a tail for followers that are
-//!   slightly behind.
-//! - **On a leader**, disk and memory also keep what connected followers still need. Otherwise, a follower
-//!   that has just received a snapshot would find that the log after it is gone, and would start again,
-//!   forever. [`HELD_LOGS_MAX`] and [`HELD_PART`] limit this.
+//! **Memory** keeps the entries that are not committed or not durable here, and the latest entries before
+//! them. Any other entry is read from the disk when it is needed (`log_reads`).
 //!
-//! If a follower needs an entry that has left memory, it gets a snapshot. If no snapshot covers everything
-//! that has left memory, a new snapshot is taken at once.
+//! **The disk** keeps all entries that no snapshot covers, and a short tail before the snapshot. As far as it
+//! has room (`log_room`), it also keeps covered entries for others:
 //!
-//! Entries leave memory in slices, a limited portion in each tick. Freeing a gigabyte at once would block the
-//! main loop for as long as an election takes.
+//! | for | entries |
+//! |---|---|
+//! | a follower that is away | the end of the log, up to the size of the data. For more, a snapshot is cheaper. Followers keep these entries too, because they may lead next. |
+//! | a follower that catches up | what that follower needs (`catch_up`) |
+//! | the archive | what is not stored yet, up to [`Group::held_bytes_max`] |
+//!
+//! A snapshot is due when the uncovered entries are as large as the data, or would take too long to apply
+//! after a restart. So a snapshot adds at most one written byte to each byte of the log, at any size.
+//!
+//! Entries leave in slices. Freeing or deleting gigabytes at once would block the main loop or the syncs of
+//! the log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use quorate_raft::{
-    Body, Entry, Envelope, Index, Input, NodeId, Position, Progress, ProgressState, Restored, WriteId,
-};
+use quorate_raft::{Entry, Index, Input, Position, Restored, WriteId};
 
 use super::Group;
-use super::log_marks::LogMarks;
 use crate::config::Config;
-use crate::event::{Compaction, Outbox, TICK_MS};
+use crate::event::{Compaction, Outbox};
 use crate::transfer::LogCost;
 
 /// While the disk is full, a snapshot is taken after this fraction (1/n) of the usual log size, to free
@@ -34,105 +34,70 @@ const LOG_PART_WHEN_SHORT: u64 = 8;
 /// `DATA_BYTES_PER_WORK` bytes of the state. Writing the snapshot takes about a tenth of that work, so a
 /// large state is not written too often.
 const DATA_BYTES_PER_WORK: u64 = 5;
-/// The most multiples of `--log-max` (plus the tail) to which a leader's log may grow while a follower needs
-/// that log. A snapshot is taken whenever the log has grown by `--log-max`, so a follower has between one and
-/// two such intervals to catch up.
+/// With little data, a follower or the archive may still be behind by this multiple of `--log-max`.
 const HELD_LOGS_MAX: u64 = 2;
-/// The leader's log may also grow to this fraction (1/n) of the accounted memory: the larger the snapshot,
-/// the more is written while a follower receives it.
-const HELD_PART: u64 = 8;
-/// If a transfer was useless because the leader kept too little log, the log may grow twice as large during
-/// the next transfer, up to this fraction (1/n) of the accounted memory. Without a limit, a follower that is
-/// always too slow would exhaust the leader's memory.
-const HELD_PART_AT_LAST: u64 = 2;
-/// Milliseconds of silence after which a follower no longer holds back entries.
-const SILENT_MS: u64 = 1_000;
-/// Milliseconds of silence after which a follower that is receiving a snapshot no longer holds back entries.
-/// Long enough for a restart, after which the transfer continues.
-const FETCHING_SILENT_MS: u64 = 30_000;
 /// The most entries that leave memory in one tick.
 const SLICE_ENTRIES_MAX: usize = 4_096;
 /// The most bytes of entries that leave memory in one tick. A single larger entry is allowed.
 const SLICE_BYTES_MAX: usize = 8 << 20;
-
-const _: () = assert!(SILENT_MS <= FETCHING_SILENT_MS);
+/// Milliseconds between two deletions from the disk.
+const TRIM_EVERY_MS: u64 = 100;
+/// Bytes of entries after which one deletion from the disk ends: a segment of the usual size.
+const TRIM_BYTES: u64 = quorate_storage::SEGMENT_BYTES_DEFAULT;
+/// Stands for an index after which nothing has to be kept.
+const KEEP_NOTHING: Index = Index(u64::MAX);
 
 /// Decides which log entries may leave memory and the disk.
 #[derive(Debug)]
 pub(super) struct LogRetention {
-    pub(super) marks: LogMarks,
-    /// Bytes of committed entries that stay in memory.
-    memory_bytes: u64,
-    /// Raises `memory_bytes` to this fraction (1/n) of the state's memory, if that is more.
-    memory_part: u64,
-    /// Bytes of the log after which a snapshot is taken.
+    /// [`Config::log_memory_bytes`].
+    pub(super) memory_bytes: u64,
+    /// [`Config::log_tail_bytes`].
+    tail_bytes: u64,
+    /// [`Config::log_bytes_max`].
     log_bytes_max: u64,
-    /// The work of applying the log after which a snapshot is taken ([`Config::replay_work_max`]).
+    /// [`Config::replay_work_max`].
     replay_work_max: u64,
-    bytes_max: u64,
+    /// [`Config::log_grows`].
+    log_grows: bool,
+    /// [`Config::log_tail_grows`].
+    tail_grows: bool,
     /// The disk of this server is full, so it keeps no log for other servers.
     is_disk_short: bool,
     /// The writes that the disk has not synced yet, with the bytes of their entries, and the sum of those
     /// bytes.
     unsynced: VecDeque<(WriteId, u64)>,
     unsynced_bytes: u64,
-    /// The applied index at the end of the last step. Entries of the current step stay in memory, so that an
-    /// observer can see everything that was committed since the last step.
-    pub(super) applied_before: Index,
-    removal: Option<Removal>,
-    /// For each follower that needs a snapshot, the index of the snapshot that it is receiving or was
-    /// offered.
-    fetched: BTreeMap<NodeId, Index>,
-    vain: VainTransfers,
+    /// What the disk was last told to delete, and when that was last considered.
+    trimmed: (Compaction, u64),
+    archived: Archived,
 }
 
-/// Snapshots that were of no use for a follower, because the entries after the snapshot were gone before the
-/// follower had received it. Such snapshots are counted until all followers have caught up.
+/// Translates the progress of the archive, which is a replicated time, into an index.
 #[derive(Debug, Default)]
-struct VainTransfers {
-    count: u32,
-    /// The newest of these snapshots.
-    last: Index,
-}
-
-/// Entries that may leave, because a snapshot covers them.
-#[derive(Clone, Copy, Debug)]
-struct Removal {
-    compaction: Compaction,
-    /// The index up to which the disk was told to delete entries.
-    on_disk: Option<Index>,
+struct Archived {
+    /// The archive contains the entries up to this index.
+    index: Index,
+    /// A later index and its time. It replaces `index` once the archive has passed that time.
+    next: (Index, u64),
 }
 
 impl LogRetention {
     pub(super) fn new(config: &Config, restored: &Restored) -> Self {
-        let Config { log_bytes_max, log_tail_bytes, log_memory_bytes, log_memory_part, .. } = *config;
-        let replay_work_max = config.replay_work_max;
-        let mut marks = LogMarks::new(log_tail_bytes, log_bytes_max, restored.base.index);
-        let is_covered = |index: Index| index <= restored.snapshot.index;
-        let covered = restored.entries.iter().take_while(|entry| is_covered(entry.position.index));
-        covered.for_each(|entry| marks.add(entry.position.index, entry.cost()));
+        let through = restored.start().index;
         Self {
-            marks,
-            memory_bytes: log_memory_bytes.max(log_tail_bytes),
-            memory_part: log_memory_part.max(1),
-            log_bytes_max,
-            replay_work_max,
-            bytes_max: log_bytes_max.saturating_mul(HELD_LOGS_MAX).saturating_add(log_tail_bytes),
+            memory_bytes: config.log_memory_bytes,
+            tail_bytes: config.log_tail_bytes,
+            log_bytes_max: config.log_bytes_max,
+            replay_work_max: config.replay_work_max,
+            log_grows: config.log_grows,
+            tail_grows: config.log_tail_grows,
             is_disk_short: false,
             unsynced: VecDeque::new(),
             unsynced_bytes: 0,
-            applied_before: restored.snapshot.index,
-            removal: None,
-            fetched: BTreeMap::new(),
-            vain: VainTransfers::default(),
+            trimmed: (Compaction { snapshot: restored.snapshot, through }, 0),
+            archived: Archived::default(),
         }
-    }
-
-    /// The size and work of the log after which a snapshot is taken. `data` is the accounted memory.
-    fn log_max(&self, data: u64) -> LogCost {
-        let part = if self.is_disk_short { LOG_PART_WHEN_SHORT } else { 1 };
-        let work = self.replay_work_max.max(data / DATA_BYTES_PER_WORK);
-        LogCost { bytes: self.log_bytes_max / part, work }
     }
 
     /// Records that this write is handed to the disk.
@@ -151,66 +116,46 @@ impl LogRetention {
             self.unsynced_bytes -= bytes;
         }
     }
-
-    pub(super) fn applied(&mut self, index: Index, bytes: usize) {
-        self.marks.add(index, bytes);
-    }
-
-    /// Records that a follower is receiving the snapshot of this index.
-    pub(super) fn fetches(&mut self, follower: NodeId, snapshot: Index) {
-        self.fetched.insert(follower, snapshot);
-    }
-
-    /// Counts a useless transfer: a follower has requested this snapshot, but the log after the snapshot is
-    /// already gone.
-    pub(super) fn refused(&mut self, snapshot: Index) {
-        if snapshot > self.vain.last {
-            self.vain = VainTransfers { count: self.vain.count + 1, last: snapshot };
-        }
-    }
-
-    /// The most bytes to which the log may grow for followers. `data` is the memory of the state, and
-    /// `data_max` its limit; 0 = none.
-    fn held_bytes_max(&self, data: u64, data_max: u64) -> u64 {
-        let part = HELD_PART.checked_shr(self.vain.count).unwrap_or(0).max(HELD_PART_AT_LAST);
-        // A server with full memory has room only for the usual fraction, `HELD_PART`.
-        let room =
-            if data_max == 0 { u64::MAX } else { (data_max + data_max / HELD_PART).saturating_sub(data) };
-        self.bytes_max.max(data / HELD_PART).max((data / part).min(room))
-    }
-
-    /// The index before the first entry that this follower still needs, if it is known. A follower that needs
-    /// a snapshot needs the entries after that snapshot. The snapshot that the follower is receiving counts
-    /// if it is still useful, and otherwise the snapshot that will be offered.
-    fn needed_after(
-        &self,
-        (id, progress): (NodeId, &Progress),
-        now_tick: u64,
-        (base, offered): (Index, Option<Index>),
-    ) -> Option<Index> {
-        match progress.state() {
-            ProgressState::Snapshot => {
-                let fetched = self.fetched.get(&id).copied().filter(|fetched| *fetched >= base);
-                let index = fetched.or(offered)?;
-                is_heard(progress, now_tick, FETCHING_SILENT_MS).then_some(index)
-            }
-            ProgressState::Probe | ProgressState::Replicate => {
-                is_heard(progress, now_tick, SILENT_MS).then_some(progress.match_index())
-            }
-        }
-    }
-}
-
-fn is_heard(progress: &Progress, now_tick: u64, silent_ms: u64) -> bool {
-    (now_tick - progress.heard_tick()) * TICK_MS < silent_ms
 }
 
 impl Group {
+    /// The accounted memory, which also serves as an estimate for the size of a snapshot.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.machine.memory().total()
+    }
+
     /// The size and work of the log after which a snapshot is taken.
     pub(super) fn log_max(&self) -> LogCost {
-        let LogCost { bytes, work } = self.retention.log_max(self.machine.memory().total());
+        let LogRetention { log_bytes_max, replay_work_max, log_grows, is_disk_short, .. } = self.retention;
+        let data = self.data_bytes();
+        // The file of a running transfer would stay on disk beside the new snapshot.
+        let is_postponed = log_grows && !is_disk_short && self.catch_ups.has_transfer();
+        let bytes = match (is_disk_short, log_grows) {
+            (true, _) => log_bytes_max / LOG_PART_WHEN_SHORT,
+            (false, false) => log_bytes_max,
+            (false, true) if is_postponed => log_bytes_max.max(self.log_room_bytes()),
+            (false, true) => log_bytes_max.max(data.min(self.log_room_bytes())),
+        };
         // A snapshot during the replay of the log would only slow the replay down.
-        LogCost { bytes, work: if self.has_caught_up() { work } else { u64::MAX } }
+        let counts_work = self.has_caught_up() && !is_postponed;
+        LogCost {
+            bytes,
+            work: if counts_work { replay_work_max.max(data / DATA_BYTES_PER_WORK) } else { u64::MAX },
+        }
+    }
+
+    /// Whether the entries after the snapshot take so much of the disk's room that a transfer should begin
+    /// with a new snapshot.
+    pub(super) fn is_snapshot_too_old(&self) -> bool {
+        let uncovered = self.node.outline().bytes_after(self.node.snapshot().index);
+        self.retention.log_grows && uncovered > self.retention.log_bytes_max.max(self.log_room_bytes() / 2)
+    }
+
+    /// The most bytes by which the archive or a follower may fall behind before the log stops keeping its
+    /// entries.
+    pub(super) fn held_bytes_max(&self) -> u64 {
+        let LogRetention { log_bytes_max, tail_bytes, .. } = self.retention;
+        log_bytes_max.saturating_mul(HELD_LOGS_MAX).saturating_add(tail_bytes).max(self.data_bytes())
     }
 
     /// Records whether the disk of this server is full.
@@ -225,141 +170,91 @@ impl Group {
         self.retention.unsynced_bytes.saturating_sub(self.node.uncommitted_bytes() as u64)
     }
 
-    /// Records that a snapshot is offered to a follower. A follower that is already receiving a snapshot
-    /// finishes that snapshot first.
-    pub(super) fn note_offer(&mut self, envelope: &Envelope) {
-        let Body::InstallSnapshot { last } = &envelope.message.body else { return };
-        let base = self.node.base().index;
-        let held = self.retention.fetched.entry(envelope.to).or_insert(last.index);
-        if *held < base {
-            *held = last.index;
-        }
-    }
-
-    /// Begins to remove the entries that a durable snapshot covers, except for the tail and what followers
-    /// need.
+    /// Begins to remove the entries that a durable snapshot covers.
     pub(super) fn compact(&mut self, snapshot: Position, out: &mut Outbox) {
-        let tail = self.retention.marks.tail_start(snapshot.index);
-        // On a full disk, no tail is kept. Followers that are slightly behind get a snapshot instead.
-        let through = if self.retention.is_disk_short { snapshot.index } else { tail };
-        let covered = self.node.base().index.min(snapshot.index);
-        self.step(Input::Compact { snapshot, through: covered }, out);
-        let compaction = Compaction { snapshot, through };
-        self.retention.removal = Some(Removal { compaction, on_disk: None });
+        self.step(Input::Compact { snapshot, through: Index::ZERO }, out);
+        self.room.settle(self.uptime_ms);
         self.trim(out);
     }
 
-    /// Removes one slice of the entries that a snapshot covers from memory. When all covered entries have
-    /// left memory, the disk may delete them too.
+    /// Removes one slice of the entries that the snapshot covers, and that no other server needs.
     pub(super) fn trim(&mut self, out: &mut Outbox) {
-        let Some(Removal { compaction: Compaction { snapshot, through: all }, on_disk }) =
-            self.retention.removal
-        else {
+        let (snapshot, (before, before_ms)) = (self.node.snapshot(), self.retention.trimmed);
+        let is_due = snapshot != before.snapshot || self.uptime_ms >= before_ms + TRIM_EVERY_MS;
+        // A snapshot from another server can be ahead of the state, if the log had its entries already.
+        if !is_due || snapshot.index > self.machine.applied() {
             return;
-        };
-        let base = self.node.base().index;
-        // On a full disk, nothing is kept for followers either.
-        let floor = if self.retention.is_disk_short { all } else { self.floor() };
-        let goal = all.min(floor).max(base);
-        let through = self.slice(base, goal, u64::MAX);
-        if through > base {
+        }
+        self.follow_archive();
+        let (outline, start) = (self.node.outline(), self.node.start().index);
+        let slice_end = outline.tail_start(outline.bytes_after(start).saturating_sub(TRIM_BYTES));
+        let (kept_after, lacks_room) = self.kept_after();
+        let through = kept_after.min(slice_end).max(start).min(snapshot.index);
+        let compaction = Compaction { snapshot, through };
+        self.retention.trimmed = (compaction, self.uptime_ms);
+        if compaction != before {
             self.step(Input::Compact { snapshot, through }, out);
+            out.actions.compact = Some(deleted(compaction));
+            if lacks_room {
+                self.room.settle(self.uptime_ms);
+            }
         }
-        if through < goal {
-            return;
-        }
-        // More entries may have left memory than the disk may delete.
-        let through = through.min(all);
-        if on_disk != Some(through) {
-            out.actions.compact = Some(Compaction { snapshot, through });
-        }
-        self.retention.removal = (goal < all)
-            .then_some(Removal { compaction: Compaction { snapshot, through: all }, on_disk: Some(through) });
     }
 
-    /// Removes one slice of entries from memory that are applied and durable, but keeps the tail and what
-    /// followers need. Does nothing while this server does not know whether its state is correct: it sends no
-    /// snapshots then, so followers need the log.
+    /// The index after which the disk keeps all entries, and whether it would keep more if it had room.
+    fn kept_after(&self) -> (Index, bool) {
+        if self.retention.is_disk_short {
+            return (KEEP_NOTHING, true);
+        }
+        let outline = self.node.outline();
+        let uncovered = outline.bytes_after(self.node.snapshot().index);
+        let tail = outline.tail_start(uncovered.saturating_add(self.retention.tail_bytes));
+        let has_others = self.node.membership().members().len() > 1;
+        let for_absent =
+            (self.retention.tail_grows && has_others).then(|| outline.tail_start(self.data_bytes()));
+        let for_archive = (self.machine.archive().is_expected())
+            .then(|| self.retention.archived.index.max(outline.tail_start(self.held_bytes_max())));
+        let wanted = [for_absent, for_archive, self.catch_ups.needed_after()].into_iter().flatten().min();
+        let (wanted, fitting) = (wanted.unwrap_or(KEEP_NOTHING), outline.tail_start(self.log_room_bytes()));
+        (tail.min(wanted.max(fitting)), wanted < fitting)
+    }
+
+    fn follow_archive(&mut self) {
+        let archived = &mut self.retention.archived;
+        if self.machine.archive().stored_ms > archived.next.1 {
+            let next = (self.machine.applied(), self.machine.now_ms());
+            *archived = Archived { index: archived.next.0, next };
+        }
+    }
+
+    /// Removes one slice of the entries from memory that are committed and durable, but keeps the latest
+    /// entries.
     pub(super) fn forget(&mut self, out: &mut Outbox) {
         let committed = self.node.log_bytes() - self.node.uncommitted_bytes();
-        let kept =
-            self.retention.memory_bytes.max(self.machine.memory().total() / self.retention.memory_part);
-        let excess = (committed as u64).saturating_sub(kept);
-        if excess == 0 || self.is_in_doubt() && !self.has_diverged() {
-            return;
-        }
-        let base = self.node.base().index;
-        let goal = self.applied_and_durable().min(self.floor()).max(base);
-        let through = self.slice(base, goal, excess);
-        if through > base {
-            self.step(Input::Forget { through }, out);
-        }
-    }
-
-    fn applied_and_durable(&self) -> Index {
-        sabotage!(applied_and_durable(self.retention.applied_before));
-        self.retention.applied_before.min(self.node.durable())
-    }
-
-    /// Requests a snapshot if a connected follower needs entries that have left memory, and no snapshot
-    /// covers all of them.
-    pub(super) fn snapshot_for_lagging(&mut self) {
-        sabotage!(snapshot_for_lagging());
-        let is_covered = self.node.snapshot().index >= self.node.base().index;
-        if is_covered || !self.transfers.may_take_for_laggard(self.uptime_ms) {
-            return;
-        }
-        let Some(followers) = self.node.progress() else { return };
-        let now_tick = self.node.ticks();
-        let waits =
-            |of: &Progress| of.state() == ProgressState::Snapshot && is_heard(of, now_tick, SILENT_MS);
-        if followers.values().any(waits) {
-            self.transfers.ask();
-        }
-    }
-
-    /// Resets the count of useless transfers once all followers have caught up. Called on each tick.
-    pub(super) fn note_caught_up(&mut self) {
-        if self.retention.vain.count == 0 {
-            return;
-        }
-        let (commit, now_tick) = (self.node.commit(), self.node.ticks());
-        let lags = |of: &Progress| {
-            let has_all = of.state() == ProgressState::Replicate && of.next_index() > commit;
-            !has_all && is_heard(of, now_tick, FETCHING_SILENT_MS)
-        };
-        if !self.node.progress().is_some_and(|followers| followers.values().any(lags)) {
-            self.retention.vain.count = 0;
-        }
-    }
-
-    /// Entries after this index are kept for followers.
-    fn floor(&self) -> Index {
-        let all = Index(u64::MAX);
-        let bytes_max = self.retention.held_bytes_max(self.machine.memory().total(), self.memory_limit.own);
-        let followers = self.node.progress().filter(|_| self.node.log_bytes() as u64 <= bytes_max);
-        let Some(followers) = followers else { return all };
-        let (base, now_tick) = (self.node.base().index, self.node.ticks());
-        let snapshots = [Some(self.node.snapshot().index), self.transfers.taking()];
-        let offered = snapshots.into_iter().flatten().find(|&index| index >= base);
-        let needed = followers
-            .iter()
-            .filter_map(|(&id, of)| self.retention.needed_after((id, of), now_tick, (base, offered)));
-        // A follower whose next entry is already gone needs a snapshot anyway.
-        needed.filter(|&after| after >= base && after > Index::ZERO).min().unwrap_or(all)
-    }
-
-    /// The last index of the next slice: after `base`, up to `goal`, and not much more than `enough` bytes.
-    fn slice(&self, base: Index, goal: Index, enough: u64) -> Index {
+        let excess = (committed as u64).saturating_sub(self.retention.memory_bytes);
+        let (base, goal) = (self.node.base().index, self.committed_and_durable());
         let (mut through, mut bytes) = (base, 0);
         for entry in self.node.entries_after(base).take(SLICE_ENTRIES_MAX) {
-            let is_enough = bytes as u64 >= enough;
+            let is_enough = bytes as u64 >= excess;
             bytes += entry.cost();
             if is_enough || entry.position.index > goal || bytes > SLICE_BYTES_MAX && through > base {
                 break;
             }
             through = entry.position.index;
         }
-        through
+        if through > base {
+            self.step(Input::Forget { through }, out);
+        }
     }
+
+    fn committed_and_durable(&self) -> Index {
+        sabotage!(committed_and_durable(self.node.commit()));
+        self.node.commit().min(self.node.durable())
+    }
+}
+
+/// What the disk may delete: nothing that consensus still counts as a part of the log.
+fn deleted(compaction: Compaction) -> Compaction {
+    sabotage!(deleted(compaction));
+    compaction
 }

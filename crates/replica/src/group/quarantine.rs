@@ -62,8 +62,8 @@ pub(super) struct Quarantine {
 
 impl Quarantine {
     /// Creates the quarantine of a server whose state is that at `applied`, and whose log begins after
-    /// `base`.
-    pub(super) fn new(config: &Config, applied: Index, base: Index) -> Self {
+    /// `start`.
+    pub(super) fn new(config: &Config, applied: Index, start: Index) -> Self {
         let stored = config.held.clone();
         let mut held = Self {
             writes: stored.clone(),
@@ -80,7 +80,7 @@ impl Quarantine {
         if !config.past.is_recorded {
             held.writes.promised.values_mut().for_each(|is_unseen| *is_unseen = false);
         }
-        held.writes.skipped.retain(|place| place.index > base);
+        held.writes.skipped.retain(|place| place.index > start);
         let suspicious = config.past.suspicious.filter(|place| place.index > applied);
         if let Some(place) = suspicious.filter(|place| !held.writes.skipped.contains(place)) {
             let is_unseen = held.is_unseen(place.index);
@@ -115,6 +115,7 @@ impl Quarantine {
     /// Replaces the skipped writes in a message to another server.
     pub(super) fn amend(&self, message: &mut Message) {
         let Body::Append { run, .. } = &mut message.body else { return };
+        sabotage!(amend());
         if self.writes.skipped.is_empty() || !run.entries().iter().any(|entry| self.amended(entry).is_some())
         {
             return;

@@ -31,14 +31,21 @@ impl Replay {
 }
 
 impl Group {
+    /// Whether committed entries wait to be applied, in memory or on disk.
+    fn has_backlog(&self) -> bool {
+        let on_disk = self.node.commit().min(self.node.base().index);
+        self.apply_slice.has_more
+            || self.node.applied() < on_disk.min(self.node.apply_until().unwrap_or(on_disk))
+    }
+
     /// Tracks the progress of the replay. Called at the end of each step, because a replay is long only if
     /// entries are left then.
     pub(super) fn note_replay(&mut self) {
         // The other servers have continued while this server applied what was committed before its start.
         self.replay.is_over |= self.is_current()
-            && (!self.apply_slice.has_more
+            && (!self.has_backlog()
                 || self.clock.now_ms().saturating_sub(self.machine.now_ms()) <= CAUGHT_UP_MS);
-        if !self.replay.is_over && self.apply_slice.has_more {
+        if !self.replay.is_over && self.has_backlog() {
             self.replay.since_ms.get_or_insert(self.uptime_ms);
         }
     }
@@ -51,7 +58,7 @@ impl Group {
     /// How much of the log is applied, in percent; `None` if this server has caught up since its start, does
     /// not know yet what is committed, or has nothing left to apply and waits for a leader.
     pub(crate) fn replay_percent(&self) -> Option<u64> {
-        let can_go_on = self.apply_slice.has_more || self.node.leader().is_some();
+        let can_go_on = self.has_backlog() || self.node.leader().is_some();
         self.replay.since_ms.filter(|_| !self.replay.is_over && can_go_on)?;
         let (done, all) = (self.machine.applied(), self.node.commit());
         let percent = done.distance_from(self.replay.from) * 100 / all.distance_from(self.replay.from).max(1);

@@ -35,13 +35,12 @@ impl Group {
         if self.is_in_doubt() {
             return out.send(to, no_snapshot(last, offset));
         }
-        self.retention.fetches(to, last.index);
-        if self.is_leader() && last.index < self.node.base().index && !self.has_stopped(to) {
-            self.retention.refused(last.index);
-            out.send(to, no_snapshot(last, offset));
-        } else {
-            self.transfers.serve(to, last, offset, self.uptime_ms, out);
+        let needs_log = self.is_leader() && !self.has_stopped(to);
+        if needs_log && (last.index < self.node.start().index || self.awaits_new_snapshot(to, last.index)) {
+            return out.send(to, no_snapshot(last, offset));
         }
+        self.catch_ups.fetches(to, last.index, offset, self.uptime_ms);
+        self.transfers.serve(to, last, offset, self.uptime_ms, out);
     }
 
     pub(crate) fn snapshot_news(&mut self, news: SnapshotNews, out: &mut Outbox) {
@@ -51,6 +50,7 @@ impl Group {
                 // A newer snapshot may have been installed in the meantime.
                 let is_own = self.transfers.taken(position) && !self.has_diverged();
                 if is_own && position.index > self.node.snapshot().index {
+                    self.room.meanwhile_bytes = self.transfers.uncovered_bytes();
                     self.compact(position, out);
                 }
             }
@@ -59,11 +59,11 @@ impl Group {
             }
             // This server's state is wrong and is kept for analysis.
             SnapshotNews::Complete { last, machine } if self.has_diverged() => {
-                self.transfers.complete(last, self.uptime_ms);
+                self.transfers.complete(last);
                 out.actions.snapshot_jobs.push(SnapshotJob::Forget(machine));
             }
             SnapshotNews::Complete { last, machine } => {
-                self.transfers.complete(last, self.uptime_ms);
+                self.transfers.complete(last);
                 let membership = machine.membership().cloned();
                 self.transfers.loaded = Some(machine);
                 self.step(Input::Install { last, membership }, out);
@@ -71,7 +71,7 @@ impl Group {
                 let unused = self.transfers.loaded.take();
                 out.actions.snapshot_jobs.extend(unused.map(SnapshotJob::Forget));
                 // If the log already contains as much, the snapshot is not installed either. Some of these
-                // entries may not be applied yet; then the next snapshot compacts the log.
+                // entries may not be applied yet; then the log is compacted once they are.
                 if self.node.snapshot() == last && self.machine.applied() >= last.index {
                     self.compact(last, out);
                 }
@@ -82,6 +82,10 @@ impl Group {
             }
             SnapshotNews::Read { to, last, offset, piece } => {
                 self.transfers.served(to, offset);
+                // A downloaded snapshot has replaced the file, but was too late to be installed.
+                if piece.is_none() && last == self.node.snapshot() {
+                    self.replace_snapshot(out);
+                }
                 let (total, bytes) = piece.unwrap_or_default();
                 out.send(to, ServiceMessage::SnapshotChunk { last, offset, total, bytes });
             }
@@ -97,6 +101,7 @@ impl Group {
                     self.replace_snapshot(out);
                 }
             }
+            SnapshotNews::LogRead { load, archiver, entries } => self.log_read(load, archiver, entries, out),
             SnapshotNews::Backup(news) => self.backup_news(news, out),
             SnapshotNews::NotTaken { position, why } => {
                 self.backups.not_taken(&why);
@@ -121,7 +126,6 @@ impl Group {
         self.machine.limit_history(before.keyspace().history().bytes_max());
         out.actions.snapshot_jobs.push(SnapshotJob::Forget(Box::new(before)));
         self.transfers.installed(self.machine.now_ms());
-        self.retention.marks.restart(position.index);
         self.checks.installed();
         out.inform(format!("installed the snapshot at {position} from another server"));
         let session = self.gateway.session();

@@ -146,6 +146,7 @@ impl Member {
         } else if was_short && !*is_short {
             out.inform(format!("{free_bytes} bytes are free for {folder} again: all writes are accepted"));
         }
+        self.group.note_free_space(space.free_bytes);
         self.group.note_disk(self.disks.own.is_short);
         self.tell_disk(out);
     }

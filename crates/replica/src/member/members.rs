@@ -32,7 +32,8 @@ pub(super) struct FollowerHealth {
     led: Option<(Term, u64)>,
     /// The commit index at several times during the last [`LAG_MS`], and at one earlier time.
     commits: VecDeque<(u64, Index)>,
-    /// The latest snapshot sent to each follower: the bytes sent so far, and the size.
+    /// The latest snapshot sent to each follower: the bytes sent so far, and the size. Before the first
+    /// piece, the size is an estimate.
     pub(super) sent: BTreeMap<NodeId, (u64, u64)>,
 }
 

@@ -330,12 +330,13 @@ impl Replica {
             machine => machine,
         };
         let in_state = machine.as_ref().and_then(|machine| machine.membership());
-        let in_log = restored.entries.iter().filter_map(|entry| match &entry.payload {
-            Payload::Membership(membership) => Some(membership),
-            Payload::Noop | Payload::Data(_) => None,
+        let is_named_in_log = restored.known_entries().any(|entry| match &entry.payload {
+            Payload::Membership(membership) => self.is_named_in(membership),
+            Payload::Noop | Payload::Data(_) => false,
         });
         self.was_named = self.identity.is_founder()
-            || in_state.into_iter().chain(in_log).any(|membership| self.is_named_in(membership));
+            || is_named_in_log
+            || in_state.is_some_and(|membership| self.is_named_in(membership));
         let own = (cluster, self.identity.incarnation);
         let founding = self.first_membership();
         let level = self.level_of_all(&founding);

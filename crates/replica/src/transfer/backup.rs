@@ -77,7 +77,7 @@ pub enum BackupCall {
     /// `BACKUP END id`.
     End(BackupId),
     /// `BACKUP LOG index term count stored`: the reply is [`LogPiece`], or `gone` and the latest position if
-    /// this server no longer has these entries in memory.
+    /// this server no longer has these entries.
     Log {
         /// The position before the first entry.
         after: Position,
@@ -175,6 +175,8 @@ pub(crate) struct Backups {
     /// Requests that wait for a read index or for an earlier write.
     pub(crate) asked: Vec<BackupRequest>,
     pub(crate) open: BTreeMap<u64, Backup>,
+    /// The number of `BACKUP LOG` requests that wait for the disk.
+    pub(crate) log_reads: usize,
     last: u64,
 }
 
@@ -186,7 +188,7 @@ impl Backups {
 
     /// Whether a client waits for an answer.
     pub(crate) fn is_awaited(&self) -> bool {
-        !self.asked.is_empty() || self.open.values().any(|backup| backup.reading > 0)
+        !self.asked.is_empty() || self.log_reads > 0 || self.open.values().any(|backup| backup.reading > 0)
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -195,7 +197,7 @@ impl Backups {
     }
 
     pub(crate) fn has_room_for_log(&self) -> bool {
-        self.asked.len() < LOG_REQUESTS_MAX
+        self.asked.len() + self.log_reads < LOG_REQUESTS_MAX
     }
 
     /// The read index for this request is confirmed and applied. Returns whether the request was a `BACKUP

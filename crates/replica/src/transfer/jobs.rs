@@ -1,12 +1,14 @@
-//! Work on snapshot files, and its results. Plain data.
+//! Work on snapshot files and reads of the log, and their results. Plain data.
 
 use bytes::Bytes;
 use quorate_keyspace::keyspace::Discarded;
-use quorate_raft::{NodeId, Position};
+use quorate_raft::{Entry, Load, NodeId, Position};
 use quorate_storage::ClusterId;
 
 use crate::machine::Machine;
 use crate::machine::snapshot::MachineSnapshot;
+use crate::request::ConnectionId;
+use crate::status::LogDamage;
 use crate::transfer::backup::{BackupJob, BackupNews};
 
 /// Work on snapshot files, to be done in this order and outside the main loop. `last` is the position of the
@@ -33,6 +35,9 @@ pub enum SnapshotJob {
     Close,
     /// Delete what was received of this snapshot, because it is no longer needed.
     Abandon { last: Position },
+    /// Read entries of the log, for consensus or for the request of an archiver. Result:
+    /// [`SnapshotNews::LogRead`].
+    ReadLog { load: Load, archiver: Option<(ConnectionId, u64)> },
     /// Work for a backup.
     Backup(BackupJob),
 }
@@ -55,6 +60,8 @@ pub enum SnapshotNews {
     NotTaken { position: Position, why: String },
     /// The snapshot from another server could not be received, or is invalid.
     Failed { last: Position, why: String },
+    /// The entries that the disk has returned, or why it has returned none.
+    LogRead { load: Load, archiver: Option<(ConnectionId, u64)>, entries: Result<Vec<Entry>, LogDamage> },
     /// The result of a job for a backup.
     Backup(BackupNews),
 }

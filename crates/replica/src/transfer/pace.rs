@@ -1,49 +1,50 @@
-//! How fast a snapshot is requested. Transfers are slow at first, because they slow down the sender's
-//! clients. But if a transfer is so slow that the sender's log no longer reaches back to the snapshot when it
-//! is complete, the follower needs another one, and at the same speed that would end the same way. So each
-//! repeated transfer is twice as fast.
+//! How fast this server sends snapshots. A transfer slows down the sender's clients, so its speed is limited.
+//! But the sender must keep the log that clients write during the transfer, so the limit follows the rate of
+//! their writes.
 
 use crate::event::TICK_MS;
 
-/// If another transfer is needed within this time after the last one, the last one was too slow.
-const TOO_SLOW_WITHIN_MS: u64 = 60_000;
-/// Limits the speed to 1,024 times the configured one.
-const DOUBLINGS_MAX: u32 = 10;
+/// A transfer may be this many times as fast as the log grows. So the log grows by a quarter of the
+/// snapshot's size meanwhile.
+const WRITES_FACTOR: u64 = 4;
+/// However large the data is, the limit allows a transfer within this many seconds.
+const TRANSFER_SECONDS_MAX: u64 = 600;
 /// Faster than any network; prevents overflows.
 const BYTES_PER_SECOND_MAX: u64 = 1 << 40;
+const TICKS_PER_SECOND: u64 = 1_000 / TICK_MS;
 
-/// The speed limit of a transfer, as a credit of bytes that is refilled at every tick.
+/// The speed limit of all transfers together, as a credit of bytes that is refilled at every tick.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    bytes_per_second: u64,
-    doublings: u32,
-    /// Bytes that may be requested now. Negative if the last piece was larger than what was left.
+    /// The limit while the data is small and clients write little.
+    bytes_per_second_min: u64,
+    /// Bytes of the entries that were applied in about the last second.
+    written: u64,
+    /// Bytes that may be sent now. Negative if the last piece was larger than what was left.
     credit: i64,
-    /// When the last transfer ended, successfully or not.
-    ended_ms: Option<u64>,
 }
 
 impl Pace {
-    pub(super) fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second, ..Self::default() }
+    pub(super) fn new(bytes_per_second_min: u64) -> Self {
+        Self { bytes_per_second_min, ..Self::default() }
     }
 
-    pub(super) fn begin(&mut self, now_ms: u64) {
-        let is_again = self.ended_ms.take().is_some_and(|ended| now_ms - ended < TOO_SLOW_WITHIN_MS);
-        self.doublings = if is_again { DOUBLINGS_MAX.min(self.doublings + 1) } else { 0 };
-        self.credit = self.tick_bytes();
+    /// Records that an entry of this size was applied.
+    pub(super) fn applied(&mut self, bytes: u64) {
+        self.written += bytes;
     }
 
-    pub(super) fn end(&mut self, now_ms: u64) {
-        self.ended_ms = Some(now_ms);
-    }
-
-    pub(super) fn tick(&mut self) {
+    /// Refills the credit. `data_bytes` is the accounted memory.
+    pub(super) fn tick(&mut self, data_bytes: u64) {
+        self.written -= self.written.div_ceil(TICKS_PER_SECOND);
+        let needed = (self.written * WRITES_FACTOR).max(data_bytes / TRANSFER_SECONDS_MAX);
+        let bytes_per_second = needed.max(self.bytes_per_second_min).min(BYTES_PER_SECOND_MAX);
+        let tick_bytes = (bytes_per_second / TICKS_PER_SECOND).max(1).cast_signed();
         // Unused credit expires. Otherwise, a burst would follow each pause.
-        self.credit = (self.credit + self.tick_bytes()).min(self.tick_bytes());
+        self.credit = (self.credit + tick_bytes).min(tick_bytes);
     }
 
-    /// Whether another piece may be requested.
+    /// Whether another piece may be sent.
     pub(super) fn allows_more(&self) -> bool {
         self.credit > 0
     }
@@ -52,22 +53,18 @@ impl Pace {
     pub(super) fn spend(&mut self, bytes: usize) {
         self.credit -= i64::try_from(bytes).unwrap_or(i64::MAX);
     }
-
-    fn tick_bytes(&self) -> i64 {
-        let bytes = self.bytes_per_second.min(BYTES_PER_SECOND_MAX) * TICK_MS / 1_000;
-        (bytes << self.doublings).max(1).cast_signed()
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Bytes received in one second, if each piece arrives as soon as it is requested.
-    fn second(pace: &mut Pace, piece: usize) -> usize {
+    /// Bytes sent in one second, if a request is always waiting.
+    fn second(pace: &mut Pace, piece: usize, written: u64, data_bytes: u64) -> usize {
         let mut bytes = 0;
-        for _ in 0..1_000 / TICK_MS {
-            pace.tick();
+        for _ in 0..TICKS_PER_SECOND {
+            pace.applied(written / TICKS_PER_SECOND);
+            pace.tick(data_bytes);
             while pace.allows_more() {
                 pace.spend(piece);
                 bytes += piece;
@@ -80,42 +77,27 @@ mod tests {
     fn the_speed_does_not_depend_on_the_size_of_the_pieces() {
         for piece in [1, 1_000, 10_000, 64_000, 300_000] {
             let mut pace = Pace::new(1_000_000);
-            pace.begin(0);
-            let bytes = second(&mut pace, piece) + second(&mut pace, piece);
-            assert!(
-                (1_900_000..=2_000_000 + piece + 10_000).contains(&bytes),
-                "{bytes} in pieces of {piece}"
-            );
+            let bytes = second(&mut pace, piece, 0, 0) + second(&mut pace, piece, 0, 0);
+            assert!((2_000_000..=2_000_000 + piece).contains(&bytes), "{bytes} in pieces of {piece}");
         }
     }
 
     #[test]
-    fn a_repeated_transfer_is_twice_as_fast() {
-        let mut pace = Pace::new(1_000_000);
-        pace.begin(0);
-        let mut bytes = vec![second(&mut pace, 1_000)];
-        for now_ms in [10_000, 20_000] {
-            pace.end(now_ms);
-            pace.begin(now_ms + 1_000);
-            bytes.push(second(&mut pace, 1_000));
-        }
-        pace.end(30_000);
-        pace.begin(30_000 + TOO_SLOW_WITHIN_MS);
-        bytes.push(second(&mut pace, 1_000));
-        let about = |bytes: usize| (bytes + 50_000) / 100_000;
-        assert_eq!(bytes.into_iter().map(about).collect::<Vec<_>>(), [10, 20, 40, 10]);
+    fn the_speed_follows_the_writes_and_the_size_of_the_data() {
+        let megabytes = |written, data_bytes| {
+            let mut pace = Pace::new(1_000_000);
+            let seconds: Vec<_> = (0..6).map(|_| second(&mut pace, 1_000, written, data_bytes)).collect();
+            (seconds[5] + 500_000) / 1_000_000
+        };
+        assert_eq!([megabytes(100_000, 0), megabytes(2_000_000, 0), megabytes(0, 3_000_000_000)], [1, 8, 5]);
     }
 
     #[test]
     fn any_configured_speed_works() {
         for rate in [0, 1, u64::MAX] {
             let mut pace = Pace::new(rate);
-            for _ in 0..100 {
-                pace.begin(0);
-                pace.tick();
-                assert!(pace.allows_more());
-                pace.end(0);
-            }
+            pace.tick(u64::MAX);
+            assert!(pace.allows_more());
         }
     }
 }

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use super::ASK_AGAIN_MS;
 
 /// The most pieces in flight to one server. With pieces of 256 KiB and a round trip of 0.1 s, this is enough
-/// for the initial speed limit of a transfer.
+/// for 40 MiB/s.
 pub(super) const PIECES_MAX: usize = 16;
+/// After a missing piece, one more piece may be in flight each time that this many pieces have arrived.
+const PIECES_PER_RECOVERY: u64 = 64;
 
 /// A part of a snapshot file.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub(super) struct Pieces {
     /// The limit for `ahead`. It shrinks when a piece is missing: the network may be too slow, or the sender
     /// may ignore a request while it reads for the previous one, as older versions do.
     ahead_max: usize,
+    /// Pieces that have arrived since `ahead_max` last changed.
+    arrivals: u64,
     /// When a piece was last requested, or has arrived.
     moved_ms: u64,
 }
@@ -61,6 +65,7 @@ impl Pieces {
             total: 0,
             ahead: 1,
             ahead_max: PIECES_MAX,
+            arrivals: 0,
             moved_ms: now_ms,
         }
     }
@@ -78,16 +83,14 @@ impl Pieces {
         offset >= self.arrived
     }
 
-    /// The size of most pieces; 0 until the first one has arrived.
-    pub(super) fn piece_bytes(&self) -> usize {
-        usize::try_from(self.piece_bytes).expect("the size of bytes in memory")
-    }
-
     /// The offset of the next piece to request.
     pub(super) fn ask(&mut self, now_ms: u64) -> Option<u64> {
         if self.asked > self.arrived && now_ms.saturating_sub(self.moved_ms) >= ASK_AGAIN_MS {
-            self.ahead_max = (self.ahead / 2).max(1);
-            self.ahead = self.ahead_max;
+            // The first piece of a large snapshot is always late, because the sender verifies the file.
+            if self.total > 0 {
+                (self.ahead_max, self.arrivals) = ((self.ahead / 2).max(1), 0);
+                self.ahead = self.ahead_max;
+            }
             self.begin_again(self.arrived);
         }
         let ahead_bytes = self.ahead as u64 * self.piece_bytes;
@@ -121,6 +124,10 @@ impl Pieces {
                 // offsets.
                 self.piece_bytes = length;
                 self.begin_again(self.arrived);
+            }
+            self.arrivals += 1;
+            if self.arrivals == PIECES_PER_RECOVERY {
+                (self.ahead_max, self.arrivals) = (PIECES_MAX.min(self.ahead_max + 1), 0);
             }
             self.ahead = self.ahead_max.min(self.ahead + 1);
             self.storing += 1;
@@ -211,6 +218,29 @@ mod tests {
             }
         }
         assert_eq!(waits, 1);
+    }
+
+    #[test]
+    fn a_late_first_piece_does_not_slow_the_transfer_down() {
+        let mut pieces = Pieces::new(0, 0);
+        assert_eq!([ask_all(&mut pieces, 0), ask_all(&mut pieces, ASK_AGAIN_MS)], [[0], [0]]);
+        deliver(&mut pieces, &[0], ASK_AGAIN_MS);
+        assert_eq!(ask_all(&mut pieces, ASK_AGAIN_MS), [100, 200]);
+    }
+
+    #[test]
+    fn a_long_transfer_recovers_from_a_pause() {
+        let mut pieces = Pieces::new(0, 0);
+        let mut round = |now_ms, is_lost: bool| {
+            let offsets = ask_all(&mut pieces, now_ms);
+            for offset in offsets.iter().filter(|_| !is_lost) {
+                pieces.arrive(Piece { total: u64::MAX, ..sized(*offset, PIECE) }, now_ms);
+                pieces.store(offset + PIECE);
+            }
+            offsets.len()
+        };
+        assert_eq!([round(0, false), round(0, true), round(ASK_AGAIN_MS, false)], [1, 2, 1]);
+        assert_eq!((0..300).map(|_| round(ASK_AGAIN_MS, false)).last(), Some(PIECES_MAX));
     }
 
     #[test]

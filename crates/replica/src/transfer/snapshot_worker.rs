@@ -12,12 +12,13 @@ use bytes::Bytes;
 use quorate_raft::Position;
 use quorate_storage::snapshot::is_possible;
 use quorate_storage::{
-    ClusterId, Disk, DiskError, SnapshotError, SnapshotFile, SnapshotReader, SnapshotReceiver,
+    ClusterId, Disk, DiskError, LogReader, SnapshotError, SnapshotFile, SnapshotReader, SnapshotReceiver,
     SnapshotWriter, StateError,
 };
 
 use crate::machine::Machine;
 use crate::machine::snapshot::{Blocks, LoadError, LoadWorker, MachineSnapshot, Splitter};
+use crate::status::LogDamage;
 use crate::transfer::jobs::{SnapshotJob, SnapshotNews};
 use backups::OpenBackups;
 use reading::{PieceRequest, SnapshotReading};
@@ -29,7 +30,7 @@ pub enum RestoreError {
     #[error(transparent)]
     File(#[from] SnapshotError),
     /// The file is intact, but its content is not a valid state.
-    #[error("{name}: {error}; keep the folder for examination, and do not start a server on it")]
+    #[error("{name}: {error}; keep the data directory for examination, and do not start a server on it")]
     Content {
         /// The name of the file.
         name: String,
@@ -131,9 +132,11 @@ pub enum Worked {
 /// Says whether there is memory for the state of a snapshot of this many bytes.
 type HasRoom = Box<dyn Fn(u64) -> bool + Send>;
 
-/// Writes, receives and reads the snapshot files of one data directory, a small part per call.
+/// Writes, receives and reads the snapshot files of one data directory, and reads its log, a small part per
+/// call.
 pub struct SnapshotWorker {
     disk: Arc<dyn Disk>,
+    log: LogReader,
     jobs: VecDeque<SnapshotJob>,
     writing: Option<Writing>,
     receiving: Option<SnapshotReceiver>,
@@ -144,9 +147,10 @@ pub struct SnapshotWorker {
 
 impl SnapshotWorker {
     /// Works in the data directory on this disk.
-    pub fn new(disk: Arc<dyn Disk>) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, log: LogReader) -> Self {
         Self {
             disk,
+            log,
             jobs: VecDeque::new(),
             writing: None,
             receiving: None,
@@ -193,6 +197,11 @@ impl SnapshotWorker {
             Some(SnapshotJob::Read { to, cluster, last, offset, length }) => {
                 let request = PieceRequest { to, cluster, last, offset, length };
                 self.reading.ask(&*self.disk, request)
+            }
+            Some(SnapshotJob::ReadLog { load, archiver }) => {
+                let read = self.log.read(load.first.index, load.last, load.bytes_max);
+                let entries = read.map_err(|error| LogDamage { file: error.file(), why: error.to_string() });
+                Ok(Worked::Done(SnapshotNews::LogRead { load, archiver, entries }))
             }
             Some(SnapshotJob::Backup(job)) => {
                 let news = self.backups.work(&*self.disk, job)?;

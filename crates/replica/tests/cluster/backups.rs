@@ -99,6 +99,7 @@ fn restored(backups: &[&[u8]]) -> Cluster {
         let position: Position = file.position();
         let hard_state = HardState { term: position.term, vote: None };
         let log = Restored {
+            on_disk: None,
             hard_state,
             base: position,
             entries: Vec::new(),
@@ -299,6 +300,7 @@ fn a_backup_without_a_usable_snapshot_takes_a_new_one() {
                 | SnapshotJob::Receive { .. }
                 | SnapshotJob::Store { .. }
                 | SnapshotJob::Read { .. }
+                | SnapshotJob::ReadLog { .. }
                 | SnapshotJob::Close
                 | SnapshotJob::Abandon { .. }
                 | SnapshotJob::Backup(_) => continue,

@@ -1,8 +1,9 @@
-//! The part of the log that stays in memory. A follower that was offline gets entries from it, or a snapshot
-//! if they are gone.
+//! The parts of the log that stay in memory and on disk. A follower that was offline gets entries from
+//! either, or a snapshot if they are gone.
 
 use quorate_raft::Position;
-use quorate_replica::transfer::SnapshotNews;
+use quorate_replica::Shortfall;
+use quorate_replica::transfer::backup::BackupCall;
 
 use super::snapshots::*;
 use super::*;
@@ -15,14 +16,7 @@ const MEMORY_BYTES: u64 = 1_000;
 
 /// Three servers that keep few applied entries in memory, and take no snapshots automatically.
 fn forgetful() -> Cluster {
-    let mut cluster = Cluster::configured(0, |config| {
-        (config.log_memory_bytes, config.log_memory_part, config.log_tail_bytes) =
-            (MEMORY_BYTES, u64::MAX, 0);
-    });
-    for number in 1..=3 {
-        let identity = Identity::new(id(number), Incarnation(100 + number));
-        cluster.start(3, identity, Restored::default());
-    }
+    let mut cluster = Cluster::configured(3, |config| config.log_memory_bytes = MEMORY_BYTES);
     cluster.run(100);
     cluster
 }
@@ -94,14 +88,14 @@ fn entries_stay_in_memory_until_they_are_on_the_disk() {
 }
 
 #[test]
-fn a_follower_that_was_offline_for_a_moment_gets_entries() {
+fn a_follower_that_was_offline_gets_entries_from_the_disk() {
     let mut cluster = forgetful();
     let (away, leader) = follower_and_leader(&cluster);
     write_bytes(&mut cluster, leader, 5 * MEMORY_BYTES);
     cluster.cut.insert(away);
-    // After such a long silence, the leader keeps nothing for it.
-    write_bytes(&mut cluster, leader, MEMORY_BYTES / 4);
+    write_bytes(&mut cluster, leader, 30 * MEMORY_BYTES);
     cluster.run(150);
+    assert!(base(&cluster, leader) > raft(&cluster, away).last().index);
     cluster.cut.clear();
     cluster.run(50);
     assert_eq!(cluster.digests().len(), 1);
@@ -115,7 +109,7 @@ fn a_follower_that_was_offline_for_a_moment_gets_entries() {
 /// There is no snapshot yet, so the leader takes one for this follower, although the clients keep writing
 /// much more than the memory limit of the log.
 #[test]
-fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
+fn a_follower_that_needs_a_damaged_entry_gets_a_snapshot() {
     let mut cluster = forgetful();
     let (away, leader) = follower_and_leader(&cluster);
     for key in ["a", "b", "c", "d"] {
@@ -126,6 +120,7 @@ fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
     cluster.run(150);
     let needed = raft(&cluster, away).last().index;
     assert!(base(&cluster, leader) > needed);
+    cluster.servers.get_mut(&leader).unwrap().damaged = needed.next();
     assert_eq!((raft(&cluster, leader).snapshot(), jobs(&cluster)), (Position::ZERO, 0));
     cluster.cut.clear();
     let mut rounds = 0;
@@ -135,10 +130,11 @@ fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
         write_bytes(&mut cluster, leader, MEMORY_BYTES / 5);
         run_keeping(&mut cluster, 1);
     }
-    assert!(rounds > 20, "{rounds} rounds: nothing happened meanwhile");
+    assert!(rounds > 1, "nothing happened meanwhile");
     let taken: Vec<u64> =
         (1..=3).map(|node| cluster.servers[&id(node)].replica.status().snapshots.taken).collect();
     assert_eq!(taken.iter().sum::<u64>(), 1, "{taken:?}");
+    assert_eq!(cluster.servers[&leader].replica.status().log_damage.unwrap().why, "a bit has flipped");
     run_keeping(&mut cluster, 20);
     assert_eq!(cluster.digests().len(), 1);
     // The leader keeps nothing for it any more.
@@ -147,27 +143,13 @@ fn a_follower_that_was_offline_for_long_gets_a_snapshot() {
     assert!((1..=3).map(id).all(|node| raft(&cluster, node).log_bytes() as u64 <= MEMORY_BYTES));
 }
 
-/// A follower that needs a deleted entry gets the whole state. The larger the state, the more entries are
-/// worth keeping.
-#[test]
-fn a_larger_state_keeps_more_of_the_log_in_memory() {
-    let mut cluster = Cluster::configured(0, |config| {
-        (config.log_memory_bytes, config.log_memory_part, config.log_tail_bytes) = (MEMORY_BYTES, 4, 0);
-    });
-    cluster.start(1, Identity::new(id(1), Incarnation(101)), Restored::default());
-    cluster.run(100);
-    assert_eq!(cluster.call(id(1), put("large", &"x".repeat(100_000))), Reply::OK);
-    write_bytes(&mut cluster, id(1), 100_000);
-    cluster.run(10);
-    let held = raft(&cluster, id(1)).log_bytes();
-    assert!((24_000..26_000).contains(&held), "{held} bytes");
-}
-
-/// The position of the snapshot that the leader begins to take for a lagging server.
+/// The position of the snapshot that the leader begins to take because it cannot read the entries of a
+/// lagging server.
 fn taken_for_laggard(cluster: &mut Cluster, away: NodeId, leader: NodeId) -> Position {
     cluster.cut.insert(away);
     write_bytes(cluster, leader, 5 * MEMORY_BYTES);
     cluster.run(150);
+    cluster.servers.get_mut(&leader).unwrap().damaged = base(cluster, leader);
     cluster.cut.clear();
     cluster.run(50);
     let job = cluster.servers.get_mut(&leader).unwrap().jobs.pop_front();
@@ -227,7 +209,7 @@ fn a_leader_with_a_full_disk_keeps_the_entries_that_a_follower_needs() {
 fn the_disk_keeps_a_part_of_the_log_before_a_snapshot() {
     let mut cluster = Cluster::configured(0, |config| {
         (config.log_bytes_max, config.log_tail_bytes) = (20_000, 800);
-        (config.log_memory_bytes, config.log_memory_part) = (0, u64::MAX);
+        config.log_memory_bytes = 0;
     });
     cluster.start(1, Identity::new(id(1), Incarnation(101)), Restored::default());
     cluster.run(100);
@@ -264,10 +246,10 @@ fn entries_that_a_live_follower_needs_stay_in_the_log_up_to_a_limit() {
         };
         cluster.step(leader, Event::Request(asked));
         settle_without_disk_of(cluster, slow);
-        longest = longest.max(raft(cluster, leader).log_bytes() as u64);
+        longest = longest.max(cluster.servers[&leader].replica.status().log_disk_bytes);
     };
     let mut snapshots = 0;
-    while base(&cluster, leader) <= held_after {
+    while raft(&cluster, leader).start().index <= held_after {
         assert!(snapshots < 3, "it holds more than its bound");
         for _ in 0..LOG_BYTES_MAX / 200 {
             write(&mut cluster);
@@ -277,7 +259,7 @@ fn entries_that_a_live_follower_needs_stay_in_the_log_up_to_a_limit() {
         finish(&mut cluster, leader);
         snapshots += 1;
         if snapshots == 1 {
-            assert_eq!(base(&cluster, leader), held_after, "what it needs, and no more");
+            assert_eq!(raft(&cluster, leader).start().index, held_after, "what it needs, and no more");
         }
         // The follower still sends messages.
         for _ in 0..10 {
@@ -290,6 +272,172 @@ fn entries_that_a_live_follower_needs_stay_in_the_log_up_to_a_limit() {
     run_keeping(&mut cluster, 300);
     assert!(raft(&cluster, slow).snapshot().index > Index::ZERO);
     assert_eq!(cluster.digests().len(), 1);
+}
+
+const DATA_BYTES: u64 = 50_000;
+
+/// Three servers whose log grows with the data, and whose data is much larger than `log_bytes_max`.
+fn with_much_data() -> Cluster {
+    let mut cluster = Cluster::configured(3, |config| {
+        (config.log_bytes_max, config.log_memory_bytes) = (LOG_BYTES_MAX, MEMORY_BYTES);
+        (config.log_grows, config.log_tail_grows) = (true, true);
+        config.snapshot_bytes_per_second = 10_000;
+    });
+    cluster.run(100);
+    for key in 0..DATA_BYTES / 1_000 {
+        assert_eq!(cluster.call(id(1), put(&key.to_string(), &"x".repeat(1_000))), Reply::OK);
+    }
+    churn(&mut cluster, id(1), DATA_BYTES);
+    cluster
+}
+
+/// Writes this many bytes, 500 in each tick, while the snapshot workers run. Returns the longest log.
+fn churn(cluster: &mut Cluster, node: NodeId, bytes: u64) -> u64 {
+    let round = |_| {
+        assert_eq!(cluster.call(node, put("k", &"x".repeat(400))), Reply::OK);
+        run_keeping(cluster, 1);
+        status(cluster, node).log_disk_bytes
+    };
+    (0..bytes / 500).map(round).max().unwrap()
+}
+
+fn status(cluster: &Cluster, node: NodeId) -> quorate_replica::Status {
+    cluster.servers[&node].replica.status()
+}
+
+/// Reports the free space of a disk that has this capacity beside one snapshot.
+fn report_disk(cluster: &mut Cluster, node: NodeId, capacity: u64) {
+    let free_bytes = capacity.saturating_sub(status(cluster, node).log_disk_bytes);
+    cluster.step(node, Event::DiskSpace(DiskSpace { free_bytes, held_bytes: 0, is_held: false }));
+}
+
+#[test]
+fn a_snapshot_is_due_when_the_log_is_as_large_as_the_data() {
+    let mut cluster = with_much_data();
+    let before = status(&cluster, id(1)).snapshots.taken;
+    let longest = churn(&mut cluster, id(1), 10 * DATA_BYTES);
+    let taken = status(&cluster, id(1)).snapshots.taken - before;
+    assert!((7..=11).contains(&taken), "{taken} snapshots");
+    assert!((DATA_BYTES..DATA_BYTES * 3 / 2).contains(&longest), "{longest} bytes");
+}
+
+/// The disk has three times the size of the data. One follower is away, and the archiver has stopped.
+#[test]
+fn the_log_leaves_room_for_the_next_snapshot() {
+    let mut cluster = with_much_data();
+    let (away, leader) = follower_and_leader(&cluster);
+    let stored_ms = status(&cluster, leader).time_ms;
+    cluster.call(leader, Operation::Backup(BackupCall::Log { after: Position::ZERO, count: 1, stored_ms }));
+    cluster.cut.insert(away);
+    cluster.run(100);
+    let data = status(&cluster, leader).memory.total();
+    assert!(status(&cluster, leader).archive.is_some());
+    report_disk(&mut cluster, leader, 2 * data);
+    churn(&mut cluster, leader, DATA_BYTES);
+    let longest = churn(&mut cluster, leader, 5 * DATA_BYTES);
+    assert!((data / 2..data * 9 / 10).contains(&longest), "{longest} bytes of log for {data} bytes of data");
+}
+
+#[test]
+fn a_follower_that_has_missed_less_than_the_data_needs_no_snapshot_under_any_leader() {
+    let mut cluster = with_much_data();
+    let (away, leader) = follower_and_leader(&cluster);
+    let other = (1..=3).map(id).find(|node| ![away, leader].contains(node)).unwrap();
+    cluster.cut.insert(away);
+    churn(&mut cluster, leader, DATA_BYTES / 2);
+    cluster.step(other, Event::TakeSnapshot);
+    run_keeping(&mut cluster, 200);
+    assert!(raft(&cluster, other).snapshot().index > raft(&cluster, away).last().index);
+    cluster.cut = [leader].into();
+    run_keeping(&mut cluster, 300);
+    assert_eq!(cluster.call(away, put("k", "back")), Reply::OK);
+    assert_eq!(status(&cluster, away).snapshots.installed, 0);
+}
+
+/// Returns the follower, which needs a snapshot and has requested the first piece, and the leader.
+fn begin_transfer(cluster: &mut Cluster) -> (NodeId, NodeId) {
+    let (away, leader) = follower_and_leader(cluster);
+    cluster.cut.insert(away);
+    churn(cluster, leader, 3 * DATA_BYTES);
+    cluster.cut.clear();
+    run_until_received(cluster, away, 1);
+    (away, leader)
+}
+
+/// The follower is silent for seconds, as it is while it restarts to load the snapshot.
+#[test]
+fn the_first_transfer_succeeds_however_much_is_written_meanwhile() {
+    let mut cluster = with_much_data();
+    let (away, leader) = begin_transfer(&mut cluster);
+    let taken = status(&cluster, leader).snapshots.taken;
+    cluster.cut.insert(away);
+    churn(&mut cluster, leader, 4 * DATA_BYTES);
+    assert_eq!(status(&cluster, leader).snapshots.taken, taken, "snapshots wait for the transfer");
+    cluster.cut.clear();
+    churn(&mut cluster, leader, 12 * DATA_BYTES);
+    cluster.run(20);
+    assert_eq!((status(&cluster, away).snapshots.installed, cluster.digests().len()), (1, 1));
+    assert!(status(&cluster, leader).log_disk_bytes < 2 * DATA_BYTES);
+}
+
+#[test]
+fn a_transfer_that_fails_for_lack_of_room_is_reported() {
+    let mut cluster = with_much_data();
+    let (away, leader) = begin_transfer(&mut cluster);
+    cluster.cut.insert(away);
+    cluster.run(100);
+    report_disk(&mut cluster, leader, 3 * DATA_BYTES);
+    churn(&mut cluster, leader, 4 * DATA_BYTES);
+    let shortfall = status(&cluster, leader).shortfall;
+    let is_right = matches!(shortfall, Some(Shortfall::Room { server, room_bytes, .. })
+        if server == away && (DATA_BYTES..2 * DATA_BYTES).contains(&room_bytes));
+    assert!(is_right, "{shortfall:?}");
+    cluster.cut.clear();
+    run_keeping(&mut cluster, 2_000);
+    assert_eq!((status(&cluster, leader).shortfall, cluster.digests().len()), (None, 1));
+}
+
+#[test]
+fn a_follower_that_loses_ground_is_reported() {
+    let mut cluster = forgetful();
+    let (slow, leader) = follower_and_leader(&cluster);
+    cluster.stopped.insert(slow);
+    churn(&mut cluster, leader, 500 * 1_100);
+    let shortfall = status(&cluster, leader).shortfall;
+    let is_right = matches!(shortfall, Some(Shortfall::Speed { server, taken_per_second: 0..100, written_per_second, .. })
+        if server == slow && (40_000..60_000).contains(&written_per_second));
+    assert!(is_right, "{shortfall:?}");
+    cluster.stopped.clear();
+    cluster.run(650);
+    assert_eq!((status(&cluster, leader).shortfall, cluster.digests().len()), (None, 1));
+}
+
+/// The server stores every entry at once, but applies fewer entries in each tick than clients write.
+#[test]
+fn a_server_that_applies_too_slowly_reports_itself() {
+    let mut cluster = Cluster::configured(3, |config| {
+        (config.log_memory_bytes, config.apply_bytes_max) = (20 * MEMORY_BYTES, 400);
+    });
+    cluster.run(100);
+    let (slow, leader) = follower_and_leader(&cluster);
+    cluster.late.insert(slow, Vec::new());
+    cluster.busy.insert(slow);
+    for tick in 0..1_200 {
+        // Only a server that has a backlog applies in slices.
+        cluster.deaf = if tick < 10 { [slow].into() } else { BTreeSet::new() };
+        for _ in 0..8 {
+            cluster.call(leader, put("k", &"x".repeat(400)));
+        }
+        cluster.run(1);
+    }
+    let shortfall = status(&cluster, slow).shortfall;
+    let is_right = matches!(shortfall, Some(Shortfall::Speed { server, taken_per_second, written_per_second, .. })
+        if server == slow && taken_per_second < written_per_second / 2 && (300_000..500_000).contains(&written_per_second));
+    assert!(is_right, "{shortfall:?}");
+    assert!(raft(&cluster, slow).log_bytes() as u64 <= 30 * MEMORY_BYTES, "the backlog is on the disk");
+    cluster.late.clear();
+    cluster.run(9_050);
+    assert_eq!((status(&cluster, slow).shortfall, cluster.digests().len()), (None, 1));
 }
 
 /// Like [`Cluster::settle`], but the disk of one server hangs.

@@ -2,7 +2,6 @@
 //! from a downloaded one.
 
 use quorate_raft::Position;
-use quorate_replica::transfer::SnapshotNews;
 use quorate_replica::transfer::snapshot_worker::{self, Worked};
 use quorate_storage::SnapshotFile;
 use quorate_storage::snapshot::list;

@@ -169,6 +169,8 @@ fn persistence(server: &Server, status: &Status, text: &mut String) {
     line(text, "quorate_snapshot_failure", snapshots.failure.replace(['\r', '\n'], " "));
     line(text, "quorate_log_bytes", snapshots.log_bytes);
     line(text, "quorate_log_bytes_max", server.config.log_max());
+    line(text, "quorate_log_disk_bytes", status.log_disk_bytes);
+    line(text, "quorate_log_start_index", status.log_start);
     line(text, "quorate_disk_folder", server.config.data.display());
     if let Some(disk) = &status.disk {
         line(text, "quorate_disk_free_bytes", disk.free_bytes);

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | data: its accounted memory, plus a tenth | 55% |
 //! | clients | 14% |
-//! | the log: twice `--log-max`, for a slow follower or during a start | 13% |
+//! | the latest entries of the log, and the cache of its files | 13% |
 //! | the latest changes, the binary, and old values that a snapshot keeps while clients write | 5%, and what the rows above leave unused |
 //! | a reserve that is never used | 12.5% |
 

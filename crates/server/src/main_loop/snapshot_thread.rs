@@ -1,5 +1,5 @@
-//! The thread that writes, reads and receives snapshots, so that neither the main loop nor the log waits for
-//! them.
+//! The thread that writes, reads and receives snapshots, and reads earlier entries of the log, so that
+//! neither the main loop nor the syncs of the log wait for that work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
 
 use quorate_replica::transfer::snapshot_worker::{SnapshotWorker, Worked};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
-use quorate_storage::DiskError;
+use quorate_storage::{Disk, DiskError, LogReader};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::server::Server;
@@ -47,11 +47,11 @@ pub(crate) struct SnapshotThread {
 
 impl SnapshotThread {
     /// Starts the thread. It stores in `written` how many bytes of the current snapshot are written.
-    pub(crate) fn start(server: &Server, worker: SnapshotWorker) -> std::io::Result<Self> {
+    pub(crate) fn start(server: &Server, disk: Arc<dyn Disk>, log: LogReader) -> std::io::Result<Self> {
         let (folder, written) = (server.config.data.clone(), Arc::clone(&server.replica.snapshot_written));
         // A server that joins has no old state, so a restart would gain nothing.
         let at_start = server.process.resident_at_start;
-        let worker = worker.with_room(move |bytes| {
+        let worker = SnapshotWorker::new(disk, log).with_room(move |bytes| {
             let (own, needed) =
                 (resident_bytes().saturating_sub(at_start), bytes.saturating_mul(STATE_PER_SNAPSHOT_BYTE));
             SystemMemory::read().left_bytes().is_none_or(|left| needed <= left || own <= left / OWN_PART)

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use quorate_basis::file_disk::FileDisk;
 use quorate_basis::progress::Progress;
 use quorate_replica::Machine;
+use quorate_replica::config::LOG_MEMORY_BYTES;
 use quorate_storage::{Folder, FolderConfig, Incarnation, Outcome, SEGMENT_BYTES_DEFAULT, SnapshotReader};
 use tokio::sync::oneshot;
 use tracing::info;
@@ -100,7 +101,7 @@ fn read(config: &ServeConfig, at: &LoadProgress) -> anyhow::Result<Box<Loaded>> 
         node: config.id,
         fresh_incarnation: Incarnation(getrandom::u64().context("no random numbers")?),
         segment_bytes: segment_bytes(config.log_max()),
-        tail_bytes: config.log_tail(),
+        memory_bytes: LOG_MEMORY_BYTES,
     };
     let mut progress = Progress::new(format!("reading {}", name()), &|line| info!("{line}"));
     let mut machine = None;
@@ -133,14 +134,14 @@ fn describe(folder: &Folder, data: &Path) {
             cut.at, cut.index
         ),
     }
-    let (snapshot, entries) = (folder.restored.snapshot, &folder.restored.entries);
-    let behind = entries.iter().filter(|entry| entry.position.index > snapshot.index).count();
+    let (snapshot, last) = (folder.restored.snapshot, folder.wal.last());
+    let behind = last.index.distance_from(snapshot.index);
     info!(
         "the data folder {}: {}, {} entries, {behind} of them after it, last {}",
         data.display(),
         if snapshot.index.0 == 0 { "no snapshot".to_owned() } else { format!("a snapshot at {snapshot}") },
-        entries.len(),
-        folder.wal.last()
+        last.index.distance_from(folder.restored.start().index),
+        last
     );
 }
 

@@ -2,6 +2,7 @@
 //! output, `INFO`, `/readyz`, the metrics and the console show the result, and `docs/guides/repair.md` has
 //! the next step for every problem.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_basis::open_files;
@@ -20,6 +21,7 @@ use crate::peers::reports::Heard;
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 use crate::watch::archive_age::archive_late;
+use crate::watch::log_problems::{cannot_catch_up, log_damaged};
 use crate::watch::reach::Reach;
 
 /// The server warns when this fraction of the memory limit is used.
@@ -98,6 +100,8 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
                 data_refused(status),
                 servers_missing(server, status),
                 Reach::of(server, status).problem().map(|text| Problem { kind: Kind::ServersApart, text }),
+                status.shortfall.map(cannot_catch_up),
+                log_damaged(server, status),
                 disk_full(server, status).or_else(|| disk_low(server, status)),
                 disk_slow(server),
                 memory_full(server, status),
@@ -277,7 +281,12 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
         );
         return Some(Problem { kind: Kind::DiskLow, text });
     }
-    let needed_bytes = server.config.disk_needed(status.memory.total());
+    // The log gives back what it keeps for others or beyond `--log-max`, and a snapshot that is being written
+    // already has a part of its space.
+    let required_log_bytes = status.snapshots.log_bytes.min(server.config.log_max());
+    let spare_bytes = status.log_disk_bytes.saturating_sub(required_log_bytes)
+        + server.replica.snapshot_written.load(Ordering::Relaxed);
+    let needed_bytes = server.config.disk_needed(status.memory.total()).saturating_sub(spare_bytes);
     let text = format!(
         "the disk will soon be full: {} are free for {}, and the next snapshot and the log need up to {}. Make room, or lower \
          --log-max",

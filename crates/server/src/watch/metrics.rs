@@ -203,7 +203,7 @@ fn memory_and_disk(server: &Server, status: &Status) -> Vec<Metric> {
         one("log_bytes", "Bytes of the log after the latest snapshot", status.snapshots.log_bytes),
         one(
             "log_max_bytes",
-            "Size of the log at which the server takes a snapshot (--log-max)",
+            "Size of the log at which the server takes a snapshot (--log-max). Without that setting, the log can grow further, to the size of the data",
             server.config.log_max(),
         ),
         one("snapshot_index", "Index of the last entry that the latest snapshot contains", status.snapshot),

@@ -60,7 +60,7 @@ fn catches_up_on(
     service.queue_calls(clerk, (KEYS..100_000).map(put));
     service.run_for(10 * SECOND)?;
     let leader = service.leader()?;
-    let base = |service: &Service, host| service.raft(host).map(|raft| raft.base().index);
+    let base = |service: &Service, host| service.raft(host).map(|raft| raft.start().index);
     assert!(
         (0..2).all(|host| base(&service, host) > Some(last(&service.world, AWAY))),
         "the server needs a snapshot"

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate_raft::{Entry, HardState, Index, Membership, Payload, Position, Restored, Term, WriteId};
+use quorate_raft::{Entry, HardState, Index, Membership, Payload, Position, Restored, WriteId};
 use quorate_replica::replica::DiskWrite;
 
 use crate::world::network::HostIndex;
@@ -62,7 +62,7 @@ fn mix(x: u64) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub struct LogModel {
     base: (Position, Chain),
-    links: Vec<(Term, Chain)>,
+    links: Vec<(Entry, Chain)>,
     memberships: Vec<(Index, Arc<Membership>)>,
 }
 
@@ -87,8 +87,12 @@ impl LogModel {
 
     /// The position of the last entry, or the base.
     pub fn last(&self) -> Position {
-        let index = Index(self.base_index() + self.links.len() as u64);
-        self.links.last().map_or(self.base.0, |(term, _)| Position::new(*term, index))
+        self.links.last().map_or(self.base.0, |(entry, _)| entry.position)
+    }
+
+    /// The entries after `after`, in order.
+    pub fn entries_after(&self, after: Index) -> impl Iterator<Item = &Entry> {
+        self.links.iter().skip(after.distance_from(self.base()) as usize).map(|(entry, _)| entry)
     }
 
     /// Whether the log has this chain at `index`. Entries before the base were committed; that was checked
@@ -115,7 +119,7 @@ impl LogModel {
         }
         self.links.truncate(at - 1);
         let before = self.links.last().map_or(self.base.1, |(_, chain)| *chain);
-        self.links.push((entry.position.term, before.then(entry)));
+        self.links.push((entry.clone(), before.then(entry)));
         while self.memberships.pop_if(|(index, _)| *index >= entry.position.index).is_some() {}
         if let Payload::Membership(membership) = &entry.payload {
             self.memberships.push((entry.position.index, Arc::clone(membership)));

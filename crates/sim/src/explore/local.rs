@@ -77,7 +77,7 @@ impl Disk {
             self.entries.clear();
         }
         let Self { hard_state, base, entries, snapshot } = self.clone();
-        Restored { hard_state, base, entries, snapshot, membership: None }
+        Restored { hard_state, on_disk: None, base, entries, snapshot, membership: None }
     }
 }
 
@@ -305,8 +305,17 @@ impl Outcome {
     fn take(&mut self, input: Input, sabotage: Option<Sabotage>) {
         let id = self.local.node.id();
         let effects = self.local.node.step(input);
-        let Effects { send_now, persist, install, apply: _, more_to_apply, proposed: _, reads, fetch } =
-            effects;
+        let Effects {
+            send_now,
+            persist,
+            install,
+            apply: _,
+            more_to_apply,
+            proposed: _,
+            reads,
+            fetch,
+            load: _,
+        } = effects;
         self.installed = install.or(self.installed);
         self.local.fetched = fetch.map(|fetch| fetch.last).or(self.local.fetched);
         assert!(!more_to_apply, "the bounds are below what one step hands over");

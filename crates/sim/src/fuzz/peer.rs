@@ -79,6 +79,7 @@ fn some_log() -> Restored {
         .map(|(index, (term, payload))| Entry { position: Position::new(Term(term), Index(index)), payload });
     let hard_state = HardState { term: Term(2), vote: Some(id(2)) };
     Restored {
+        on_disk: None,
         hard_state,
         base: Position::ZERO,
         entries: entries.collect(),

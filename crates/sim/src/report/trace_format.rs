@@ -147,6 +147,10 @@ impl fmt::Display for SnapshotText<'_> {
                 write!(f, "snapshot {last} for {to} is damaged: {why}")
             }
             SnapshotNews::NotTaken { position, why } => write!(f, "snapshot {position} failed: {why}"),
+            SnapshotNews::LogRead { load, entries, .. } => match entries {
+                Ok(entries) => write!(f, "{} entries read from {} on", entries.len(), load.first),
+                Err(damage) => write!(f, "entry {} is not read: {}", load.first, damage.why),
+            },
             SnapshotNews::Backup(BackupNews::Read { number, piece, .. }) => {
                 let bytes = piece.as_ref().map_or(0, Value::len);
                 write!(f, "backup {number}: {bytes} bytes read")

@@ -36,6 +36,12 @@ pub struct Flags {
     /// Bits flip on the disk of the leader, in its snapshots if it has any.
     #[serde(default)]
     pub rot_hits_leader: bool,
+    /// Bits flip only in the log.
+    #[serde(default)]
+    pub rot_hits_log: bool,
+    /// The log grows with the data, as it does if `--log-max` is not set.
+    #[serde(default)]
+    pub log_grows: bool,
     /// Members restart with an older or a newer version. The upgrade is never finished.
     #[serde(default)]
     pub programs_differ: bool,

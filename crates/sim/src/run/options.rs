@@ -118,13 +118,13 @@ pub struct HostOptions {
     pub history_bytes_max: usize,
     /// Bytes of entries that stay in the log behind a snapshot.
     pub log_tail_bytes: u64,
-    /// Bytes of applied entries that stay in memory, if that is more than `log_tail_bytes`.
+    /// Bytes of committed entries that stay in memory. Earlier entries are read from the disk.
     pub log_memory_bytes: u64,
     /// Bytes of a snapshot in one message.
     pub snapshot_chunk_bytes: usize,
     /// Milliseconds between two comparisons of the servers' states.
     pub check_interval_ms: u64,
-    /// The initial rate at which a server requests pieces of a snapshot.
+    /// The lowest rate at which a server sends pieces of a snapshot.
     pub snapshot_chunks_per_second: u64,
     /// Whether an idle disk prepares the next segment.
     pub prepares_segments: bool,
@@ -344,7 +344,9 @@ impl Options {
         options.workload.regulars = Prng::new(prng.clone().draw() ^ REGULARS).below(3) as u32;
         options.workload.relayed = Prng::new(prng.clone().draw() ^ RELAYED).below(3) as u32;
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
-        options.host.log_memory_bytes = log_memory(&mut Prng::new(prng.clone().draw() ^ FORGETS));
+        let forgets = &mut Prng::new(prng.clone().draw() ^ FORGETS);
+        (options.host.log_memory_bytes, options.faults.flags.log_grows) =
+            (log_memory(forgets), forgets.chance(0.4));
         // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options

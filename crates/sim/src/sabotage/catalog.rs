@@ -519,8 +519,36 @@ pub const SABOTAGES: &[Sabotage] = &[
     named("forget-before-sync", "entries leave the memory before they are on disk", conditions::short_logs),
     named(
         "no-snapshot-for-laggards",
-        "no snapshot is made for a follower that needs one",
+        "no snapshot is made for a follower that needs a damaged entry",
+        conditions::rotten_logs,
+    ),
+    named("damaged-entry-read", "an entry is read back without its checksum", conditions::rotten_logs),
+    named("damaged-log-kept", "a damaged entry is read again and again", conditions::rotten_logs),
+    named("replaced-entry-read", "the disk returns an entry that was replaced", conditions::short_logs),
+    named(
+        "replaced-entry-used",
+        "a replaced entry is read, and its term is not checked",
         conditions::short_logs,
+    ),
+    named(
+        "entries-on-disk-committed",
+        "entries count as committed if they are only on disk",
+        conditions::short_logs,
+    ),
+    named(
+        "members-on-disk-ignored",
+        "a start forgets memberships that stay on disk",
+        conditions::members_on_disk,
+    ),
+    named(
+        "kept-log-deleted",
+        "the disk deletes entries that the log still offers",
+        conditions::compacted_logs,
+    ),
+    named(
+        "skipped-write-read-back",
+        "an entry from the disk is sent with its skipped write",
+        costly_writes::poison_on_disk,
     ),
     named(
         "purged-log-to-send",

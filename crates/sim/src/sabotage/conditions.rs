@@ -3,6 +3,7 @@
 
 mod clients;
 mod clocks;
+mod logs;
 
 use quorate_replica::replica::LOG_MEMORY_BYTES;
 
@@ -14,6 +15,7 @@ use crate::world::schedule::{MS, SECOND};
 
 pub(super) use clients::*;
 pub(super) use clocks::*;
+pub(super) use logs::*;
 
 /// Fewer clients and less time than in a normal run: most bugs show early or never.
 pub(super) fn light(options: &mut Options, prng: &mut Prng) {
@@ -22,7 +24,7 @@ pub(super) fn light(options: &mut Options, prng: &mut Prng) {
     options.workload.pipelined_clients = prng.between(0, 2) as u32;
     options.workload.pipeline_depth = prng.between(1, 8) as u32;
     options.workload.padding_max = options.workload.padding_max.min(200);
-    options.host.log_memory_bytes = LOG_MEMORY_BYTES;
+    (options.host.log_memory_bytes, options.faults.flags.log_grows) = (LOG_MEMORY_BYTES, false);
 }
 
 /// Conditions with so few operations that almost only consensus is active.
@@ -465,18 +467,6 @@ pub(super) fn subscribers(options: &mut Options, prng: &mut Prng) {
     options.faults.process_crash = None;
     options.faults.all_crash = None;
     options.faults.lasts_max = prng.between(1_000, 3_000) * MS;
-}
-
-/// Servers are cut off and keep almost nothing of their logs in memory. So a server that was away needs a
-/// snapshot, which must first be taken for that server.
-pub(super) fn short_logs(options: &mut Options, prng: &mut Prng) {
-    elections(options, prng);
-    options.host.log_bytes_max = NO_SNAPSHOTS;
-    options.host.log_tail_bytes = 0;
-    options.host.log_memory_bytes = prng.between(0, 500);
-    options.host.sync_max = prng.between(5, 60) * MS;
-    options.workload.think_max = options.workload.think_max.min(30 * MS);
-    options.faults.lasts_max = prng.between(1_500, 4_000) * MS;
 }
 
 /// Snapshots are in flight for so long that the logs overtake them. Some servers keep long logs and take over

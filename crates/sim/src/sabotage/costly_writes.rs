@@ -1,7 +1,7 @@
 //! The conditions for bugs with writes that crash servers or take long.
 
 use super::conditions::light;
-use crate::run::options::{FaultOptions, Options};
+use crate::run::options::{FaultOptions, NO_SNAPSHOTS, Options};
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, SECOND};
@@ -73,4 +73,12 @@ pub(super) fn long_scripts(options: &mut Options, _: &mut Prng) {
     options.workload.regulars = 0;
     options.workload.relayed = 0;
     options.workload.guests = 0;
+}
+
+/// Some writes crash every server. Later, new servers join, and get the log from the leader's disk.
+pub(super) fn poison_on_disk(options: &mut Options, prng: &mut Prng) {
+    poison_for_some(options, prng);
+    options.faults.flags.poison.iter_mut().for_each(|poison| poison.spares_from = 4);
+    (options.spares, options.faults.change) = (2, Some(3 * SECOND));
+    (options.host.log_bytes_max, options.host.log_memory_bytes) = (NO_SNAPSHOTS, 0);
 }

@@ -175,6 +175,12 @@ impl World {
         let mut files: Vec<(String, u64)> = files.collect();
         // Prefer snapshots, because they would rarely be hit among the many log segments.
         let prefers_snapshots = self.random.faults.chance(0.5) || self.options.faults.flags.rot_hits_leader;
+        if self.options.faults.flags.rot_hits_log {
+            files.retain(|(name, _)| LogOffset::segment_of(name).is_some());
+            if files.is_empty() {
+                return;
+            }
+        }
         if prefers_snapshots && files.iter().any(|(name, _)| is_complete(name)) {
             files.retain(|(name, _)| is_complete(name));
         }
@@ -183,6 +189,15 @@ impl World {
         disk.flip_bit(name, offset, bit);
         self.hosts[host].is_rotten = true;
         self.mark(Some(host), format!("a bit of {name} on n{} flips, in byte {offset}", host + 1));
+    }
+
+    /// A server stops by itself. That is correct only if its disk has damaged an entry that it has to apply.
+    pub(crate) fn halted(&mut self, host: HostIndex, why: &str) -> Result<(), Violation> {
+        if !self.hosts[host].is_rotten || !why.contains("is unreadable") {
+            return Err(Violation { invariant: "halt", details: format!("n{}: {why}", host + 1) });
+        }
+        self.stays_away(host, &why);
+        Ok(())
     }
 
     /// A server has found that its data directory is damaged. It must not start, and the others continue

@@ -1,9 +1,11 @@
 //! Checks a server after each of its steps.
 
-use quorate_raft::{Index, Role};
+use quorate_raft::sabotage::correctly;
+use quorate_raft::{Index, Restored, Role};
 use quorate_replica::Standing;
 use quorate_replica::cluster::member_info::MemberInfo;
 use quorate_replica::replica::DiskWrite;
+use quorate_storage::Folder;
 
 use crate::checks::effects::Effects;
 use crate::invariants::{View, Violation, amnesia, false_alarm};
@@ -57,6 +59,21 @@ impl World {
         Ok(())
     }
 
+    /// Checks the log that a start has found, including the entries that stay on disk.
+    pub(super) fn check_recovery(&mut self, host: HostIndex, folder: &Folder) -> Result<(), Violation> {
+        let (restored, reader) = (&folder.restored, folder.wal.reader());
+        let on_disk = reader.entries(restored.start().index, restored.base.index);
+        let read =
+            correctly(|| on_disk.chain(restored.entries.iter().cloned().map(Ok)).collect::<Result<_, _>>());
+        let entries = read.map_err(|error| Violation {
+            invariant: "recovery",
+            details: format!("n{}: {error}", host + 1),
+        })?;
+        let Restored { hard_state, snapshot, .. } = *restored;
+        let whole = Restored { hard_state, base: restored.start(), entries, snapshot, ..Restored::default() };
+        self.invariants.restarted(host, &whole)
+    }
+
     /// Checks everything that this step can have affected.
     pub(super) fn check(&mut self, host: HostIndex, written: &[DiskWrite]) -> Result<(), Violation> {
         let has_reason = self.has_reason_to_wait(host);
@@ -69,6 +86,10 @@ impl World {
         let is_corrupted = self.hosts[host].is_corrupted;
         let any_corrupted = self.hosts.iter().any(|host| host.is_corrupted);
         false_alarm::check(host, process.replica.agreement(), is_corrupted, any_corrupted)?;
+        if let Some(damage) = process.replica.log_damage().filter(|_| !self.hosts[host].is_rotten) {
+            let details = format!("n{} reports damage of an intact disk: {}", host + 1, damage.why);
+            return Err(Violation { invariant: "no false alarm", details });
+        }
         let view = View::new(host, node, machine.applied(), machine.digest());
         if self.shown[host] == Some(view) {
             return Ok(());
@@ -90,7 +111,8 @@ impl World {
         self.invariants.time_handover.entered(view.term, self.schedule.now());
         self.invariants.steady.stepped(view, self.schedule.now())?;
         if view.commit > committed {
-            let fresh = node.entries_after(committed).take_while(|entry| entry.position.index <= view.commit);
+            let log = &self.invariants.ledger.host(host).log;
+            let fresh = log.entries_after(committed).take_while(|entry| entry.position.index <= view.commit);
             self.undecided.extend(fresh.cloned());
         }
         self.take_effect(host, view.applied)?;

@@ -77,7 +77,7 @@ impl World {
             Err(error) => return self.disk_failed(host, &error),
         };
         self.opened(host, folder.identity.incarnation);
-        self.invariants.restarted(host, &folder.restored)?;
+        self.check_recovery(host, &folder)?;
         self.line(format_args!(
             "n{} starts  last={} term={} ({:?})",
             host + 1,
@@ -90,7 +90,7 @@ impl World {
         let lives = self.begin_life(host, &mut config, &folder);
         self.keep_copy(host, &folder.identity, identity_before);
         let Folder { identity, boots: starts, held: _, wal, restored, snapshot: _, lock } = folder;
-        let snapshots = self.snapshot_worker(host);
+        let snapshots = self.snapshot_worker(host, wal.reader());
         let (replica, actions) = Replica::new(config, identity, starts, restored, machine, now);
         let process = Process {
             replica,
@@ -165,8 +165,8 @@ impl World {
         config.history_bytes_max = self.options.host.history_bytes_max;
         config.log_tail_bytes = self.options.host.log_tail_bytes;
         config.log_memory_bytes = self.options.host.log_memory_bytes;
-        // The log in memory does not grow with the size of the state.
-        config.log_memory_part = u64::MAX;
+        (config.log_grows, config.log_tail_grows) =
+            (self.options.faults.flags.log_grows, self.options.faults.flags.log_grows);
         config.check_interval_ms = self.options.host.check_interval_ms;
         let HostOptions { snapshot_chunk_bytes, snapshot_chunks_per_second, .. } = self.options.host;
         config.snapshot_chunk_bytes = snapshot_chunk_bytes;
@@ -224,7 +224,7 @@ impl World {
             node: node_id(host),
             fresh_incarnation: Incarnation(draw),
             segment_bytes: self.options.host.segment_bytes,
-            tail_bytes: self.options.host.log_tail_bytes,
+            memory_bytes: self.options.host.log_memory_bytes,
         }
     }
 
@@ -422,7 +422,7 @@ impl World {
             halt,
         } = actions;
         if let Some(why) = halt {
-            return Err(Violation { invariant: "halt", details: format!("n{}: {why}", host + 1) });
+            return self.halted(host, &why);
         }
         if has_more_work {
             self.wake_soon(host);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorate_replica::replica::{Compaction, Event};
 use quorate_replica::transfer::snapshot_worker::{SnapshotWorker, Worked};
 use quorate_replica::transfer::{SnapshotJob, SnapshotNews};
+use quorate_storage::LogReader;
 
 use crate::invariants::Violation;
 use crate::report::trace_format::SnapshotText;
@@ -16,9 +17,9 @@ use crate::world::{ProcessEvent, SimEvent, World};
 
 impl World {
     /// Creates the snapshot worker of a starting process.
-    pub(super) fn snapshot_worker(&self, host: HostIndex) -> SnapshotWorker {
+    pub(super) fn snapshot_worker(&self, host: HostIndex, log: LogReader) -> SnapshotWorker {
         let has_room = !self.options.faults.flags.restarts_for_snapshots;
-        SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone())).with_room(move |_| has_room)
+        SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone()), log).with_room(move |_| has_room)
     }
 
     /// Queues the snapshot work that the replica asks for.
@@ -56,7 +57,7 @@ impl World {
             Worked::More => self.schedule_snapshot_work(host),
             Worked::Done(news) => {
                 self.line(format_args!("n{} ⌸ {}", host + 1, SnapshotText(&news)));
-                self.counts.snapshots += 1;
+                self.counts.snapshots += u64::from(!matches!(news, SnapshotNews::LogRead { .. }));
                 self.counts.received += u64::from(matches!(news, SnapshotNews::Complete { .. }));
                 self.give(host, Event::Snapshot(news));
                 self.schedule_snapshot_work(host);

@@ -131,6 +131,7 @@ impl Wal {
                 return Err(WriteError::Failed(error));
             }
         }
+        self.reader.places().forget_before(self.older.front().map_or(self.segment, |oldest| oldest.number));
         if self.older.is_empty() && self.segment > 1 && self.written > 0 {
             // A missing first segment proves that this header was synced.
             self.claimed = self.claimed.max(LogOffset::new(self.segment, HEADER_RECORD_BYTES as u64));

@@ -376,22 +376,17 @@ fn recovery_returns_the_newest_covered_entries() {
     for covered in 0_u64..=8 {
         let snapshot =
             covered.checked_sub(1).map_or(at(0, 0), |last| content.entries[last as usize].position);
-        let covered_bytes = |entries: &[Entry]| -> usize {
-            entries.iter().filter(|entry| entry.position.index.0 <= covered).map(Entry::cost).sum()
-        };
-        for tail_bytes in (0..1_500).step_by(23) {
-            let (_, restored) = open(&disk.fork(), &WalConfig { tail_bytes, ..behind(snapshot) }).unwrap();
-            assert!(covered_bytes(&restored.entries) as u64 <= tail_bytes);
+        for memory_bytes in (0..1_500).step_by(23) {
+            let (wal, restored) =
+                open(&disk.fork(), &WalConfig { memory_bytes, ..behind(snapshot) }).unwrap();
+            assert!(restored.entries.iter().map(Entry::cost).sum::<usize>() as u64 <= memory_bytes);
             assert_eq!(restored.entries, above(&content, restored.base));
-            let left_out = restored.base.index.0;
-            assert!(left_out <= covered, "nothing above the snapshot is left out");
-            if left_out > 0 {
-                assert_eq!(restored.base, content.entries[left_out as usize - 1].position);
-            }
-            // No gap, and no entry left out that would fit; except entries before a write that truncated more
-            // than the limit.
-            let one_more = &content.entries[left_out.saturating_sub(1) as usize..];
-            assert!(left_out <= 4 || covered_bytes(one_more) as u64 > tail_bytes, "{left_out} {tail_bytes}");
+            let outline = &restored.on_disk.as_ref().unwrap().outline;
+            assert_eq!((outline.start(), outline.last()), (Position::ZERO, restored.base));
+            let left_out = &content.entries[..restored.base.index.0 as usize];
+            assert!(left_out.iter().all(|entry| outline.holds(entry.position)));
+            let read: Result<Vec<_>, _> = wal.reader().entries(Index::ZERO, restored.base.index).collect();
+            assert_eq!(read.unwrap(), left_out);
         }
     }
 }

@@ -207,7 +207,7 @@ fn a_folder_is_opened_from_its_newest_snapshot() {
     assert_eq!(snapshot.reader().block().unwrap(), Some(&b"state"[..]));
     assert_eq!(folder.restored.entries.len(), 3, "the log goes on as it is");
     let names = disk.names();
-    assert_eq!(names, ["identity", &segment(1), OLDER, NEWEST, being_received, "start-reserve"]);
+    assert_eq!(names, ["identity", &segment(1), NEWEST, being_received, "start-reserve"]);
 }
 
 /// An invalid state is refused like a damaged file.

@@ -127,7 +127,10 @@ fn reading_a_member_does_not_change_it() {
     assert_eq!(survivor.identity.founding, old_members());
     assert_eq!(survivor.hard_state, vote(3, 2));
     assert_eq!((survivor.snapshot, survivor.last()), (SNAPSHOT, LAST));
-    assert_eq!(survivor.entries, [entry(3, 1, "three"), entry(4, 3, "four")]);
+    assert_eq!(
+        survivor.entries().map(Result::unwrap).collect::<Vec<_>>(),
+        [entry(3, 1, "three"), entry(4, 3, "four")]
+    );
     drop(survivor);
     assert_eq!(image(&disk), before);
     assert!(!check_old_or_new(&disk, "shown"));

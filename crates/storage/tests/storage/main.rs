@@ -11,6 +11,7 @@ mod force_recover;
 mod golden;
 mod lives;
 mod model;
+mod reading;
 mod reinit;
 mod restore;
 mod sim_disk;

@@ -196,19 +196,19 @@ fn the_error_for_damage_names_file_offset_and_index() {
 }
 
 #[test]
-fn the_newest_two_are_kept() {
+fn only_the_newest_is_kept() {
     let disk = SimDisk::new();
     for index in [10, 30, 20, 40] {
         take(&disk, at(index, 1), &[b"x"]);
     }
-    assert_eq!(snapshot::list(&disk).unwrap(), [at(30, 1), at(40, 1)]);
+    assert_eq!(snapshot::list(&disk).unwrap(), [at(40, 1)]);
     // Another snapshot of the same position replaces the first.
     take(&disk, at(40, 1), &[b"x", b"y"]);
     assert_eq!(read(&open(&disk, at(40, 1))).unwrap().len(), 2);
     let abandoned = SnapshotWriter::create(shared(&disk), cluster(), at(50, 1)).unwrap();
-    assert_eq!(disk.names().len(), 3);
+    assert_eq!(disk.names().len(), 2);
     abandoned.abandon().unwrap();
-    assert_eq!(snapshot::list(&disk).unwrap(), [at(30, 1), at(40, 1)]);
+    assert_eq!(snapshot::list(&disk).unwrap(), [at(40, 1)]);
 }
 
 /// Two newer snapshots were completed in the meantime, so it is deleted at once.
@@ -220,7 +220,7 @@ fn a_slow_snapshot_may_be_outdated_when_it_is_complete() {
     take(&disk, at(20, 1), &[b"x"]);
     take(&disk, at(30, 1), &[b"x"]);
     let file = slow.finish(DIGEST).unwrap();
-    assert_eq!(snapshot::list(&disk).unwrap(), [at(20, 1), at(30, 1)]);
+    assert_eq!(snapshot::list(&disk).unwrap(), [at(30, 1)]);
     assert_eq!(read(&file).unwrap(), [b"slow"]);
 }
 

@@ -17,7 +17,7 @@ pub(crate) fn config() -> WalConfig {
         segment_bytes: SEGMENT_BYTES_MIN,
         if_missing: IfMissing::Create,
         snapshot: Position::ZERO,
-        tail_bytes: u64::MAX,
+        memory_bytes: u64::MAX,
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn folder_config(id: u64, fresh: u64) -> FolderConfig {
         node: node(id),
         fresh_incarnation: Incarnation(fresh),
         segment_bytes: SEGMENT_BYTES_MIN,
-        tail_bytes: u64::MAX,
+        memory_bytes: u64::MAX,
     }
 }
 

@@ -11,9 +11,9 @@ use quorate_storage::{ClusterId, Disk, DiskError, SnapshotCheck, SnapshotError, 
 use super::Worked;
 use crate::transfer::jobs::SnapshotNews;
 
-/// The most snapshots that are open for other servers: those that the directory keeps, and one older snapshot
-/// whose transfer is not finished.
-const OPEN_MAX: usize = quorate_storage::snapshot::SNAPSHOTS_KEPT + 1;
+/// The most snapshots that are open for other servers: the newest snapshot, and older snapshots whose
+/// transfer is not finished.
+const OPEN_MAX: usize = 3;
 
 /// Another server requests a piece of a snapshot.
 #[derive(Clone, Copy, Debug)]

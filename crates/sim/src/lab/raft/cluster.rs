@@ -329,7 +329,7 @@ impl Cluster {
         let wall = self.now() / MS;
         let Some(node) = &mut self.servers[server].node else { return Ok(None) };
         node.set_clock(ClockReading { wall, replicated: 0 }, wall);
-        let Effects { send_now, persist, apply, more_to_apply, proposed, reads: _, install, fetch } =
+        let Effects { send_now, persist, apply, more_to_apply, proposed, reads: _, install, fetch, load: _ } =
             node.step(input);
         if let Some(Persist { write, hard_state, entries, send_after, reset_to }) = persist {
             let send_after =

@@ -111,6 +111,7 @@ impl Server {
         (self.applied, self.digest) =
             newest.map_or((Vec::new(), 0), |newest| (newest.commands, newest.digest));
         Restored {
+            on_disk: None,
             hard_state: self.hard_state,
             base: self.base,
             entries: self.entries.clone(),

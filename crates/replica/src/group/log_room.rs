@@ -1,0 +1,60 @@
+//! How large the log may become on this server's disk. Only a snapshot can shorten the log, so the log must
+//! never take the space of the next snapshot, or of the entries that arrive while that snapshot is written.
+
+use super::Group;
+use crate::config::Config;
+
+/// At least this fraction (1/n) of the data is expected in new entries while a snapshot is written.
+const MEANWHILE_PART: u64 = 4;
+/// This fraction (1/n) of `--log-max` is kept free for two segments of the log: the segment that is prepared
+/// in advance, and the oldest segment, which can only be deleted whole.
+const SEGMENTS_PART: u64 = 4;
+/// Milliseconds after the order to delete files until the reports of free space are expected to show that.
+const SETTLE_MS: u64 = 1_000;
+
+/// The space that the log and the next snapshot share.
+#[derive(Debug)]
+pub(super) struct LogRoom {
+    /// The free space plus the size of the log, in bytes. Unlimited until the disk has reported.
+    capacity: u64,
+    /// Bytes that stay free at any size of the data.
+    fixed_bytes: u64,
+    /// Bytes of entries that were applied while the latest snapshot was written.
+    pub(super) meanwhile_bytes: u64,
+    /// Reports before this uptime may still count deleted files.
+    settled_ms: u64,
+}
+
+impl LogRoom {
+    pub(super) fn new(config: &Config) -> Self {
+        let fixed_bytes = config.disk_reserve_bytes.saturating_add(config.log_bytes_max / SEGMENTS_PART);
+        Self { capacity: u64::MAX, fixed_bytes, meanwhile_bytes: 0, settled_ms: 0 }
+    }
+
+    /// Records that files are about to be deleted.
+    pub(super) fn settle(&mut self, now_ms: u64) {
+        self.settled_ms = now_ms + SETTLE_MS;
+    }
+}
+
+impl Group {
+    /// Records the free space of the disk. A report cannot lower the room while a snapshot is written,
+    /// because that snapshot uses the space that was kept for it.
+    pub(crate) fn note_free_space(&mut self, free_bytes: u64) {
+        let capacity = free_bytes.saturating_add(self.log_disk_bytes());
+        let is_steady = self.transfers.taking().is_none() && self.uptime_ms >= self.room.settled_ms;
+        self.room.capacity = if is_steady { capacity } else { capacity.max(self.room.capacity) };
+    }
+
+    /// The size of all entries on disk.
+    pub(crate) fn log_disk_bytes(&self) -> u64 {
+        self.node.outline().bytes_after(self.node.start().index)
+    }
+
+    /// The most bytes that the log may have.
+    pub(super) fn log_room_bytes(&self) -> u64 {
+        let LogRoom { capacity, fixed_bytes, meanwhile_bytes, .. } = self.room;
+        let data = self.data_bytes();
+        capacity.saturating_sub(fixed_bytes).saturating_sub(data + meanwhile_bytes.max(data / MEANWHILE_PART))
+    }
+}

@@ -1,0 +1,43 @@
+//! The problems of a long log: a server that cannot catch up, and damage that a read has found.
+
+use quorate_basis::wording::Bytes;
+use quorate_replica::{LogDamage, Shortfall, Status};
+
+use crate::problem::{Kind, Problem};
+use crate::server::Server;
+
+/// Says whether speed or disk space is lacking.
+pub(super) fn cannot_catch_up(shortfall: Shortfall) -> Problem {
+    let text = match shortfall {
+        Shortfall::Speed { server, behind_bytes, taken_per_second, written_per_second } => format!(
+            "server {} is too slow to catch up: it is {} of the log behind and takes in {} a second, while \
+             clients write {} a second. Give it a faster disk, network or processor, or write less",
+            server.get(),
+            Bytes(behind_bytes),
+            Bytes(taken_per_second),
+            Bytes(written_per_second)
+        ),
+        Shortfall::Room { server, log_bytes, room_bytes } => format!(
+            "server {} has to begin again with a snapshot, because this server's disk cannot hold the log that \
+             clients write meanwhile: the log had reached {}, and there is room for {}. Free some space here, or \
+             write less",
+            server.get(),
+            Bytes(log_bytes),
+            Bytes(room_bytes)
+        ),
+    };
+    Problem { kind: Kind::CannotCatchUp, text }
+}
+
+/// Reports a damaged file of the log until it is deleted, because a start would refuse that file.
+pub(super) fn log_damaged(server: &Server, status: &Status) -> Option<Problem> {
+    let LogDamage { file, why } = status.log_damage.as_ref()?;
+    server.config.data.join(file.as_ref()?).exists().then(|| Problem {
+        kind: Kind::LogDamaged,
+        text: format!(
+            "the log in {} is damaged: {why}. The data in memory is intact, but this server may not start again \
+             before snapshots have replaced that file. Check the disk",
+            server.config.data.display()
+        ),
+    })
+}
