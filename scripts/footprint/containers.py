@@ -18,10 +18,6 @@ from .servers import Server, error_in, free_ports
 
 # Version 1 of control groups has a folder for each controller.
 OLD = os.path.join(ROOT, "memory")
-# A tool gives up after ten seconds without progress, and can be run again.
-TOOL_RUNS_MAX = 5
-# At full speed, more would be written during the transfer of a snapshot than the leader has memory to keep.
-JOIN_PAUSE_SECONDS = 0.2
 # The last lines of each log that are shown after a failure.
 LOG_LINES = 30
 
@@ -55,23 +51,20 @@ def fill(server: Server, kind: Kind, first: int, bytes_max: float = math.inf) ->
     return first
 
 
-def change(server: Server, kind: Kind, end: int, tool: list[str], pause: float) -> None:
-    """Removes the elements before `end` and adds them again, with pauses of this many seconds, while a tool works."""
+def change(server: Server, kind: Kind, end: int, tool: list[str]) -> None:
+    """Removes the elements before `end` and adds them again while a tool works. The tool must succeed at the first attempt."""
     step, first = kind.count // 100, 0
-    for _ in range(TOOL_RUNS_MAX):
-        job = subprocess.Popen([*tool, "--servers", f"127.0.0.1:{server.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        while job.poll() is None:
-            first = (first if first >= step else end) - step
-            server.send(kind.remove(range(first, first + step)))
-            server.send(kind.add(range(first, first + step)))
-            time.sleep(pause)
-        if job.returncode == 0:
-            return
-    raise OSError(f"{' '.join(tool[1:])} has failed")
+    job = subprocess.Popen([*tool, "--servers", f"127.0.0.1:{server.port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    while job.poll() is None:
+        first = (first if first >= step else end) - step
+        server.send(kind.remove(range(first, first + step)))
+        server.send(kind.add(range(first, first + step)))
+    if job.returncode != 0:
+        raise OSError(f"{' '.join(tool[1:])} has failed")
 
 
 def trial(kind: Kind, folder: str, program: str, size: int) -> str:
-    """A cluster of three becomes full. One server misses the last part, and needs a snapshot beside its old data. Then a fourth joins."""
+    """A cluster of three becomes full. One server misses the last part, and catches up. Then a fourth replaces the second."""
     addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
     peers = ["--peers", ",".join(f"{at + 1}={address}" for at, address in enumerate(addresses[:3]))]
     with contextlib.ExitStack() as stack:
@@ -87,13 +80,14 @@ def trial(kind: Kind, folder: str, program: str, size: int) -> str:
         peaks = [third.serve().status("VmHWM")]
         third.kill()
         done = fill(first, kind, done)
-        change(first, kind, done, [program, "snapshot"], 0)
+        change(first, kind, done, [program, "snapshot", "--timeout", "60s"])
         third.process = third.spawn()
         fourth = start(3, ["--join", addresses[0], "--peer-listen", addresses[3]])
         third.serve()
-        change(first, kind, done, [program, "members", "add", "4", addresses[3]], JOIN_PAUSE_SECONDS)
+        change(first, kind, done, [program, "members", "replace", "2", "4", addresses[3]])
         fill(first, kind, done)
-        everyone = [first, second, third, fourth]
+        peaks.append(second.status("VmHWM"))
+        everyone = [first, third, fourth]
         for server in everyone:
             if server.process.poll() is not None:
                 raise OSError(f"the server in {server.folder} has ended with {server.process.returncode}")

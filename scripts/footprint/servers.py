@@ -29,9 +29,9 @@ def free_ports(count: int) -> list[int]:
     return list(itertools.islice(filter(is_free, PORTS), count))
 
 
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
+def wait_for(what: str, condition: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
     """A server that does not answer does not meet a condition."""
-    end = time.monotonic() + WAIT_SECONDS
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         try:
             if condition():
