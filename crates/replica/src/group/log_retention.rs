@@ -25,6 +25,7 @@ use quorate_raft::{Entry, Index, Input, Position, Restored, WriteId};
 use super::Group;
 use crate::config::Config;
 use crate::event::{Compaction, Outbox};
+use crate::status::ArchiveStatus;
 use crate::transfer::LogCost;
 
 /// While the disk is full, a snapshot is taken after this fraction (1/n) of the usual log size, to free
@@ -212,16 +213,27 @@ impl Group {
         let has_others = self.node.membership().members().len() > 1;
         let for_absent =
             (self.retention.tail_grows && has_others).then(|| outline.tail_start(self.data_bytes()));
-        let for_archive = (self.machine.archive().is_expected())
-            .then(|| self.retention.archived.index.max(outline.tail_start(self.held_bytes_max())));
+        let for_archive = self
+            .archived_ms()
+            .map(|_| self.retention.archived.index.max(outline.tail_start(self.held_bytes_max())));
         let wanted = [for_absent, for_archive, self.catch_ups.needed_after()].into_iter().flatten().min();
         let (wanted, fitting) = (wanted.unwrap_or(KEEP_NOTHING), outline.tail_start(self.log_room_bytes()));
         (tail.min(wanted.max(fitting)), wanted < fitting)
     }
 
+    /// The replicated time up to which the archive is stored; `None` if no archiver follows this cluster.
+    fn archived_ms(&self) -> Option<u64> {
+        match self.archive_status()? {
+            ArchiveStatus::Remembered { stored_ms } | ArchiveStatus::Heard { stored_ms, .. } => {
+                Some(stored_ms)
+            }
+            ArchiveStatus::Inherited => None,
+        }
+    }
+
     fn follow_archive(&mut self) {
-        let archived = &mut self.retention.archived;
-        if self.machine.archive().stored_ms > archived.next.1 {
+        let (stored_ms, archived) = (self.archived_ms(), &mut self.retention.archived);
+        if stored_ms.is_some_and(|stored_ms| stored_ms > archived.next.1) {
             let next = (self.machine.applied(), self.machine.now_ms());
             *archived = Archived { index: archived.next.0, next };
         }
