@@ -3,10 +3,14 @@
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Protocol
 
 from . import servers
@@ -20,6 +24,7 @@ KEY_OVERHEAD_BYTES = 34
 CONNECTIONS, PIPELINE = 16, 32
 # Bytes written are measured between the ends of snapshots, this many apart, so that no cycle is cut.
 CYCLES = 2
+THROTTLE_SECONDS = 0.05
 LONGEST = "3600s"
 
 
@@ -38,15 +43,31 @@ class Load:
     @contextlib.contextmanager
     def overwriting(self, server: Server, per_second: float | None = None) -> Iterator[None]:
         """Overwrites random keys meanwhile, at full speed or at this rate."""
-        rate = [] if per_second is None else ["--rate", str(int(per_second))]
-        command = [*self.command, "set", "--servers", address(server), "--duration", LONGEST, *rate]
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        command = [*self.command, "set", "--servers", address(server), "--duration", LONGEST]
+        is_over = threading.Event()
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process, ThreadPoolExecutor() as threads:
             try:
+                if per_second:
+                    threads.submit(throttle, process, server, per_second, is_over)
                 yield
                 if process.poll() is not None:
                     raise OSError("the load has ended early")
             finally:
+                is_over.set()
                 process.kill()
+
+
+def throttle(load: "subprocess.Popen[bytes]", server: Server, per_second: float, is_over: threading.Event) -> None:
+    """Suspends the load whenever it is ahead of this rate, because `quorate-bench --rate` does not pipeline."""
+    begun, before = time.monotonic(), commands(server)
+    while not is_over.wait(THROTTLE_SECONDS):
+        is_ahead = commands(server) - before > per_second * (time.monotonic() - begun)
+        load.send_signal(signal.SIGSTOP if is_ahead else signal.SIGCONT)
+
+
+def commands(server: Server) -> int:
+    """How many commands the server has answered."""
+    return server.info("total_commands_processed")
 
 
 class System(Protocol):
@@ -109,6 +130,7 @@ class Quorate:
     def replace(self) -> Server:
         """Fails unless the first transfer is enough."""
         fourth = self.start(4, ["--join", self.peers[0], "--peer-listen", self.peers[3]])
+        wait_for("the new server", lambda: "waits for" in Path(fourth.folder, "log").read_text())
         self.tool("members", "replace", "2", "4", self.peers[3])
         fourth.serve()
         if (installed := fourth.info("quorate_snapshots_installed")) > 1:
@@ -200,7 +222,7 @@ def await_snapshots(system: System, count: int) -> tuple[int, int, float]:
     """Waits for more snapshots. Returns the commands and written bytes of the first server so far, and the time."""
     goal = system.snapshots() + count
     wait_for("snapshots", lambda: system.snapshots() >= goal, seconds=1_800)
-    return system.first.info("total_commands_processed"), written(system.first), time.monotonic()
+    return commands(system.first), written(system.first), time.monotonic()
 
 
 def measure(system: System, load: Load) -> dict[str, str]:
@@ -230,7 +252,10 @@ def measure(system: System, load: Load) -> dict[str, str]:
     second.kill()
     shutil.rmtree(second.folder)
     with load.overwriting(first, writes / seconds / 2):
-        note("new server at half of the full speed, seconds", timed(system.replace))
+        count, begun = commands(first), time.monotonic()
+        note("new server under writes, seconds", timed(system.replace))
+        rate = (commands(first) - count) * load.write_bytes / (time.monotonic() - begun)
+        note("writes meanwhile, MB a second", f"{rate / 1e6:.0f}")
     backups: list[str] = []
     note("backup, seconds", timed(lambda: backups.append(system.backup())))
     system.stack.close()
