@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 use jiff::Timestamp;
 use quorate_basis::address::Address;
-use quorate_raft::{Index, Position};
-use quorate_storage::ClusterId;
+use quorate_raft::{Entry, Index, Payload, Position};
+use quorate_replica::machine::entry::batch_head;
+use quorate_storage::{ClusterId, entry_bytes};
 use quorate_tool::groups::expected::is_wrong_group;
 
 use super::filter::Filter;
@@ -73,6 +74,8 @@ struct Progress {
     known: Option<(ClusterId, Position)>,
     /// The current part, which is not in a file yet, and the time at which it was begun.
     open: Option<(Instant, Part)>,
+    /// Everything before this replicated time, in ms, was read.
+    until_ms: u64,
     snapshot_due: Instant,
 }
 
@@ -99,6 +102,15 @@ impl Stop {
 fn is_complete(begun: Instant, part: &Part) -> bool {
     let every = if part.entries.is_empty() { IDLE_PART_EVERY } else { PART_EVERY };
     part.entries.len() >= PART_BYTES || begun.elapsed() >= every
+}
+
+/// The replicated time of the last of these entries that has a time; 0 if there is none.
+fn last_stamp_ms(entries: &[u8]) -> u64 {
+    let stamp_ms = |entry: &Entry| match &entry.payload {
+        Payload::Data(payload) => batch_head(payload).map(|(stamp_ms, _)| stamp_ms),
+        Payload::Noop | Payload::Membership(_) => None,
+    };
+    entry_bytes::parse(entries).unwrap_or_default().iter().rev().find_map(stamp_ms).unwrap_or(0)
 }
 
 /// Prints a message only if it differs from the previous message.
@@ -148,7 +160,8 @@ impl Archiver<'_> {
     fn follow<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> anyhow::Result<()> {
         let mut reader = LogReader::new(&self.target.access.servers, self.target.timeout);
         let mut reporter = Reporter::default();
-        let mut progress = Progress { known: self.latest()?, open: None, snapshot_due: self.next_snapshot() };
+        let mut progress =
+            Progress { known: self.latest()?, open: None, until_ms: 0, snapshot_due: self.next_snapshot() };
         loop {
             match self.advance(&mut reader, &mut progress) {
                 Ok(has_more) => {
@@ -252,7 +265,7 @@ impl Archiver<'_> {
                 }
                 if after != Position::ZERO {
                     complain(&format!(
-                        "gap: the servers have no entries after {after} in memory any more. Points in time \
+                        "gap: the servers have no entries after {after} any more. Points in time \
                          between the end of the archive and the next snapshot cannot be restored"
                     ));
                 }
@@ -260,7 +273,12 @@ impl Archiver<'_> {
                 (progress.known, progress.snapshot_due) = (Some((cluster, latest)), Instant::now());
                 Ok(true)
             }
-            Piece::Entries { cluster, last, until_ms, digest, entries } => {
+            Piece::Entries { cluster, last, until_ms: now_ms, digest, entries } => {
+                // An archiver that is behind must not report the present as stored: the servers would delete
+                // entries that it still needs.
+                let read_ms = if digest.is_some() { now_ms } else { last_stamp_ms(&entries) };
+                let until_ms = Some(progress.until_ms.max(read_ms)).filter(|ms| *ms > 0).unwrap_or(now_ms);
+                progress.until_ms = progress.until_ms.max(read_ms);
                 let begin = || {
                     let part = Part { cluster, after, last, until_ms, digest, entries: Vec::new() };
                     (Instant::now(), part)
@@ -268,7 +286,7 @@ impl Archiver<'_> {
                 let (_, part) = progress.open.get_or_insert_with(begin);
                 part.entries.extend_from_slice(&entries);
                 (part.last, part.until_ms, part.digest) = (last, until_ms, digest);
-                self.now_ms.fetch_max(until_ms, Ordering::Relaxed);
+                self.now_ms.fetch_max(now_ms, Ordering::Relaxed);
                 progress.known = Some((cluster, last));
                 Ok(digest.is_none())
             }

@@ -202,7 +202,7 @@ impl<'a> Replay<'a> {
                 Piece::Entries { last, until_ms, digest, entries, .. } => {
                     Part { cluster, after, last, until_ms, digest, entries }
                 }
-                Piece::Gone { .. } => bail!("the servers have no entries after {after} in memory any more"),
+                Piece::Gone { .. } => bail!("the servers have no entries after {after} any more"),
             };
             let is_complete = part.digest.is_some();
             if let Some(later) = self.apply(&part, part.parse_entries()?, moment, watcher)? {

@@ -3,6 +3,7 @@
 pub(crate) mod compatibility;
 pub(crate) mod joining;
 pub(crate) mod leaving;
+pub(crate) mod long_logs;
 pub(crate) mod members;
 pub(crate) mod peer_connections;
 pub(crate) mod rolling_restart;

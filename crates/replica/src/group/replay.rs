@@ -32,7 +32,7 @@ impl Replay {
 
 impl Group {
     /// Whether committed entries wait to be applied, in memory or on disk.
-    fn has_backlog(&self) -> bool {
+    pub(super) fn has_backlog(&self) -> bool {
         let on_disk = self.node.commit().min(self.node.base().index);
         self.apply_slice.has_more
             || self.node.applied() < on_disk.min(self.node.apply_until().unwrap_or(on_disk))
@@ -45,7 +45,8 @@ impl Group {
         self.replay.is_over |= self.is_current()
             && (!self.has_backlog()
                 || self.clock.now_ms().saturating_sub(self.machine.now_ms()) <= CAUGHT_UP_MS);
-        if !self.replay.is_over && self.has_backlog() {
+        // The wait for the first entries from the disk says nothing about the speed of the replay.
+        if !self.replay.is_over && self.apply_slice.has_more {
             self.replay.since_ms.get_or_insert(self.uptime_ms);
         }
     }

@@ -133,7 +133,7 @@ impl Group {
         }
         if !self.clock.is_known {
             // Before it has applied everything, this server does not know the latest entry.
-            let has_applied_all = self.node.is_leader_ready() && !self.apply_slice.has_more;
+            let has_applied_all = self.node.is_leader_ready() && !self.has_backlog();
             self.clock.learn(&self.node.clocks().filter(|_| has_applied_all)?);
         }
         Some(self.clock.now_ms())

@@ -1,6 +1,6 @@
 //! Tests that a server catches up within a stated time after it was disconnected for so long that the other
-//! servers have compacted the entries that it needs. Meanwhile, clients keep writing and the other servers
-//! keep taking snapshots.
+//! servers no longer have the entries that it needs in memory. Meanwhile, clients keep writing and the other
+//! servers keep taking snapshots.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;
@@ -19,11 +19,10 @@ const AWAY: usize = 2;
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 1_000;
 const NEAR: u64 = 20;
-/// The initial rate of a snapshot transfer, in bytes per second.
+/// The lowest rate of a snapshot transfer, in bytes per second. A snapshot of all keys takes ten seconds
+/// then.
 const RATE: u64 = 20_000;
-/// Time limit for catching up. At the initial rate, a snapshot of all keys takes ten seconds. Each attempt is
-/// twice as fast as the one before, so all attempts together take less than twice as long as the first. The
-/// rest of the limit is for the entries that are written meanwhile.
+/// Time limit for catching up, including the entries written meanwhile.
 const BOUND: Micros = 25 * SECOND;
 
 fn put(number: usize) -> (Bytes, Action) {
@@ -60,10 +59,10 @@ fn catches_up_on(
     service.queue_calls(clerk, (KEYS..100_000).map(put));
     service.run_for(10 * SECOND)?;
     let leader = service.leader()?;
-    let base = |service: &Service, host| service.raft(host).map(|raft| raft.start().index);
+    let base = |service: &Service, host| service.raft(host).map(|raft| raft.base().index);
     assert!(
         (0..2).all(|host| base(&service, host) > Some(last(&service.world, AWAY))),
-        "the server needs a snapshot"
+        "the entries that the server needs have left memory"
     );
     let taken = |service: &Service| {
         let leader = service.world.hosts[leader].process.as_ref();
@@ -83,17 +82,16 @@ fn catches_up_on(
     Ok((took, others))
 }
 
+/// At the lowest rate, clients would write several times the size of the snapshot during the transfer.
 #[test]
-fn a_server_catches_up_even_if_a_transfer_takes_longer_than_the_time_between_snapshots() {
+fn the_speed_of_a_transfer_follows_the_writes() {
     let result = catches_up(|host| {
         host.log_bytes_max = 300_000;
         host.snapshot_chunk_bytes = 2_000;
         host.snapshot_chunks_per_second = RATE / 2_000;
     });
-    let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
-    // The test is meaningful only if the leader takes several snapshots during the transfer.
-    assert!(taken >= 3, "{taken}");
+    let (took, _) = result.unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(took < 3 * SECOND, "{took}");
 }
 
 /// Here a higher rate does not help, because the disk needs some time for each of the many small pieces. A
@@ -128,7 +126,7 @@ fn a_server_far_away_catches_up() {
 }
 
 /// The snapshot is much larger than the log limit. While a server receives it, the other servers write a
-/// quarter of its size. If a transfer ends too late to be of use, the leader must keep more of its log.
+/// quarter of its size. The leader must keep all of that log.
 #[test]
 fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     let result = catches_up(|host| {
@@ -143,17 +141,10 @@ fn a_server_catches_up_even_if_the_clients_write_much_during_the_transfer() {
     assert!(took < 3 * SECOND, "{took}");
 }
 
-/// The older entries are only on disk, and no snapshot exists until the server needs one. During the
-/// transfer, the other servers write much more than they keep in memory, so they must keep the entries after
-/// that snapshot.
+/// No snapshot exists, and the entries that the server needs are only on disk.
 #[test]
-fn a_server_catches_up_even_if_no_snapshot_exists_at_first() {
-    let result = catches_up(|host| {
-        host.log_memory_bytes = 20_000;
-        host.snapshot_chunk_bytes = 2_000;
-        host.snapshot_chunks_per_second = RATE / 2_000;
-    });
+fn a_server_catches_up_from_the_disk_of_the_leader() {
+    let result = catches_up(|host| host.log_memory_bytes = 20_000);
     let (took, taken) = result.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("caught up after {} ms; the leader took {taken} snapshots", took / 1_000);
-    assert_eq!(taken, 1);
+    assert!(taken == 0 && took < SECOND, "{taken} snapshots, {took} µs");
 }

@@ -1,6 +1,6 @@
 //! `quorate members` and `MEMBERS` on real servers: each command, and what it shows.
 
-mod cases;
+pub(crate) mod cases;
 mod faults;
 mod growth;
 mod replace;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::support::{Client, Cluster, Plan, bulk, ok, run, wait_for};
 
 /// Stops the threads when it is dropped. Otherwise, a failed test would never end.
-struct Over<'a>(&'a AtomicBool);
+pub(crate) struct Over<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Over<'_> {
     fn drop(&mut self) {
@@ -24,7 +24,7 @@ impl Drop for Over<'_> {
 /// The smallest `--log-max`.
 const SMALL_LOG: [&str; 2] = ["--log-max", "1MiB"];
 
-fn number(client: &mut Client, field: &str) -> u64 {
+pub(crate) fn number(client: &mut Client, field: &str) -> u64 {
     client.info(field).parse().unwrap()
 }
 
@@ -65,7 +65,7 @@ fn the_folder_stays_small_and_a_start_reads_the_snapshot_and_a_short_log() {
         largest = largest.max(folder_bytes(folder.path(), |_| true));
     }
     // Twenty megabytes were written. The directory may hold one megabyte of log, as much again while a
-    // snapshot is written, and three snapshots of half a megabyte.
+    // snapshot is written, and two snapshots of half a megabyte.
     println!("{largest} bytes at most");
     assert!(largest < 6 << 20, "{largest}");
     wait_for("the last snapshot", || (number(&mut client, "rdb_bgsave_in_progress") == 0).then_some(()));
@@ -147,7 +147,7 @@ fn servers_killed_while_they_write_snapshots_lose_nothing() {
 
 /// Waits until all servers have applied the same index, and compares their digests.
 #[track_caller]
-fn same_digests(cluster: &Cluster) {
+pub(crate) fn same_digests(cluster: &Cluster) {
     wait_for("the same applied index and digest everywhere", || {
         let seen: Vec<(String, String)> = (0..3)
             .map(|at| {

@@ -69,7 +69,7 @@ pub(super) fn is_member(cluster: &Cluster, id: u64) -> bool {
 
 /// Starts a new server with `--join`, and waits until the leader knows it. Returns its index.
 #[track_caller]
-pub(super) fn join(cluster: &mut Cluster, id: u64) -> usize {
+pub(crate) fn join(cluster: &mut Cluster, id: u64) -> usize {
     let (port, peer_port) = (free_port(), free_port());
     let others: Vec<String> = cluster.plans.iter().map(Plan::peer_address).collect();
     let flags = ["--join", &others.join(","), "--peer-listen", &format!("127.0.0.1:{peer_port}")];

@@ -1,0 +1,134 @@
+//! Logs that are longer than the 32 MiB that stay in memory: who continues from the disk, and what happens if
+//! the disk has damaged them.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::backup::archive::{Keeper, folder, history};
+use crate::cluster::members::cases::join;
+use crate::cluster::snapshots::{Over, number, same_digests};
+use crate::support::{Client, Cluster, ok, run, wait_for};
+
+const VALUE_BYTES: usize = 100_000;
+/// These keys make 60 MB of data.
+const KEYS: usize = 600;
+
+/// Sets the first `count` keys.
+fn write(client: &mut Client, count: usize) {
+    let value = "v".repeat(VALUE_BYTES);
+    for key in 0..count {
+        assert_eq!(client.call(&["SET", &format!("k{key}"), &value]), ok());
+    }
+}
+
+fn snapshot(cluster: &Cluster, at: usize) {
+    let server = format!("127.0.0.1:{}", cluster.plans[at].port);
+    let (status, out, err) = run(&["snapshot", "--servers", &server, "--timeout", "60s"], b"");
+    assert_eq!(status, 0, "{out}{err}");
+}
+
+/// The most memory that a server has had, in bytes.
+fn peak_bytes(cluster: &Cluster, at: usize) -> usize {
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", cluster.server(at).pid().as_raw_nonzero())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
+}
+
+#[test]
+fn a_server_and_an_archiver_that_were_away_continue_from_the_log_on_disk() {
+    let (folder, archive) = folder();
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let (away, servers) = (cluster.other(leader), format!("127.0.0.1:{}", cluster.plans[leader].port));
+    let mut client = cluster.server(leader).client();
+    let keeper = Keeper::start(folder.path(), &servers);
+    assert_eq!(client.call(&["SET", "first", "1"]), ok());
+    history(&archive, &["--key", "first"]);
+    drop(keeper);
+    write(&mut client, KEYS);
+    same_digests(&cluster);
+    let last = number(&mut client, "raft_last");
+    cluster.take(away).kill();
+    write(&mut client, KEYS * 3 / 4);
+    snapshot(&cluster, leader);
+    assert!(number(&mut client, "raft_snapshot") > last);
+    wait_for("a short log in memory", || {
+        (number(&mut client, "quorate_memory_log") <= 33 << 20).then_some(())
+    });
+
+    cluster.restart(away);
+    same_digests(&cluster);
+    assert_eq!(cluster.server(away).info("quorate_snapshots_installed"), "0");
+    assert_eq!(client.call(&["SET", "last", "1"]), ok());
+    let _keeper = Keeper::start(folder.path(), &servers);
+    history(&archive, &["--key", "last"]);
+    assert!(!fs::read_to_string(folder.path().join("said")).unwrap().contains("gap"));
+}
+
+#[test]
+fn a_start_needs_little_memory_for_a_long_log_and_frees_its_snapshot() {
+    let mut cluster = Cluster::start_with(1, &["--log-max", "1GiB"]);
+    let mut client = cluster.server(0).client();
+    write(&mut client, 1);
+    snapshot(&cluster, 0);
+    (0..30).for_each(|_| write(&mut client, 100));
+    assert!(number(&mut client, "quorate_log_bytes") >= 300_000_000);
+    cluster.take(0).kill();
+    cluster.restart(0);
+    cluster.server(0).serving();
+    // The data has 10 MB.
+    assert!(peak_bytes(&cluster, 0) < 112_000_000, "{}", peak_bytes(&cluster, 0));
+    snapshot(&cluster, 0);
+    let files = fs::read_dir(format!("/proc/{}/fd", cluster.server(0).pid().as_raw_nonzero())).unwrap();
+    let open: Vec<_> = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok()).collect();
+    assert!(!open.iter().any(|path| path.to_string_lossy().ends_with(".snap (deleted)")), "{open:?}");
+}
+
+/// Between two snapshots, the log holds a sixtieth of the data.
+#[test]
+fn a_new_server_needs_one_snapshot_while_a_client_writes_at_full_speed() {
+    let mut cluster = Cluster::start_with(3, &["--log-max", "1MiB"]);
+    let leader = cluster.leader();
+    let mut client = cluster.server(leader).client();
+    write(&mut client, KEYS);
+    let new = join(&mut cluster, 4);
+    let (old, address) = ((cluster.other(leader) + 1).to_string(), cluster.plans[new].peer_address());
+    let (servers, is_over) = (cluster.addresses(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let _over = Over(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                write(&mut client, 10);
+            }
+        });
+        let (status, out, err) =
+            run(&["members", "replace", &old, "4", &address, "--servers", &servers], b"");
+        assert_eq!(status, 0, "{out}{err}");
+    });
+    assert_eq!(cluster.server(new).info("quorate_snapshots_installed"), "1");
+}
+
+#[test]
+fn a_damaged_segment_is_reported_and_the_follower_gets_a_snapshot() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let away = cluster.other(leader);
+    cluster.take(away).kill();
+    let mut client = cluster.server(leader).client();
+    write(&mut client, KEYS);
+    wait_for("a short log in memory", || {
+        (number(&mut client, "quorate_memory_log") <= 33 << 20).then_some(())
+    });
+    let segment = cluster.plans[leader].data.join("log-0000000002");
+    fs::File::options().write(true).open(&segment).unwrap().write_all_at(b"rot", 1 << 20).unwrap();
+    cluster.restart(away);
+    same_digests(&cluster);
+    assert_eq!(cluster.server(away).info("quorate_snapshots_installed"), "1");
+    cluster.server(leader).has_logged("log-0000000002 at offset ");
+    wait_for("the deletion of the segment", || (!segment.exists()).then_some(()));
+    cluster.take(leader).kill();
+    cluster.restart(leader);
+    same_digests(&cluster);
+}
