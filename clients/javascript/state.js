@@ -6,15 +6,16 @@
 const ConnectionState = {
   /** There is no connection. */
   DISCONNECTED: "disconnected",
-  /** The replies to the setup of the connection: the caller's commands and the client's settings. */
+  /** The replies to the commands given to `connected`, such as a login, and to the client's settings. */
   AWAITING_SETUP: "awaiting setup",
   /** The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already sent. */
   AWAITING_SESSION_CLOSE: "awaiting session close",
   /** The reply to `SESSION OPEN`. */
   AWAITING_SESSION_OPEN: "awaiting session open",
   /**
-   * The reply to `SESSION CLOSE`, for a session that cannot be saved because one group of a sharded cluster
-   * was down when the session was opened. The relay then leaves the server.
+   * The reply to `SESSION CLOSE`, for a new session that lacks one group of a sharded cluster because that
+   * group is down. A session that the application saves for a restart needs all groups, so the relay then
+   * leaves the server.
    */
   AWAITING_PARTIAL_SESSION_CLOSE: "awaiting partial session close",
   /** The reply to `SESSION USE`. */

@@ -33,7 +33,7 @@ const STOPPED_PATIENCE: u32 = 3;
 #[derive(Clone, Debug)]
 pub(crate) struct NodeState {
     pub(crate) id: NodeId,
-    /// The first bytes of this node's member info.
+    /// Tells this node apart from another server with the same id; see [`Config::own_info`].
     own_info: Bytes,
     pub(crate) limits: Limits,
     pub(crate) memberships: Memberships,
@@ -213,8 +213,8 @@ impl NodeState {
         self.effects.install = Some(snapshot);
     }
 
-    /// Continues after a durable snapshot whose last entry this log contains, because the state machine
-    /// cannot apply the entries before it.
+    /// Lets a stopped state machine skip entries that it cannot apply, by installing a durable snapshot. This
+    /// log must contain the snapshot's last entry.
     pub(crate) fn skip_to(&mut self, snapshot: Position) {
         self.log.commit_to(snapshot.index.max(self.log.commit()));
         self.log.cover(snapshot);
@@ -313,9 +313,9 @@ impl NodeState {
         self.set_timeout(self.timeout_ticks.min(self.timer_ticks.saturating_add(left)));
     }
 
-    /// Advances the election timer by one tick. Returns whether an election is due. The only voter waits for
-    /// nothing but its disk: if it voted again before its vote is durable, it would never win on a disk that
-    /// is slower than a tick.
+    /// Advances the election timer by one tick. Returns whether an election is due. In a group with one
+    /// voter, that voter needs no timeout, but waits until its previous vote is durable. Otherwise it would
+    /// start a new election at each tick, and never win on a disk that is slower than a tick.
     pub(crate) fn tick_timer(&mut self) -> bool {
         self.timer_ticks = self.timer_ticks.saturating_add(1);
         if self.leader.is_none() && self.membership().is_sole_voter(self.id) {

@@ -191,8 +191,8 @@ pub(crate) fn received(progress: &mut Progress, last: Index) -> Option<()> {
 
 // --- members and transfers ---
 
-/// With this bug, the only voter starts a new election at each tick, even if its disk has not stored the
-/// previous vote yet.
+/// With this bug, a node that is its group's only voter starts a new election at each tick, even if its disk
+/// has not stored the previous vote yet.
 pub(crate) fn waits_for_disk() -> Option<bool> {
     is_on("impatient-alone").then_some(true)
 }

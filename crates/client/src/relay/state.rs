@@ -7,8 +7,8 @@ use super::crashes::Probe;
 pub(super) enum ConnectionState {
     /// There is no connection.
     Disconnected,
-    /// The replies to the setup of the connection: the caller's commands, such as a login, and the client's
-    /// settings. The field is the number of missing replies.
+    /// The replies to the setup of the connection: the commands given to `connected`, such as a login, and
+    /// the client's settings. The field is the number of missing replies.
     AwaitingSetup(usize),
     /// The reply to `SESSION CLOSE`, for a session that has grown too old. `SESSION OPEN` is already sent.
     AwaitingSessionClose,

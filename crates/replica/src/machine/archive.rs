@@ -7,8 +7,8 @@ use super::Machine;
 use crate::cluster::versions::LEVEL_OF_ARCHIVES;
 use crate::command::Reply;
 
-/// The *mark* of the archive: up to which time it reaches. Both times only grow, so a duplicated or late
-/// write changes nothing.
+/// Records up to which time the archive is complete. `stored_ms` and `forgotten_ms` only grow, so a
+/// duplicated or late write changes nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveMark {
     /// Everything until this replicated time in ms was stored in an archive; 0 if nothing was.
