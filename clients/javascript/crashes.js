@@ -47,7 +47,7 @@ const isStopped = (command) => command.role === Role.STOPPED || command.role ===
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
 
-/** The place of the first command that ends a transaction, from `place` on; -1 if there is none. */
+/** The index of the first command that ends a transaction, from `place` on; -1 if there is none. */
 function endOfTransaction(commands, place) {
   let end = place;
   while (end < commands.length && !isEnd(commands[end]) && commands[end].role !== Role.RESET) end += 1;

@@ -162,7 +162,7 @@ function settingName(command) {
 const endsSubscription = (command) => /^[ps]?unsubscribe$/.test(lower(texts(command)[0]));
 
 /**
- * The key of the first stream that `XREAD` reads from `$`, and the place of that `$` among the words. A retry
+ * The key of the first stream that `XREAD` reads from `$`, and the index of that `$` among the words. A retry
  * with `$` would miss the entries that were added since the first attempt.
  */
 function unknownStart(command) {

@@ -265,7 +265,7 @@ impl Channels {
         Some((ready.client, ready.tag))
     }
 
-    /// Whether another server must still confirm something.
+    /// Whether another server has not yet confirmed a message about this server's subscriptions.
     pub(crate) fn is_waiting(&self) -> bool {
         self.elsewhere.is_waiting()
     }
@@ -534,7 +534,8 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     /// Whether this message can join the batch. It cannot if the receivers match through different patterns:
-    /// a client with two matching subscriptions would get messages in the order A B A B instead of A A B B.
+    /// a batch is sent once for each subscription, so a client with two matching subscriptions would get the
+    /// messages 1 and 2 in the order 1 2 1 2 instead of 1 1 2 2.
     fn takes(&self, receivers: &[Receiver], message: &Sent) -> bool {
         let pattern = |receiver: Option<&Receiver>| receiver.and_then(|(_, pattern)| pattern.clone());
         self.bytes + bytes_of(message) <= BATCH_BYTES_MAX

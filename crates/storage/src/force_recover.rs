@@ -168,7 +168,8 @@ pub fn open(
         progress(done, total);
     })?;
     let log = log.expect("a log that must be there is there");
-    // A start drops a log that does not hold the snapshot, because the snapshot is ahead of that log.
+    // At startup, a server drops a log that does not hold the snapshot, because the snapshot is ahead of that
+    // log.
     let last = if log.holds_snapshot { log.last } else { snapshot };
     if last == Position::ZERO {
         return Err(ForceRecoverError::Nothing);

@@ -98,7 +98,7 @@ class Channel:
         self._taken = 0
         # Since when the server has been silent while a reply is missing.
         self._silent_since = 0.0
-        # The connection for health checks, with the place of its server in the list.
+        # The connection for health checks, with the index of its server in the list.
         self._second: tuple[int, socket.socket] | None = None
         # redis-py waits for messages, not for replies.
         self._is_subscriber = False

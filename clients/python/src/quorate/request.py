@@ -253,7 +253,7 @@ class Command:
         return rest
 
     def unknown_start(self) -> tuple[bytes, int, list[bytes]] | None:
-        """The key of the first stream that `XREAD` reads from `$`, the place of that `$`, and all
+        """The key of the first stream that `XREAD` reads from `$`, the index of that `$`, and all
         words.
 
         A retry with `$` would miss the entries that were added since the first attempt.

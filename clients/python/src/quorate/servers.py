@@ -284,7 +284,7 @@ class Attempts:
         return self.servers[self.at]
 
     def others(self) -> list[int]:
-        """The places of the other servers in the list, beginning with the next server."""
+        """The indexes of the other servers in the list, beginning with the next server."""
         count = len(self.servers)
         return [(self.at + step) % count for step in range(1, count)]
 
@@ -325,7 +325,7 @@ class Attempts:
 
     @property
     def is_soon(self) -> bool:
-        """Whether the connection is so new that a command can be the cause of its end."""
+        """Whether the connection has ended so soon that a command may be the cause."""
         return time.monotonic() - self.connected_at < CLOSED_SOON
 
     def use_next(self) -> None:

@@ -76,7 +76,7 @@ class Channel:
         self._timer: asyncio.TimerHandle | None = None
         # The task that connects, and checks a silent server.
         self._task: asyncio.Task[None] | None = None
-        # The connection for health checks, with the place of its server in the list.
+        # The connection for health checks, with the index of its server in the list.
         self._second: tuple[int, Streams] | None = None
         # Completes when the session for `continue_session` is accepted or refused.
         self._beginning: asyncio.Future[None] | None = None

@@ -199,7 +199,7 @@ impl Request {
         words(&self.bytes).next().is_some_and(|name| ends.iter().any(|end| name.eq_ignore_ascii_case(end)))
     }
 
-    /// The key of the first stream that `XREAD` reads from `$`, and the place of that `$` among the words. A
+    /// The key of the first stream that `XREAD` reads from `$`, and the index of that `$` among the words. A
     /// retry with `$` would miss the entries that were added since the first attempt.
     pub(super) fn unknown_start(&self) -> Option<(&[u8], usize)> {
         let words: Vec<&[u8]> = words(&self.bytes).collect();

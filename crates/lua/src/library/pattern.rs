@@ -7,7 +7,7 @@ use crate::value::Value;
 const CAPTURES_MAX: usize = 32;
 /// The deepest recursion of the matcher.
 const DEPTH_MAX: usize = 200;
-/// Examining this many bytes of a set such as `[a-z]` costs one unit of the script's data budget.
+/// Examining this many bytes of a set such as `[a-z]` costs one step of the script's budget.
 const SET_BYTES: usize = 4;
 /// The steps that are charged for trying one part of a pattern.
 const STEPS_PER_TRY: u64 = 4;

@@ -34,7 +34,8 @@
 //! | n, n, n, n | number of gateway sessions, client sessions, databases, keys |
 //!
 //! The head is followed by all gateway sessions, all client sessions with their replies, all databases from
-//! which keys were removed, the last changes in their order, and all keys, each in any order:
+//! which keys were removed, the last changes, and all keys. The last changes keep their order. Within each
+//! other kind, the records can have any order:
 //!
 //! | record | fields |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! `WATCH` and `UNWATCH`. The group that has watched keys gets the next transaction.
+//! `WATCH` and `UNWATCH`. After `WATCH`, the next transaction goes to the group that stores the watched keys.
 
 use quorate_keyspace::ErrorText;
 

@@ -395,8 +395,8 @@ mod tests {
         assert_eq!(ends, [false, false, true]);
     }
 
-    /// A start applies millions of writes. Updating the file before each write would make the start four
-    /// times slower.
+    /// At startup, a server applies millions of writes. Updating the file before each write would make
+    /// startup four times slower.
     #[test]
     fn after_a_crash_each_entry_is_noted_once() {
         let folder = tempfile::tempdir().unwrap();

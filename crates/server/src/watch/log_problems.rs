@@ -6,7 +6,8 @@ use quorate_replica::{LogDamage, Shortfall, Status};
 use crate::problem::{Kind, Problem};
 use crate::server::Server;
 
-/// Says whether speed or disk space is lacking.
+/// The problem of a server that cannot catch up with the log. The text names the cause: that server is too
+/// slow, or this server's disk cannot hold the log for it.
 pub(super) fn cannot_catch_up(shortfall: Shortfall) -> Problem {
     let text = match shortfall {
         Shortfall::Speed { server, behind_bytes, taken_per_second, written_per_second } => format!(
@@ -29,7 +30,7 @@ pub(super) fn cannot_catch_up(shortfall: Shortfall) -> Problem {
     Problem { kind: Kind::CannotCatchUp, text }
 }
 
-/// Reports a damaged file of the log until it is deleted, because a start would refuse that file.
+/// Reports a damaged log file for as long as the file exists, because the server could not restart with it.
 pub(super) fn log_damaged(server: &Server, status: &Status) -> Option<Problem> {
     let LogDamage { file, why } = status.log_damage.as_ref()?;
     server.config.data.join(file.as_ref()?).exists().then(|| Problem {

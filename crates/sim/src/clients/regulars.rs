@@ -40,8 +40,8 @@ pub struct Regular {
     jobs: u64,
     /// Whether the client has created the consumer group, or found that it exists.
     has_group: bool,
-    /// The value of the client's own counter in each pair of `SUMS`, whose other counter is shared by all
-    /// clients; `None` if the client no longer knows it.
+    /// Each row of `SUMS` names a pair of counters: a counter that all clients share, and the client's own.
+    /// These are the values of the client's own counters; `None` if the client no longer knows a value.
     counted: [Option<i64>; SUMS.len()],
 }
 

@@ -59,7 +59,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks the log that a start has found, including the entries that stay on disk.
+    /// Checks the log that a server has found at startup, including the entries that stay on disk.
     pub(super) fn check_recovery(&mut self, host: HostIndex, folder: &Folder) -> Result<(), Violation> {
         let (restored, reader) = (&folder.restored, folder.wal.reader());
         let on_disk = reader.entries(restored.start().index, restored.base.index);

@@ -1,5 +1,5 @@
-//! Reads a segment in pieces. A start reads gigabytes of log through one small buffer, which fits into the
-//! processor's cache.
+//! Reads a segment in pieces. At startup, a server reads gigabytes of log through one small buffer, which
+//! fits into the processor's cache.
 
 use crate::disk::{DiskError, DiskFile};
 
