@@ -64,8 +64,8 @@ pub(crate) fn promise(node: &mut NodeState, to: NodeId, body: &Body) -> Option<(
     Some(())
 }
 
-/// With this bug, a new entry counts as durable when the disk write of the entry that it has replaced
-/// completes.
+/// With this bug, an entry counts as durable too early: it has replaced an older entry, and only the disk
+/// write of the older entry has completed.
 pub(crate) fn limit_pending_writes() -> Option<()> {
     is_on("older-write").then_some(())
 }
@@ -139,7 +139,8 @@ pub(crate) fn send_next(leader: &mut Leader, node: &mut NodeState, to: NodeId, l
     Some(true)
 }
 
-/// Uses whatever the disk has returned, without a look at the terms.
+/// With this bug, entries that were read back from the disk are used without checking their terms, although
+/// the log may have replaced them meanwhile.
 pub(crate) fn verified(entries: &[Entry]) -> Option<Vec<Entry>> {
     is_on("replaced-entry-used").then(|| entries.to_vec())
 }

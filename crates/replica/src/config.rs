@@ -73,7 +73,8 @@ pub struct Config {
     pub replay_work_max: u64,
     /// The most bytes of recent changes that are kept for clients that follow changes; 0 for none.
     pub history_bytes_max: usize,
-    /// Bytes of log entries that are kept before a snapshot, for followers that are slightly behind.
+    /// Bytes of log entries that are kept although a snapshot covers them, for followers that are slightly
+    /// behind.
     pub log_tail_bytes: u64,
     /// Lengthens the tail until the log has the size of the data, as far as the disk has room.
     pub log_tail_grows: bool,

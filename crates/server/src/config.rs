@@ -463,7 +463,7 @@ impl ServeConfig {
         self.log_grows() && self.log_tail.is_none()
     }
 
-    /// Bytes of the log to keep after a snapshot.
+    /// Bytes of the log that are kept although a snapshot covers them, for servers that are behind.
     pub(crate) fn log_tail(&self) -> u64 {
         self.log_tail.unwrap_or(self.log_max() / LOG_TAIL_PART)
     }

@@ -1,4 +1,5 @@
-//! One run of `quorate import`, request by request.
+//! Simulates one run of `quorate import` into two groups, request by request. The migrated data is a list of
+//! unique *numbers*, which the simulated applications have written to the source.
 
 use quorate_cutover::{Act, Answer, Command, GroupStep, Migration, Phase, Progress, Run};
 use quorate_raft::sabotage::is_on;
