@@ -42,8 +42,8 @@ const Role = {
 /** Why the relay refuses a command. */
 const REFUSALS = {
   /**
-   * For a client that continues a session. After a restart, the watched keys would have changed, perhaps by
-   * the transaction itself.
+   * Applies only to a client that continues a saved session. A restarted process repeats its commands, and
+   * would find the watched keys changed, perhaps by the transaction's own first attempt.
    */
   [Role.WATCH]: "-ERR a client that continues a session cannot watch keys: use a script",
   /** With these notifications, a server that shuts down would send the client away from the relay. */

@@ -106,8 +106,8 @@ async fn tell_living(
     pending::<()>().await;
 }
 
-/// Asks the groups that serve for their format levels. A format level never falls, so a group is asked only
-/// until it has the format level that nodes need.
+/// Asks each available group for its format level. A format level never falls, so a group is asked only until
+/// it has the format level that nodes need.
 pub(crate) async fn learn_levels(groups: &Groups) {
     for (group, shared) in (1..).zip(&groups.all) {
         let choice = *shared.health.choice().borrow();

@@ -21,7 +21,7 @@
 //! | `transaction` | the state between `MULTI` and `EXEC`; the first key decides the group |
 //! | `round` | commands for several groups, and how their replies are merged |
 //! | `session` | the session of a client that numbers its own commands, as the client libraries do |
-//! | `subscriptions` | the subscriptions of a client, which exist in all groups that serve |
+//! | `subscriptions` | the subscriptions of a client, which exist in all available groups |
 //! | `scripts` | records which groups have a script, so that `EVALSHA` works in every group |
 //! | `debugger` | refuses the script that follows `SCRIPT DEBUG YES` |
 //! | `client_ids` | one id for a client, although the client has a connection to each group |

@@ -26,7 +26,7 @@ pub(crate) fn next_group(merge: Merge, answers: usize) -> Option<Option<u8>> {
     (is_enough && answers > 0).then_some(None)
 }
 
-/// Users are changed only in the groups that serve.
+/// Users are changed only in the available groups.
 pub(crate) fn needs_all() -> Option<bool> {
     is_on("change-without-a-group").then_some(false)
 }

@@ -1,5 +1,5 @@
-//! The subscriptions of a client. A subscriber listens in all groups that serve, because transactions,
-//! scripts and keyspace notifications publish their messages in their own group.
+//! The subscriptions of a client. A subscriber listens in all available groups, because transactions, scripts
+//! and keyspace notifications publish their messages in their own group.
 
 use std::collections::BTreeSet;
 

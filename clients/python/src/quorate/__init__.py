@@ -146,7 +146,8 @@ class Steps(Pipeline):
     """A pipeline of a client from `continued()`."""
 
     def watch(self, *names: Any) -> None:
-        # After a restart, the watched keys would have changed, perhaps by the transaction itself.
+        # A restarted process repeats its commands, and would find the watched keys changed, perhaps
+        # by the transaction's own first attempt.
         raise ValueError("a client from continued() cannot watch keys: use a script")
 
 

@@ -128,7 +128,8 @@ class Steps(Pipeline):
     """A pipeline of a client from `continued()`."""
 
     async def watch(self, *names: Any) -> None:  # type: ignore[override]
-        # After a restart, the watched keys would have changed, perhaps by the transaction itself.
+        # A restarted process repeats its commands, and would find the watched keys changed, perhaps
+        # by the transaction's own first attempt.
         raise ValueError("a client from continued() cannot watch keys: use a script")
 
 

@@ -105,8 +105,8 @@ class Relay(RelayState):
         words = [word.lower() for word in texts(data)]
         command = Command((data, 1), role_of(words), False)
         if command.role is Role.WATCH and self.is_saved:
-            # After a restart, the watched keys would have changed, perhaps by the transaction
-            # itself.
+            # A restarted process repeats its commands, and would find the watched keys changed,
+            # perhaps by the transaction's own first attempt.
             command.role = Role.ANSWERED
             command.answer = (
                 b"-ERR a client that continues a session cannot watch keys: use a script\r\n"

@@ -172,8 +172,9 @@ fn permissions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-/// The cutover stores in the source's configuration file that the source refuses writes. Redis cannot be
-/// asked whether it could write that file, so this check makes Redis store its current settings.
+/// Checks that the source can write its configuration file. The cutover needs that file, so that the source
+/// still refuses writes after a restart. Redis has no dry run for this, so the check runs `CONFIG REWRITE`,
+/// which saves the current settings.
 fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
     if it.live.is_quorate || it.live.scans && it.old.setting("min-replicas-to-write").is_err() {
         return Ok("the cutover does not need one".to_owned());

@@ -11,8 +11,8 @@ use crate::session::{Session, part_of};
 use crate::subscriptions::Kind;
 
 impl Router {
-    /// The groups that serve. If no group serves, returns any one group: the command waits for that group,
-    /// and gets its error.
+    /// The available groups. If no group is available, returns any one group: the command waits for that
+    /// group, and gets its error.
     fn serving_or_any(&self) -> GroupSet {
         if self.serving.is_empty() { [self.any()].into_iter().collect() } else { self.serving }
     }

@@ -47,7 +47,7 @@ impl Router {
         self.scripts.look_up(text).is_none_or(|script| self.spread(script, own, out))
     }
 
-    /// Sends a script to the groups that serve, except `own`, which gets the command itself. Returns whether
+    /// Sends a script to the available groups, except `own`, which gets the command itself. Returns whether
     /// these groups have replied. The command waits for that, so that the client can use `EVALSHA` on any
     /// connection as soon as it has its answer.
     fn spread(&mut self, (text, have_it): (Bytes, GroupSet), own: Option<u8>, out: &mut Output) -> bool {

@@ -59,7 +59,7 @@ struct Scene {
     now_ms: u64,
     events: u64,
     groups: [Group; 2],
-    /// The groups that serve, as far as the proxies know.
+    /// The available groups, as far as the proxies know.
     serving: GroupSet,
     application: Application,
     /// The group connections of proxies that have crashed, with their groups. Their commands can still

@@ -20,7 +20,7 @@ const LAST_EVENTS_MAX: u64 = 100_000;
 pub(super) struct Scene {
     prng: Prng,
     groups: Vec<Group>,
-    /// The groups that serve, as far as each proxy knows.
+    /// The available groups, as far as each proxy knows.
     serving: [GroupSet; PROXIES],
     /// The applications alternate between the proxies.
     applications: Vec<Application>,
