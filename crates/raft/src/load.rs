@@ -1,6 +1,6 @@
 //! Entries that are only on disk. The node asks for them with a [`Load`], and gets them back with
-//! [`crate::Input::Loaded`]: a leader for a follower that is far behind, and any node for its own state
-//! machine.
+//! [`crate::Input::Loaded`]. A leader loads entries to send them to a follower that is far behind. Any node
+//! loads entries to apply them.
 //!
 //! An answer may be late, and the disk may contain several entries for one index. So an entry that was read
 //! counts only if the log still contains its position.
@@ -72,7 +72,8 @@ impl ReadAhead {
 }
 
 impl Node {
-    /// The beginning of `entries` that answers `load`, and that this log still contains.
+    /// Checks entries that were read from the disk. Returns them up to the first entry that `load` has not
+    /// asked for, or that this log no longer contains.
     pub fn verified(&self, load: &Load, mut entries: Vec<Entry>) -> Vec<Entry> {
         sabotage!(verified(&entries));
         let is_right = |(entry, index): &(&Entry, u64)| {
@@ -103,7 +104,7 @@ impl Node {
 }
 
 impl Leader {
-    /// Asks for the next entries of a follower, unless they are being read.
+    /// Asks the disk for the entries that a follower needs next, unless they are being read.
     pub(crate) fn load_next(&mut self, node: &mut NodeState, to: NodeId) {
         if let Some(first) = self.progress_of(to).begin_load() {
             let (last, bytes_max) = (node.log.base().index, node.limits.append_bytes_max);

@@ -102,8 +102,8 @@ pub struct Status {
     pub digest: u64,
     /// The digest of the keys and values alone. A restored cluster has the data digest of its backup.
     pub data_digest: u64,
-    /// The greetings of the other servers that have connected since the process started, in ascending order
-    /// of ids.
+    /// The greetings (handshake messages) of the other servers that have connected since the process started,
+    /// in ascending order of ids.
     pub programs: Vec<Greeted>,
     /// The format level at which the cluster works ([`crate::cluster::versions`]); `None` until this server
     /// is a member.

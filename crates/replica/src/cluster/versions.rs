@@ -46,7 +46,8 @@ pub(crate) const LEVEL_FIRST: u16 = 1;
 
 const _: () = assert!(0 < LEVEL_MIN && LEVEL_MIN <= LEVEL_MAX);
 
-/// The most servers whose greetings are remembered: all members, and room for servers that want to join.
+/// The most servers whose greetings (handshake messages) are remembered: all members, and room for servers
+/// that want to join.
 const PROGRAMS_MAX: usize = 64;
 
 /// What a server says about itself when it connects.

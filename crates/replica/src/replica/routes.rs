@@ -25,7 +25,7 @@ impl Replica {
         self.routes = Some(membership);
     }
 
-    /// Records the greeting of another server that has connected.
+    /// Records the greeting (handshake message) of another server that has connected.
     pub(crate) fn greeted(&mut self, greeted: Greeted) {
         sabotage!(greeted(self, &greeted));
         let (node, protocol) = (greeted.node, greeted.protocol);

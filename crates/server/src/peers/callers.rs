@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 /// id by mistake, and each may have a second connection for `--join`.
 const CONNECTIONS_PER_NODE_MAX: usize = 4;
 
-/// Accepted connections, by the node id in the greeting.
+/// Accepted connections, by the node id in the greeting (the handshake message).
 #[derive(Default)]
 pub(super) struct Callers {
     by_id: BTreeMap<NodeId, Vec<Caller>>,

@@ -1,4 +1,4 @@
-//! Decides after a greeting whether to talk to that server.
+//! Decides after a server's greeting (its handshake message) whether to talk to that server.
 
 use std::net::IpAddr;
 use std::rc::Rc;

@@ -23,8 +23,8 @@ use crate::problem::Kind;
 const SERVERS_MAX: usize = 64;
 /// A server is silent after this many seconds without a report.
 const SILENT_AFTER_S: u32 = 4;
-/// For this long, the report of a member is not replaced by the report of a process with the same id that the
-/// cluster does not accept.
+/// Two processes can report under one id: the member, and a process that the cluster does not accept. The
+/// member's report takes precedence for this long.
 const REPLACED_AFTER: Duration = Duration::from_secs(3);
 /// `Heard::since` is reset if the gap between two reports of a server is longer than this.
 const GAP_MAX: Duration = Duration::from_secs(3);

@@ -1,4 +1,5 @@
-//! Which servers this server connects to, and at which address: from `--peers`, the log, and greetings.
+//! Which servers this server connects to, and at which address: from `--peers`, the log, and greetings. A
+//! *greeting* is the handshake message with which each side begins a connection between servers.
 //!
 //! A *guest* is a connected server that is not a member, as far as this server knows.
 

@@ -174,7 +174,8 @@ pub struct FaultOptions {
     /// A disk is full for a while.
     #[serde(with = "duration::or_off")]
     pub full_disk: Option<Micros>,
-    /// A bit of a file flips, on a minority of the servers at most. A server that finds it must not start.
+    /// A bit of a file flips. A server that finds the damage must not start. At most a minority of the
+    /// servers is affected.
     #[serde(with = "duration::or_off")]
     pub rot: Option<Micros>,
     /// The shortest time that a server is down, paused or cut off.
@@ -187,13 +188,13 @@ pub struct FaultOptions {
     /// A sync fails once and loses the unwritten data. The process must stop.
     #[serde(with = "duration::or_off")]
     pub sync_failure: Option<Micros>,
-    /// A server loses its data directory, on a minority at most. The server returns with an empty directory
-    /// and must not vote.
+    /// A server loses its data directory, returns with an empty directory, and must not vote. At most a
+    /// minority of the servers is affected.
     #[serde(with = "duration::or_off")]
     pub wipe: Option<Micros>,
-    /// A server returns with a copy of its data directory from the start of its current process, on a
-    /// minority at most. The fault happens only if all other servers have recorded that start. The server has
-    /// forgotten its later votes and acknowledgements, and must not vote.
+    /// A server returns with an old copy of its data directory, taken when its latest process started. The
+    /// server has forgotten its later votes and acknowledgements, and must not vote. The fault happens only
+    /// if all other servers have recorded that start. At most a minority of the servers is affected.
     #[serde(with = "duration::or_off", default)]
     pub put_back: Option<Micros>,
     /// The number of servers that never return after the faults. They are a minority at most.
