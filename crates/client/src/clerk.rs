@@ -1,7 +1,7 @@
 //! The Clerk as a pure state machine. It decides which request goes to which server and when, and what an
 //! error may claim about a write. The Clerk uses no clock, entropy or sockets: time and a seed come in,
-//! requests go out. A send is one attempt to transmit a request to a server. The window limits the writes in
-//! flight of a session.
+//! requests go out. A *send* is one attempt to transmit a request to a server. A session's *window* limits
+//! how many of its writes can be in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -15,10 +15,20 @@
 //!
 //! | server | version of the file |
 //! |---|---|
-//! | Redis up to 2.4; 2.6 to 3.0; 3.2; 4.0 | up to 5; 6; 7; 8 |
-//! | Redis 5.0 to 6.2; 7.0; 7.2; 7.4 to 8.4 | 9; 10; 11; 12 |
-//! | Redis 8.6; 8.8; 8.10; 8.12 | 13; 14; 15; 17 |
-//! | Valkey 7.2 to 8.1; 9.0 and 9.1; 9.2 | 11; 80; 81 |
+//! | Redis up to 2.4 | up to 5 |
+//! | Redis 2.6 to 3.0 | 6 |
+//! | Redis 3.2 | 7 |
+//! | Redis 4.0 | 8 |
+//! | Redis 5.0 to 6.2 | 9 |
+//! | Redis 7.0 | 10 |
+//! | Redis 7.2, Valkey 7.2 to 8.1 | 11 |
+//! | Redis 7.4 to 8.4 | 12 |
+//! | Redis 8.6 | 13 |
+//! | Redis 8.8 | 14 |
+//! | Redis 8.10 | 15 |
+//! | Redis 8.12 | 17 |
+//! | Valkey 9.0 and 9.1 | 80 |
+//! | Valkey 9.2 | 81 |
 
 #![forbid(unsafe_code)]
 

@@ -18,8 +18,9 @@ pub(super) static COMMANDS: &[Spec] = &[Spec::read(18, "lcs", -3, Keys::range(1,
         "Returns the longest common subsequence of two values.",
     )];
 
-/// Comparing this number of pairs of characters counts as one unit of estimated work. Below
-/// `LEVEL_OF_REAL_WORK`, the limit for that estimate also limits the table of lengths to 64 MB.
+/// Comparing this number of pairs of characters counts as one unit of estimated work. Below the format level
+/// `LEVEL_OF_REAL_WORK`, the memory of `Lengths` is not charged, and only the limit on estimated work keeps
+/// that table within 64 MB.
 const CELLS_PER_WORK: u64 = 8;
 /// The cost of comparing one pair of characters, and storing the result.
 const CELL_NS: u64 = 3;

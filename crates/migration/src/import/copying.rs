@@ -135,8 +135,8 @@ impl<'a> Executor<'a> {
         drop(progress);
         ended.context("the copy is incomplete; run the same command again")?;
         print(format!("copied {found}"))?;
-        // Opens new sessions. The earlier sessions may have expired during the copy, or the many sessions of
-        // the copy may have evicted them.
+        // Opens new sessions. The earlier sessions may have expired during the copy, or the cluster may have
+        // closed them: the copy opens many sessions, and a migration keeps only its latest sessions.
         self.writer.enrol(&self.membership())?;
         let databases = self.databases();
         let record = Record { id: history, from: offset, database: 0, to: offset, ahead: 0, databases };

@@ -16,7 +16,7 @@ use crate::figures::counters::Counters;
 use crate::server::Server;
 
 /// Gives an input to the frontend and performs the effects, but writes no answers to sockets. Returns whether
-/// the replica was asked.
+/// requests were queued for the replica.
 pub(super) fn tell(server: &Server, input: Input<'_>) -> bool {
     let (asks, looks) = {
         let output = &mut *server.clients.output.borrow_mut();
@@ -59,8 +59,8 @@ pub(crate) fn tell_answers(
     follow(server, output);
 }
 
-/// Performs the effects in `output`. Returns whether the replica was asked, and whether a client has begun to
-/// wait in a blocking command.
+/// Performs the effects in `output`. Returns whether requests were queued for the replica, and whether a
+/// client has begun to wait in a blocking command.
 fn follow(server: &Server, output: &mut Output) -> (bool, bool) {
     let asks = !output.requests.is_empty();
     if asks {
@@ -102,8 +102,8 @@ fn report(server: &Server, output: &mut Output) {
         let Some(connection) = server.clients.connections.get(id) else { continue };
         match news {
             News::UpToDate(result) => {
-                // This server has seen all changes to users that were acknowledged before the waiting
-                // command, or cannot find that out.
+                // The waiting command can continue. `result` is `Ok` if this server has seen all changes to
+                // users that were acknowledged before that command, and an error if it cannot know.
                 connection.known.borrow_mut().has_latest_users = Some(result);
                 server.clients.states().release(id);
             }

@@ -175,7 +175,8 @@ fn stage(report: &Report, goal: &Goal, before: &Report, index: u64) -> Stage {
     }
 }
 
-/// The time for the step of a joining server that shows no progress; zero in any other step.
+/// The extra time to wait while a snapshot for a joining server is written, verified or loaded, because these
+/// steps show no progress. Zero in any other step.
 fn unseen_work(report: &Report) -> Duration {
     let is_unseen = |member: &&Member| {
         member.vote == "joining" && [0, member.snapshot_bytes].contains(&member.snapshot_sent)

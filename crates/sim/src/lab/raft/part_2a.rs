@@ -1,4 +1,4 @@
-//! Part 2A: elections.
+//! Part 2A of the tests of MIT 6.5840: elections.
 
 use crate::lab::raft::checks::{ELECTION, demand};
 use crate::lab::raft::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Part 2B: agreement, with and without failures.
+//! Part 2B of the tests of MIT 6.5840: agreement, with and without failures.
 
 use bytes::Bytes;
 

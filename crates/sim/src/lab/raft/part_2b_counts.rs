@@ -1,4 +1,4 @@
-//! Part 2B: the number of messages and bytes.
+//! Part 2B of the tests of MIT 6.5840: the number of messages and bytes.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Part 2C: restarts.
+//! Part 2C of the tests of MIT 6.5840: restarts.
 
 use crate::invariants::Violation;
 use crate::lab::Verdict;

@@ -1,4 +1,5 @@
-//! Part 2C: crashes, disconnections and an unreliable network together, with impatient clients.
+//! Part 2C of the tests of MIT 6.5840: crashes, disconnections and an unreliable network together, with
+//! impatient clients.
 
 use std::collections::BTreeSet;
 

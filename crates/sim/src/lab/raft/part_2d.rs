@@ -1,4 +1,5 @@
-//! Part 2D: snapshots. Each server takes a snapshot every ten commands, so its log stays short.
+//! Part 2D of the tests of MIT 6.5840: snapshots. Each server takes a snapshot every ten commands, so its log
+//! stays short.
 
 use quorate_raft::Index;
 

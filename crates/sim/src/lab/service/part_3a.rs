@@ -1,4 +1,5 @@
-//! Part 3A: a key/value service that survives everything except the loss of a majority.
+//! Part 3A of the tests of MIT 6.5840: a key/value service that survives everything except the loss of a
+//! majority.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;

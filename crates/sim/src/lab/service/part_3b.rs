@@ -1,5 +1,5 @@
-//! Part 3B: the service with snapshots. The MIT course checks the log at the end of each round. We check the
-//! log after every event.
+//! Part 3B of the tests of MIT 6.5840: the service with snapshots. The MIT course checks the log at the end
+//! of each round. We check the log after every event.
 
 use crate::checks::history::Condition;
 use bytes::Bytes;
