@@ -126,10 +126,10 @@
 //!
 //! # Entries that are only on disk (`outline`, `load`)
 //!
-//! A log can be much larger than the memory. Entries leave memory ([`Input::Forget`]) once they are committed
-//! and on disk, and a restart keeps only the end of the log ([`Restored`]). The position before the first
-//! entry in memory is the **base** of the log. Of the earlier entries, the node keeps an [`Outline`] with
-//! their terms, which is enough for elections and for comparing logs.
+//! A log can be much larger than the memory. Entries are dropped from memory ([`Input::Forget`]) once they
+//! are committed and on disk, and a restart keeps only the end of the log ([`Restored`]). The position before
+//! the first entry in memory is the **base** of the log. Of the earlier entries, the node keeps an
+//! [`Outline`] with their terms, which is enough for elections and for comparing logs.
 //!
 //! If a follower or the node's own state machine needs such entries, the node asks its caller to read them
 //! ([`Load`]). The answer may be late, so each entry in it is checked against the outline.

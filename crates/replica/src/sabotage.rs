@@ -218,7 +218,7 @@ pub(crate) fn confirm_backup(backups: &mut Backups, to: (ConnectionId, u64)) -> 
     })
 }
 
-/// Entries leave memory before they are durable.
+/// Entries are dropped from memory before they are durable.
 pub(crate) fn committed_and_durable(commit: Index) -> Option<Index> {
     is_on("forget-before-sync").then_some(commit)
 }

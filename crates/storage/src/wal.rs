@@ -413,8 +413,8 @@ impl Wal {
 
     /// Records contain *claims*: offsets up to which the log was already synced. This is the highest claim
     /// that recovery would find in the files now. Damage below it is detected; damage after it looks like a
-    /// torn end until the next [`Wal::mark_synced`]. At offset 0 of segment 1 there is no claim yet, but a
-    /// server in a cluster must have a log.
+    /// torn end until the next [`Wal::mark_synced`]. A new log has no claim yet, and returns offset 0 of
+    /// segment 1. The loss of such a log is still detected, because a server in a cluster must have a log.
     pub fn claimed(&self) -> LogOffset {
         self.claimed
     }

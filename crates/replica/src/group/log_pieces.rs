@@ -11,8 +11,8 @@ use crate::event::{ConnectionId, Outbox};
 use crate::transfer::backup::{BACKUP_PIECE_BYTES_MAX, LogPiece};
 
 impl Group {
-    /// Answers with the entries after this position, as far as they are applied. If they have left memory,
-    /// the answer waits for the disk.
+    /// Answers with the entries after this position, as far as they are applied. Entries that are no longer
+    /// in memory are first read from the disk.
     pub(super) fn ask_log_piece(
         &mut self,
         to: (ConnectionId, u64),
@@ -37,13 +37,15 @@ impl Group {
         out.answer(to, self.log_piece(applied, after, bytes_max).into());
     }
 
-    /// Answers with entries from the disk. There are none if they were deleted or are damaged.
+    /// Answers with entries from the disk. `entries` is empty if the requested entries were deleted or are
+    /// damaged.
     pub(super) fn log_piece_read(&mut self, to: (ConnectionId, u64), entries: &[Entry], out: &mut Outbox) {
         self.backups.log_reads -= 1;
         let reply = match entries.first() {
             _ if self.is_in_doubt() => Reply::Error(self.not_serving()),
             None => self.log_gone(),
-            // Writes may have been acknowledged during the read, so the piece cannot claim to be complete.
+            // Writes may have been acknowledged during the read, so the piece may not reach the end of the
+            // log, and gets no digest.
             Some(first) => {
                 LogPiece { digest: None, ..self.log_piece(entries.iter(), first.position, usize::MAX) }.into()
             }
@@ -51,7 +53,8 @@ impl Group {
         out.answer(to, reply);
     }
 
-    /// A piece with the first of these entries, and as many more as fit. Without entries, it ends at `last`.
+    /// Builds one reply to `BACKUP LOG` (a *piece* of the log) from the first of these entries, and as many
+    /// more as fit. A piece without entries ends at `last`.
     fn log_piece<'a>(
         &self,
         from: impl Iterator<Item = &'a Entry>,

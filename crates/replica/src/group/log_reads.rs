@@ -1,5 +1,5 @@
-//! Reads entries that have left memory back from the disk: for a follower, for the archiver, and for this
-//! server's state machine, after a start or when it is far behind.
+//! Reads entries from the disk if they are no longer in memory: for a follower, for the archiver, and for
+//! this server's state machine, after a start or when it is far behind.
 //!
 //! If the disk has damaged an entry that this server has applied, the log is given up to that point, and a
 //! new snapshot replaces it. If the entry is not applied yet, the server cannot continue.

@@ -36,9 +36,9 @@ const LOG_PART_WHEN_SHORT: u64 = 8;
 const DATA_BYTES_PER_WORK: u64 = 5;
 /// With little data, a follower or the archive may still be behind by this multiple of `--log-max`.
 const HELD_LOGS_MAX: u64 = 2;
-/// The most entries that leave memory in one tick.
+/// The most entries that are dropped from memory in one tick.
 const SLICE_ENTRIES_MAX: usize = 4_096;
-/// The most bytes of entries that leave memory in one tick. A single larger entry is allowed.
+/// The most bytes of entries that are dropped from memory in one tick. A single larger entry is allowed.
 const SLICE_BYTES_MAX: usize = 8 << 20;
 /// Milliseconds between two deletions from the disk.
 const TRIM_EVERY_MS: u64 = 100;
@@ -47,7 +47,7 @@ const TRIM_BYTES: u64 = quorate_storage::SEGMENT_BYTES_DEFAULT;
 /// Stands for an index after which nothing has to be kept.
 const KEEP_NOTHING: Index = Index(u64::MAX);
 
-/// Decides which log entries may leave memory and the disk.
+/// Decides which log entries may be dropped from memory, and which may be deleted from the disk.
 #[derive(Debug)]
 pub(super) struct LogRetention {
     /// [`Config::log_memory_bytes`].
