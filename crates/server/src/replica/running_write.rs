@@ -5,8 +5,8 @@
 //! Usually, a write costs two stores to memory here, and the file is written only at the start and at the end
 //! of the process. There are two exceptions:
 //!
-//! - If a write runs for longer than [`LOOK_EVERY`], the watchdog records it. The write may use up the memory
-//!   next, and then it would be too late to record it.
+//! - If a write runs for longer than [`LOOK_EVERY`], the watchdog records it. Such a write may go on to
+//!   exhaust the memory, and a process that is killed for that cannot record anything.
 //! - After an unclean shutdown, each entry is recorded before it runs, until this server has caught up
 //!   ([`Past::recorded`]).
 
@@ -29,8 +29,8 @@ const WRITE_SECONDS_MAX: u64 = 10;
 /// The limit in seconds while the server replays entries from before its start, if their format level had no
 /// budgets. Older versions accepted commands that take this long.
 ///
-/// All other writes get no more time than before the restart. Otherwise, a write could crash every server,
-/// succeed after the restart, and never be skipped.
+/// All other replayed writes keep the normal limit. With a longer limit after a restart, a write could crash
+/// every server, succeed after the restart, and never be skipped.
 const OLD_WRITE_SECONDS_MAX: u64 = 60;
 /// Time between two checks of the watchdog.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -200,8 +200,8 @@ impl RunningWrite {
         let before = file.record;
         file.record.running = None;
         file.record.suspect = before.suspect.filter(|(place, _)| place.index > applied);
-        // Once the server has caught up, it shows effects without recording them, so the record cannot say up
-        // to which index effects were shown.
+        // Once the server has caught up, it no longer records each entry before running it. The record then
+        // cannot say up to which index clients or other servers may have seen results.
         let still_careful = is_careful && !is_current;
         file.record.seen = if still_careful { self.seen(applied) } else { None };
         if file.record != before {
@@ -219,7 +219,7 @@ impl RunningWrite {
         file.record.seen = self.seen(applied);
         file.record.is_last_act = true;
         file.write();
-        // If this sync fails, the next process only knows less.
+        // A failed sync is harmless: the next process then has less information about this process.
         let _ = file.file.sync_data();
     }
 

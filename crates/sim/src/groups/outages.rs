@@ -81,7 +81,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
 /// servers.
 pub(super) fn trace(seed: u64) -> String {
     let mut scene = Scene::new(seed, true);
-    // The caller learns the result from a run without a trace.
+    // Only the trace matters here. To learn whether the seed fails, the caller runs it without a trace.
     let _ = scene.run();
     scene.network.trace.unwrap_or_default()
 }
@@ -229,7 +229,8 @@ impl Scene {
         Ok(())
     }
 
-    /// Checks the lists of all applications in the server of each group that has applied the most.
+    /// Checks the lists that the applications have written. In each group, the lists are read from the server
+    /// that has applied the most entries.
     fn check_lists(&self) -> Result<(), String> {
         for Application { workload, .. } in &self.applications {
             for (list, (key, group)) in workload.lists.iter().enumerate() {

@@ -71,8 +71,8 @@ pub(crate) struct LogLimits {
 
 fn options(servers: usize, is_unreliable: bool, log_bytes_max: u64) -> Options {
     let (delay_max, lost) = if is_unreliable { (WAY + DELAY_MAX, LOST) } else { (WAY, 0.0) };
-    // After a restart the log in memory begins at the start of a segment, and a leader sends entries from
-    // there. So with snapshots, segments are small.
+    // Tests with snapshots use small segments. A restarted leader can send all entries from the start of its
+    // oldest segment, so with large segments it would send entries instead of a snapshot.
     let segment_bytes = if log_bytes_max == NO_SNAPSHOTS { 256 << 10 } else { 2 << 10 };
     Options {
         variation: 0,
