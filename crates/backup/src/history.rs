@@ -24,7 +24,7 @@ use super::archive::replay::{PointInTime, Replay, Watcher, stamp_ms};
 use super::archive::{Archive, time_of};
 use super::{Failed, complain, groups, print};
 
-/// The most changed keys that are shown for one command, unless `--values` asks for everything.
+/// The maximum number of changed keys that are shown for one command, unless `--values` asks for everything.
 const KEYS_SHOWN_MAX: usize = 4;
 
 /// The arguments of `quorate history`.

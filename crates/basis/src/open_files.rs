@@ -8,13 +8,13 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The most open connections of an HTTP port. A further connection closes the oldest, so that health checks
-/// always get in.
+/// The maximum number of open connections of an HTTP port. A further connection closes the oldest, so that
+/// health checks always get in.
 pub const HTTP_CONNECTIONS_MAX: u64 = 128;
-/// The most open files that a server needs besides its client connections: 64 for connections to the peer
-/// port whose sender is not yet known; 4 for each of 14 members and 16 other servers; 30 for the outgoing
-/// connections to those servers; for each of two HTTP ports, 1 for the port and 3 for each connection; and 64
-/// for the log, snapshots, backups and the runtime.
+/// The maximum number of open files that a server needs besides its client connections: 64 for connections to
+/// the peer port whose sender is not yet known; 4 for each of 14 members and 16 other servers; 30 for the
+/// outgoing connections to those servers; for each of two HTTP ports, 1 for the port and 3 for each
+/// connection; and 64 for the log, snapshots, backups and the runtime.
 const RESERVED: u64 = 64 + 4 * (14 + 16) + 30 + 2 * (3 * HTTP_CONNECTIONS_MAX + 1) + 64;
 /// This fraction (1/n) of the limit is never given to clients, however low the limit is.
 const KEPT_PART: u64 = 4;

@@ -20,8 +20,8 @@ use crate::message::{Refusal, Request, Response, Unsent};
 use crate::tls::Tls;
 use crate::wire::{self, Expected};
 
-/// The most encoded bytes that wait for the socket. Above this limit, requests stay in the queue, so they are
-/// known to be unsent.
+/// The maximum number of encoded bytes that wait for the socket. Above this limit, requests stay in the
+/// queue, so they are known to be unsent.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// The time without a packet before the kernel sends a TCP keepalive probe, and between its probes.
 const KEEPALIVE: Duration = Duration::from_secs(10);

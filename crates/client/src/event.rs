@@ -28,7 +28,7 @@ pub struct Config {
     /// The most writes in flight per session: the Clerk uses at most this number of sequence numbers above
     /// the last one that it has acknowledged.
     pub window: u64,
-    /// The most unfinished calls, including the calls that wait for room in the window.
+    /// The maximum number of unfinished calls, including the calls that wait for room in the window.
     pub calls_max: usize,
     /// If only one server is known and refuses connections: whether a call waits for it or fails at once.
     /// Waiting suits a long-running program, failing suits a command line tool.

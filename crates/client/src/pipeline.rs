@@ -31,7 +31,8 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const PAUSE_MS: (u64, u64) = (20, 500);
 /// If a command makes a server crash, the crash comes within this time after connecting.
 const CRASHED_SOON: Duration = Duration::from_secs(1);
-/// The most encoded bytes that wait for the socket. Above this limit, commands wait in the queue.
+/// The maximum number of encoded bytes that wait for the socket. Above this limit, commands wait in the
+/// queue.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 16 << 10;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-/// The most known servers, counting both the configured servers and the servers learned from redirects.
+/// The maximum number of known servers, counting both the configured servers and the servers learned from
+/// redirects.
 const SERVERS_MAX: usize = 64;
 
 /// A ring of servers. The preferred server is the one that answered last, or the target of the last redirect.

@@ -30,7 +30,7 @@ use crate::numbering::Numbering;
 use queues::Queue;
 use sessions::Extended;
 
-/// The most different keys that the clients of one server may wait for.
+/// The maximum number of different keys that the clients of one server may wait for.
 const KEYS_MAX: usize = 100_000;
 /// Memory of a key for each client that waits for it, besides its name.
 const KEY_BYTES: usize = 400;

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-/// The most changed keys that are reported by name. Beyond that, the report says that any key may have
-/// changed.
+/// The maximum number of changed keys that are reported by name. Beyond that, the report says that any key
+/// may have changed.
 const CHANGED_MAX: usize = 10_000;
 /// The most bytes of the names of changed keys in one report.
 const CHANGED_BYTES_MAX: usize = 16 << 20;

@@ -7,7 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::value::mix;
 
-/// The most random keys that are examined to find a key with a TTL.
+/// The maximum number of random keys that are examined to find a key with a TTL.
 const TRIES: u64 = 16;
 
 impl Keyspace {

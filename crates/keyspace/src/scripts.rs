@@ -32,7 +32,7 @@ use libraries::Library;
 
 /// The most bytes of one script.
 pub const SCRIPT_BYTES_MAX: u64 = 1 << 20;
-/// The most accounted memory of all scripts and libraries.
+/// The maximum accounted memory of all scripts and libraries.
 pub const SCRIPTS_BYTES_MAX: u64 = 16 << 20;
 /// The most scripts of `EVAL` that stay known. The least recently used script is forgotten first.
 pub const REMEMBERED_MAX: usize = 500;

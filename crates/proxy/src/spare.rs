@@ -11,7 +11,7 @@ use quorate_resp::encode_command;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 
-/// The most spare connections that the proxy keeps.
+/// The maximum number of spare connections that the proxy keeps.
 const SPARE_MAX: usize = 1_000;
 /// How long a spare connection is kept.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -35,8 +35,8 @@ use crate::machine::users::Caller;
 use crate::request::{Answer, ConnectionId, Ticket};
 use crate::write_marks::WriteMarks;
 
-/// The most waiting commands: writes, and the reads attached to them. At this limit, the server stops reading
-/// from its clients.
+/// The maximum number of waiting commands: writes, and the reads attached to them. At this limit, the server
+/// stops reading from its clients.
 pub const WINDOW_COMMANDS_MAX: usize = 65_536;
 /// The most bytes of waiting writes and of the reads attached to them.
 pub const WINDOW_BYTES_MAX: usize = 64 << 20;

@@ -8,7 +8,7 @@ use quorate_keyspace::{Command, Context, Keyspace, Limits, Permissions};
 
 use crate::request::{Answer, ConnectionId};
 
-/// The most long reads that one server runs at a time. Further long reads are refused.
+/// The maximum number of long reads that one server runs at a time. Further long reads are refused.
 pub(crate) const LONG_READS_MAX: usize = 64;
 
 /// A read, with the frozen keyspace on which another thread runs it.

@@ -43,10 +43,10 @@ use crate::machine::session::{GatewayAdmission, Sessions};
 use crate::machine::snapshot::MachineSnapshot;
 use crate::machine::users::{Caller, Users};
 
-/// The most expired sessions that one entry removes, so that no entry takes long.
+/// The maximum number of expired sessions that one entry removes, so that no entry takes long.
 const EXPIRED_SESSIONS_PER_ENTRY_MAX: usize = 64;
-/// The most expired keys that are removed per millisecond by which an entry advances the time. So a mass
-/// expiry takes a small part of each server's time. Expired keys that remain count as missing.
+/// The maximum number of expired keys that are removed per millisecond by which an entry advances the time.
+/// So a mass expiry takes a small part of each server's time. Expired keys that remain count as missing.
 const EXPIRED_KEYS_PER_MS: u64 = 100;
 /// The longest pause between entries that counts for `EXPIRED_KEYS_PER_MS`, so that no entry takes long.
 const EXPIRY_PAUSE_MS_MAX: u64 = 50;

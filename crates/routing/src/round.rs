@@ -127,8 +127,10 @@ pub(crate) struct Round {
     confirmed: (usize, BytesMut),
 }
 
-/// The groups in which `ONCE … EXISTS` did not find its sequence number free. `ONCE … DISCARD` with the same
-/// number goes only to these groups, because the other groups would return their stored replies to `EXISTS`.
+/// The groups that may have run a command in doubt. A relay probes the command's sequence number with
+/// `ONCE … EXISTS`, and these groups did not report the number as unused. A later `ONCE … DISCARD` with that
+/// number goes only to these groups. The other groups have run the probe under that number, and would return
+/// its stored reply.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
     /// The session and the sequence number.

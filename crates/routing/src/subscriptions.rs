@@ -46,7 +46,7 @@ pub(crate) struct Subscriptions {
     changing: Option<(Kind, bool)>,
     /// Messages that must not come before the confirmation of their subscription.
     held: BytesMut,
-    /// The counts of the proxy, if it has ports for clients of Redis Cluster.
+    /// The subscriber counts of the client's node, if the proxy has ports for clients of Redis Cluster.
     pub(crate) counts: Option<NodeCounts>,
 }
 
@@ -132,7 +132,7 @@ impl Subscriptions {
         if must_wait { &mut self.held } else { client }.extend_from_slice(message);
     }
 
-    /// Whether the client can miss messages, because a group serves in which it does not listen.
+    /// Whether the client can miss messages, because it does not listen in every available group.
     pub(crate) fn has_gap(&self, serving: GroupSet) -> bool {
         sabotage!(has_gap());
         !self.groups.is_empty() && !serving.without(self.groups).is_empty()

@@ -8,7 +8,8 @@ use bytes::BytesMut;
 const READING_BYTES: usize = 64 << 10;
 /// The largest write buffer that is kept.
 const WRITING_BYTES_MAX: usize = 256 << 10;
-/// The most unwritten bytes that a connection copies, so that it can give the shared write buffer back.
+/// The maximum number of unwritten bytes that a connection copies, so that it can give the shared write
+/// buffer back.
 const REST_COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// One buffer to read into, and one to write from. Idle connections use no memory, and these buffers stay in

@@ -12,7 +12,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-/// The most encrypted bytes that may wait for the socket.
+/// The maximum number of encrypted bytes that may wait for the socket.
 const ENCRYPTED_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that `linger` reads and discards after the last answer, before the connection is closed.

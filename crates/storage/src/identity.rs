@@ -26,7 +26,7 @@ use crate::small_file::{FileError, SmallFile};
 /// The file with the identity.
 pub const IDENTITY_FILE: &str = "identity";
 pub(crate) const FILE: SmallFile = SmallFile { name: IDENTITY_FILE, kind: b"QRTIDENT" };
-/// The most founding members that the file can store. A real cluster has at most 7.
+/// The maximum number of founding members that the file can store. A real cluster has at most 7.
 pub const MEMBERS_MAX: usize = 64;
 /// The most nonces that are stored. A nonce is the random number that identifies a boot.
 pub const NONCES_MAX: usize = 32;

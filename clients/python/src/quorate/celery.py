@@ -42,7 +42,7 @@ VISIBILITY_TIMEOUT = 60.0
 # How often per visibility timeout a worker renews its claims, and checks for overdue claims.
 RENEWALS = 3
 LOOKS = 2
-# The most overdue jobs of one queue that a check finds.
+# The maximum number of overdue jobs of one queue that a check finds.
 LOOK_MAX = 100
 # A blocking read waits at most this many seconds.
 WAIT_MAX = 5.0

@@ -11,8 +11,8 @@ use super::{Flag, Given, Notes, Origin, is_in_file, most_similar, redis_names, s
 
 /// The beginning of the names of all settings in the environment.
 const PREFIX: &str = "QUORATE_";
-/// The variables that belong to no flag, and that no help names. A server sets `QUORATE_READY_SAID` when it
-/// restarts itself.
+/// The variables that belong to no flag, and that no help text mentions. A server sets `QUORATE_READY_SAID`
+/// when it restarts itself.
 const WITHOUT_FLAG: [&str; 3] = ["QUORATE_LOG", "QUORATE_S3_STYLE", "QUORATE_READY_SAID"];
 /// The similarity, from 0 to 1, above which a known name is suggested for an unknown name.
 const SIMILARITY_MIN: f64 = 0.8;
@@ -97,8 +97,8 @@ fn variable_of(setting: &Arg) -> Option<&str> {
     setting.get_env().and_then(OsStr::to_str)
 }
 
-/// The variables that the help of a setting names. A password has no flag, because other users can read
-/// command lines. The help of the flag for the password file names the variable instead.
+/// The environment variables that are mentioned in a setting's help text. A password has no flag, because
+/// other users can read command lines. The help of the flag for the password file names the variable instead.
 fn names_in_help(setting: &Arg) -> Vec<String> {
     let help = setting.get_help().map(ToString::to_string).unwrap_or_default();
     let words = help.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');

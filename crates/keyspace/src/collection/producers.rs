@@ -22,8 +22,8 @@ const PRODUCERS: u8 = b'm';
 const BY_PRODUCER: u8 = b'o';
 const BY_TIME: u8 = b't';
 
-/// The most expired ids that are removed when a new id is remembered. **Part of the log format:** the
-/// remaining ids are replicated state.
+/// The maximum number of expired ids that are removed when a new id is remembered. **Part of the log
+/// format:** the remaining ids are replicated state.
 const REMOVED_AT_ONCE: usize = 4;
 
 /// The settings and counters of a stream for its idempotent producers.

@@ -24,7 +24,7 @@ use super::users;
 use crate::cluster::Cluster;
 use crate::{Failed, Target, complain};
 
-/// The most simultaneous connections. Only one of them can be a replica.
+/// The maximum number of simultaneous connections. Only one of them can be a replica.
 const CONNECTIONS_MAX: usize = 16;
 
 /// How long a command is retried if no server of the cluster answers.

@@ -25,10 +25,11 @@ use crate::wire::{READS_REPORTED_MAX, ServiceMessage};
 const ITEM_BYTES_MAX: usize = 512 << 10;
 /// The number of random keys from which the least recently used one is picked, as in Redis.
 const SAMPLES: usize = 5;
-/// The most random keys that are examined for one entry, so that the search takes only a few milliseconds.
+/// The maximum number of random keys that are examined for one entry, so that the search takes only a few
+/// milliseconds.
 const SAMPLES_PER_ENTRY: usize = 20_000;
-/// The most random picks in a row that may hit already chosen keys. At this limit the search stops, because
-/// few keys are left.
+/// The maximum number of random picks in a row that may hit already chosen keys. At this limit the search
+/// stops, because few keys are left.
 const REPEATS_MAX: usize = 50;
 /// The largest factor by which small writes can enlarge the state, relative to their size in the log. Only
 /// commands that copy values can exceed this factor; such commands are refused until enough keys are evicted.

@@ -20,7 +20,7 @@ const STAGED_BYTES_MAX: usize = 128 << 20;
 /// The least time in milliseconds between two entries that only advance the replicated time.
 const TIME_ENTRY_MS: u64 = 1_000;
 
-/// The most extra entries that only evict keys, before the writes of one step.
+/// The maximum number of extra entries that only evict keys, before the writes of one step.
 const EVICTION_ENTRIES_MAX: u32 = 4;
 
 /// Limits the potentially long writes, such as scripts, in one entry, because no heartbeat can leave while a

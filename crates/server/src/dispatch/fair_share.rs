@@ -19,7 +19,8 @@ use crate::commands::{self, Call, CommandError, Outcome, Wait, identity};
 use crate::figures::counters::Counters;
 use crate::server::Server;
 
-/// The fair share: the most queued commands of one client that run before those of the next client.
+/// The fair share: the maximum number of queued commands of one client that run before those of the next
+/// client.
 const COMMANDS_PER_TURN: usize = 16;
 /// The longest time for writing answers to sockets in one go. The tasks of the sockets write the rest.
 const FLUSH_MAX: Duration = Duration::from_millis(10);

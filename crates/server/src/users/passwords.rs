@@ -30,7 +30,7 @@ const PASSES_MAX: u32 = 4;
 /// The bytes of a new salt, and of the shortest salt that Argon2 accepts.
 const SALT_BYTES: usize = 16;
 const SALT_BYTES_MIN: usize = 8;
-/// The most wrong passwords for one user that one address may send without a pause.
+/// The maximum number of wrong passwords for one user that one address may send without a pause.
 const FAILURES_FREE: u32 = 10;
 /// After [`FAILURES_FREE`] wrong passwords, the passwords of that address for that user are checked at this
 /// interval. The throttling ends after ten seconds without a wrong password.
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The most logins of one throttled guesser that may wait. More are refused, so that they do not use up the
 /// connections of other clients.
 const SLOWED_MAX: usize = 10;
-/// The most correct passwords that are cached.
+/// The maximum number of correct passwords that are cached.
 const KNOWN_MAX: usize = 10_000;
 /// The most guessers that are remembered.
 const GUESSERS_MAX: usize = 10_000;

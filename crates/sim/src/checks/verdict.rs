@@ -11,7 +11,7 @@ use crate::invariants::Violation;
 use crate::linearizability::{self, Refused};
 use crate::report::explain::{self, Explanation};
 
-/// The most contradicting operations that are printed.
+/// The maximum number of contradicting operations that are printed.
 const SHOWN_MAX: usize = 12;
 
 #[derive(Clone, Debug)]

@@ -54,7 +54,7 @@ pub struct Bounds {
     pub compactions: u8,
     /// States with more messages in flight are counted but not searched. With a limit, messages can be lost.
     pub in_flight: usize,
-    /// The most unsynced writes of a node. If there are more, the oldest are synced at once.
+    /// The maximum number of unsynced writes of a node. If there are more, the oldest are synced at once.
     pub writes_waiting: usize,
     /// If set, a node can be granted its pre-votes at any time, without an exchange of messages.
     pub granted_pre_votes: bool,

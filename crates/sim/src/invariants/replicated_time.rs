@@ -26,8 +26,8 @@ const EARLY_MAX: Micros = MS;
 const CORRECTION_PPM: u64 = 500;
 /// The largest error with which a leader knows the wall clocks of the other servers.
 const COMPARED_MS: u64 = 2 * TICK_MS;
-/// The most true time that the replicated time may lose at a change of the leader, besides the time for which
-/// the latest entry was on its way.
+/// The maximum amount of true time that the replicated time may lose at a change of the leader, besides the
+/// time for which the latest entry was on its way.
 const ELECTION: Micros = 1_000 * MS;
 
 /// Compares the timestamps of committed entries with true time and with the servers' wall clocks.

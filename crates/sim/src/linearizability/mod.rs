@@ -12,8 +12,9 @@
 //!   not placed yet (`lookahead`).
 //! - An operation with an unknown outcome is placed only if it changes the state, and only after all others
 //!   were tried, because it may never have run. Such operations are *hinted* if they lead to a value that is
-//!   seen later. The *allowance* is the most unhinted operations that may be placed in a row. The search is
-//!   repeated with a growing allowance, and rejects a history only if the allowance has excluded no branch.
+//!   seen later. The *allowance* is the maximum number of unhinted operations that may be placed in a row.
+//!   The search is repeated with a growing allowance, and rejects a history only if the allowance has
+//!   excluded no branch.
 //! - Of open operations that are interchangeable, only the first is tried. If no reply can show the value
 //!   after an append, only the append's length matters. The search then prefers an append whose bytes occur
 //!   in no reply.
@@ -38,7 +39,8 @@ const BRANCHES_MAX: u64 = 5_000_000;
 /// The most branches that are spent on finding the contradiction in a rejected history.
 const BRANCHES_OF_STORY_MAX: u64 = 200_000;
 
-/// The allowance of each successive search: the most unhinted open operations that may be placed in a row.
+/// The allowance of each successive search: the maximum number of unhinted open operations that may be placed
+/// in a row.
 const ALLOWANCES: [u32; 10] = [0, 1, 2, 3, 4, 6, 8, 12, 16, u32::MAX];
 
 /// Why a history is rejected.

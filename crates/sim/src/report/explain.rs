@@ -24,7 +24,7 @@ use crate::world::schedule::Micros;
 /// set.
 const BRANCHES_MAX: u64 = 5_000;
 
-/// The most known states that are tried, the latest first.
+/// The maximum number of known states that are tried, the latest first.
 const STATES_MAX: usize = 100;
 
 /// The most checks that are spent on making the set small.
