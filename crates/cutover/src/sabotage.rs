@@ -51,8 +51,8 @@ pub(crate) fn return_plan(phase: Phase) -> Option<Vec<Act>> {
     Some(without(acts(), missing))
 }
 
-/// The run lets the source accept writes again although it has sent the step to `TakenOver`. If that step was
-/// only delayed, both sides accept writes.
+/// The run lets the source accept writes again, although it has already asked the cluster to enter the phase
+/// `TakenOver`. If that request was only delayed, both sides accept writes.
 pub(crate) fn may_open(run: &Run) -> Option<bool> {
     is_on("opened-after-last-step").then(|| run.has_closed())
 }

@@ -7,10 +7,10 @@
 //! client. The state machine applies sequences without gaps ([`crate::machine::session`]): a lost message
 //! delays writes, but never changes their order.
 //!
-//! A write gets its sequence when it is first sent. Until then it can be dropped without a trace, and is
-//! identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes, until
-//! it has run, even if no client waits for it any more, because all later sequences depend on it. If only
-//! such writes are left and they fill the window, the gateway abandons the session and opens a new one.
+//! A write gets its sequence number when it is first sent. Until then it can be dropped without a trace, and
+//! is identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes,
+//! until it has run, even if no client waits for it any more, because all later sequences depend on it. If
+//! only such writes are left and they fill the window, the gateway abandons the session and opens a new one.
 
 mod applied;
 pub mod pending;

@@ -65,7 +65,7 @@ pub trait ApplyObserver {
     fn before(&mut self, session: SessionKey, seq: Seq, state: &Machine);
     /// This command has run. `state` is the state after it.
     fn after(&mut self, session: SessionKey, seq: Seq, reply: &Reply, state: &Machine);
-    /// This command and the rest of its bundle were skipped, because an earlier sequence has not run.
+    /// This command and the rest of its bundle were skipped, because an earlier sequence number has not run.
     fn gap(&mut self, session: SessionKey, attempt: u64);
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Client {
     pub(crate) owner: Option<Arc<Owner>>,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline_ms: u64,
-    /// The highest sequence the client has acknowledged. Commands up to here never run again.
+    /// The highest sequence number the client has acknowledged. Commands up to here never run again.
     pub(crate) floor: Seq,
     /// The last command whose refusal is final. Earlier commands without a stored reply never run either.
     /// Zero below format level 10.

@@ -154,7 +154,7 @@ pub struct Bundle {
     pub session: SessionKey,
     /// Counts how often the gateway has started to send everything again.
     pub attempt: u64,
-    /// The gateway will not ask for a reply up to this sequence.
+    /// The gateway will not ask for a reply up to this sequence number.
     pub acknowledged: Seq,
     /// The sequence of the first write.
     pub first: Seq,
@@ -408,7 +408,7 @@ pub struct BundleHead {
     pub session: SessionKey,
     /// Counts how often the gateway has started to send everything again.
     pub attempt: u64,
-    /// The gateway will not ask for a reply up to this sequence.
+    /// The gateway will not ask for a reply up to this sequence number.
     pub acknowledged: Seq,
     /// The sequence of the first write.
     pub first: Seq,

@@ -1,5 +1,5 @@
-//! The stored replies of one client's session, in the order of their sequences. The module `session` decides
-//! which replies are stored and forgotten.
+//! The stored replies of one client's session, in the order of their sequence numbers. The module `session`
+//! decides which replies are stored and forgotten.
 //!
 //! A cluster has many sessions, and nearly all of them store only the reply of their client's latest write.
 //! So a single reply needs no allocation of its own.
@@ -38,7 +38,7 @@ impl Recorded {
     }
 }
 
-/// Replies by sequence.
+/// Replies by sequence number.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Replies {
     #[default]
@@ -108,7 +108,7 @@ impl Replies {
         }
     }
 
-    /// Removes the reply with the lowest sequence, unless that sequence is above `floor`.
+    /// Removes the reply with the lowest sequence number, unless that number is above `floor`.
     pub(crate) fn take_first(&mut self, floor: Seq) -> Option<(Seq, Recorded)> {
         if self.first().is_none_or(|first| first > floor) {
             return None;

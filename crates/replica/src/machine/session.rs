@@ -4,12 +4,13 @@
 //! There are two kinds:
 //!
 //! - A **client** numbers its own commands. The commands may arrive in any order within a window above the
-//!   last sequence that the client has acknowledged. Their replies are stored, so that a retry gets the same
-//!   reply.
+//!   last sequence number that the client has acknowledged. Their replies are stored, so that a retry gets
+//!   the same reply.
 //! - A **gateway** numbers all writes that one server sends to the leader. The writes run without gaps, so
 //!   the writes of a connection keep their order even when they are sent again.
 //!
-//! `admit_*` decides and changes nothing. `record_*` changes the table and asserts what `admit_*` decided.
+//! The methods `admit_*` only decide whether a command may run. The methods `record_*` change the table, and
+//! assert that the command was admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub(crate) enum GatewayAdmission {
     Fresh,
     /// The command has already run.
     Repeat,
-    /// An earlier sequence has not run yet. Skip the command; the gateway will send everything again.
+    /// An earlier sequence number has not run yet. Skip the command; the gateway will send everything again.
     Gap,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct GatewaySession {
     /// The number of sessions that the same process had asked for, including this session.
     pub(crate) opening: u64,
     pub(crate) deadline_ms: u64,
-    /// The last sequence that ran; all before it ran too.
+    /// The last sequence number that ran; all before it ran too.
     pub(crate) last: Seq,
 }
 
@@ -89,7 +90,8 @@ impl Sessions {
         self.small_reply_bytes
     }
 
-    /// Bytes of the stored replies that a client does not need any more if it acknowledges this sequence.
+    /// Bytes of the stored replies that a client does not need any more if it acknowledges this sequence
+    /// number.
     pub(crate) fn acknowledged_bytes(&self, key: SessionKey, acknowledged: Seq) -> u64 {
         self.clients.get(key).map_or(0, |client| client.replies.bytes_upto(acknowledged))
     }
@@ -104,7 +106,7 @@ impl Sessions {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The last sequence of a gateway's session that has run.
+    /// The last sequence number of a gateway's session that has run.
     pub fn gateway_last(&self, key: SessionKey) -> Option<Seq> {
         self.gateways.get(&key).map(|gateway| gateway.last)
     }

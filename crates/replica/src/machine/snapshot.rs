@@ -39,7 +39,7 @@
 //!
 //! | record | fields |
 //! |---|---|
-//! | gateway session | key: n index, n ordinal; n node id; 8 boot nonce; n opening; n deadline in ms; n last sequence |
+//! | gateway session | key: n index, n ordinal; n node id; 8 boot nonce; n opening; n deadline in ms; n last sequence number |
 //! | client session | key: n index, n ordinal; n length, name of its user (empty for the default user; missing if the head has no users); n TTL in ms; n deadline in ms; n acknowledged; n last command whose refusal is final (missing below level 10); n number of replies |
 //! | its replies, ascending | n sequence minus the previous one (or minus *acknowledged*); 4 checksum of the command; n length, reply ([`quorate_keyspace::Reply::encode`]) |
 //! | database | 1 number; n last write command that emptied it; n number of key tables from which keys were removed; for each: n number of the key table minus the previous one, n highest version of a removed key |
