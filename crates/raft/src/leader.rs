@@ -111,7 +111,8 @@ impl Leader {
     // --- progress ---
 
     /// Acts on new information, such as a new entry, an acknowledgement or a completed write. Entries carry
-    /// the new commit index, so the commit index gets a message of its own only in the last step.
+    /// the new commit index, so a separate message with the commit index is sent last, and only if it is
+    /// still needed.
     pub(crate) fn advance(&mut self, node: &mut NodeState) {
         self.advance_commit(node);
         self.advance_change(node);
@@ -132,7 +133,8 @@ impl Leader {
             node.log.commit_to(held);
             let ClockReading { wall, replicated } = node.clock;
             if is_first && wall > 0 && replicated == 0 {
-                // This leader needs the clocks of followers with its whole log, and a majority has it now.
+                // Ask the followers for their clocks. A report counts only from a follower with all entries
+                // of earlier terms, and a majority has just got these entries.
                 self.heartbeat_everyone(node);
             }
         }

@@ -9,8 +9,9 @@
 //!
 //! A write gets its sequence number when it is first sent. Until then it can be dropped without a trace, and
 //! is identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes,
-//! until it has run, even if no client waits for it any more, because all later sequences depend on it. If
-//! only such writes are left and they fill the window, the gateway abandons the session and opens a new one.
+//! until it has run, even if no client waits for it any more, because the writes with later numbers cannot
+//! run before it. If only such writes are left and they fill the window, the gateway abandons the session and
+//! opens a new one.
 
 mod applied;
 pub mod pending;

@@ -6,11 +6,13 @@
 //! that was interrupted by a crash, before anything was promised.
 //!
 //! Four claims need no record:
-//! - The header of a segment claims all earlier segments, which are synced before it is written.
+//! - The header of a segment claims that all earlier segments are synced, because it is written only
+//!   afterwards.
 //! - A seal, the last record of a full segment, claims that the next segment exists.
-//! - The existence of segment n claims the header of segment n-1, which is synced before the file is created.
-//! - If segment 1 is missing, the first segment claims its own header, because earlier segments are deleted
-//!   after it is synced.
+//! - The existence of segment n claims that the header of segment n-1 is synced, because the file is created
+//!   only afterwards.
+//! - If segment 1 is missing, the first remaining segment claims that its own header is synced, because
+//!   earlier segments are deleted only afterwards.
 //!
 //! The caller passes the position of the newest snapshot. Segments that it covers may be missing.
 
@@ -284,7 +286,7 @@ impl Scan {
         }
         let index = self.last.index.next();
         let outcome = self.torn.map_or(Outcome::Clean, |at| Outcome::Torn(Cut { at, index }));
-        // Bytes that later records claim are synced, so they need not be written again.
+        // Bytes below the claim of a later record are already synced, so they need not be written again.
         let written = usize::try_from(self.end.offset - self.known()).expect("bytes in memory");
         let tail = self.tail.split_off(self.tail.len() - written);
         let holds_snapshot = self.entries.position_at(self.snapshot.index) == Some(self.snapshot);
