@@ -142,9 +142,9 @@ impl Replica {
 
     /// Handles a message whose sender does not run on an old copy of its data directory.
     ///
-    /// Some messages count from any such server, because a member that lags must follow a leader that it does
-    /// not know yet ([`is_allowed_from_non_members`]). All others count only from a directory that this
-    /// server's latest membership names.
+    /// Some messages are accepted even from a server that is not a known member, because a member that lags
+    /// must follow a leader that it does not know yet ([`is_allowed_from_non_members`]). All other messages
+    /// are accepted only if this server's latest membership lists the sender with that data directory.
     pub(crate) fn take(&mut self, envelope: PeerEnvelope) {
         let PeerEnvelope { from, incarnation, message, .. } = envelope;
         #[cfg(feature = "sabotage")]
@@ -258,9 +258,9 @@ impl Replica {
         self.outbox.actions.heard.extend(heard.chain(new.map(|(id, _)| Heard::Connected(*id, boot))));
     }
 
-    /// Tells all members that this boot runs, so that each of them can recognize older copies of the
-    /// directory. A follower talks only to the leader otherwise, and the leader may be down when such a copy
-    /// starts.
+    /// Announces this boot to all members, so that each member can later recognize an older copy of this data
+    /// directory. Without the announcement, only the leader would know a follower's boot, and the leader may
+    /// be down when such a copy starts.
     pub(super) fn tell_started(&mut self) {
         let Some(node) = self.raft() else { return };
         for to in node.membership().others(self.config.id) {
@@ -291,10 +291,11 @@ impl Replica {
         }
     }
 
-    /// Handles `Removed`: another member knows a membership without this server, which is later than any
-    /// membership here that names this server. The other member may lag itself, and a later membership may
-    /// add this server again. So the removal takes effect only after an election timeout, and only until the
-    /// log contradicts it. A server that no membership has named yet has just joined, and waits for the log.
+    /// Handles `Removed`: another member says that this server is missing from its membership. That counts
+    /// only if this server knows no later membership that includes it. The other member may itself be behind,
+    /// and a later membership may add this server again. So the removal takes effect only after an election
+    /// timeout, and only until the log contradicts it. A server that no membership has named yet has just
+    /// joined, and waits for the log.
     fn on_removed(&mut self, removed: Incarnation, index: Index) {
         let Stage::Member(member) = &self.stage else { return };
         let node = member.group.node();

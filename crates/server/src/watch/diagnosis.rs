@@ -281,8 +281,9 @@ fn disk_low(server: &Server, status: &Status) -> Option<Problem> {
         );
         return Some(Problem { kind: Kind::DiskLow, text });
     }
-    // The log gives back what it keeps for others or beyond `--log-max`, and a snapshot that is being written
-    // already has a part of its space.
+    // Two kinds of used space reduce what is needed. The log can delete the entries that it keeps only for
+    // other readers, or beyond `--log-max`. And a snapshot that is being written already occupies a part of
+    // the space that it needs.
     let required_log_bytes = status.snapshots.log_bytes.min(server.config.log_max());
     let spare_bytes = status.log_disk_bytes.saturating_sub(required_log_bytes)
         + server.replica.snapshot_written.load(Ordering::Relaxed);

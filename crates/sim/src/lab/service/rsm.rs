@@ -70,8 +70,8 @@ pub(crate) fn basic(seed: u64) -> Verdict {
         slowest = slowest.max(submit_all(&mut service, client, leader, 1)?);
     }
     must_count(&mut service, 10)?;
-    // The first submit needs a connection (2 ms) and perhaps a session for the server's gateway, then 4 ms
-    // and the syncs.
+    // Our limit allows for the first submit, which is the slowest. It must connect (2 ms), and perhaps wait
+    // for the session of the server's gateway. The submit itself takes 4 ms plus the disk syncs.
     service.check(vec![Figure::ms("slowest submit, ms", slowest, 10_000, 12)])
 }
 
