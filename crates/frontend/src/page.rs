@@ -14,8 +14,8 @@ const ENCODED_BYTES_MAX: usize = 64 << 10;
 /// The most bytes of answers that a client may leave unread. At this limit, the client's commands pause, as
 /// long as the client is still reading its answers.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// If a client has left more bytes of answers and messages unread when another push message comes, the client
-/// is disconnected.
+/// The limit for the unread answers and messages of a client, in bytes. A client above this limit is
+/// disconnected when another push message comes.
 pub const MESSAGES_UNREAD_BYTES_MAX: usize = 32 << 20;
 /// Values up to this size are copied into the encoded bytes. Larger values are written to the socket without
 /// a copy.

@@ -21,14 +21,14 @@ use crate::{ClusterMap, GroupSet};
 /// The node of Redis Cluster that a proxy presents for one group.
 #[derive(Debug)]
 pub struct Node {
-    /// The node's group. The port that clients know in advance is a second address of the node for group 1.
+    /// The node's group. The port of `--cluster-listen` itself is a second address of the node for group 1.
     pub group: u8,
     /// The nodes of all proxies.
     pub map: Arc<ClusterMap>,
     /// Whether the group has the format level for
-    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). With that word as its number of keys,
-    /// a script asks for all keys of its group. Below that format level, a script sees these keys without
-    /// asking.
+    /// [`WHOLE_GROUP`](quorate_keyspace::scripts::scope::WHOLE_GROUP). The proxy sends that word in place of
+    /// a script's number of keys, so that the script may use all keys of the group. Below that format level,
+    /// a script can use these keys without the word.
     pub accepts_whole_group: bool,
 }
 

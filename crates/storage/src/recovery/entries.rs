@@ -1,5 +1,6 @@
-//! The entries that recovery has read so far. Only the latest entries are kept; of the earlier entries, the
-//! outline and the memberships remain. So a log of any size needs little memory.
+//! The entries that recovery has read so far. Only the latest entries are kept in full. Of the earlier
+//! entries, only their terms (the *outline*) and the memberships are kept. So a log of any size needs little
+//! memory.
 
 use std::collections::VecDeque;
 
