@@ -54,7 +54,7 @@ function endOfTransaction(commands, place) {
   return end < commands.length ? end : -1;
 }
 
-/** Whether the command can block for hours, so that servers may crash meanwhile for other reasons. */
+/** Whether the command can block for hours. A crash during that time may have another cause. */
 function waits({ frame }) {
   const words = texts(frame).map((word) => word.toString("latin1", 0, 20));
   return /^b.*(pop|move)|wait/i.test(words[0]) || words.some((word) => /^block$/i.test(word));

@@ -35,9 +35,7 @@ SETTINGS = (Role.SETTING, Role.LOGIN)
 
 
 def waits(command: bytes) -> bool:
-    """Whether the command can block for hours, so that servers may crash meanwhile for other
-    reasons.
-    """
+    """Whether the command can block for hours. A crash during that time may have another cause."""
     name, *words = [word[:32].lower() for word in texts(command)]
     takes = name.startswith(b"b") and (b"pop" in name or b"move" in name)
     return takes or b"wait" in name or b"block" in words

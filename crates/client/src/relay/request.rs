@@ -140,7 +140,7 @@ impl Request {
         matches!(self.role, Role::Setting { .. } | Role::Reset)
     }
 
-    /// Whether the command can block for hours, so that servers may crash meanwhile for other reasons.
+    /// Whether the command can block for hours. A crash during that time may have another cause.
     pub(super) fn waits(&self) -> bool {
         let name = words(&self.bytes).next().unwrap_or_default().to_ascii_lowercase();
         let has = |part: &[u8]| name.windows(part.len()).any(|some| some == part);

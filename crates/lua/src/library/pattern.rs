@@ -7,7 +7,8 @@ use crate::value::Value;
 const CAPTURES_MAX: usize = 32;
 /// The deepest recursion of the matcher.
 const DEPTH_MAX: usize = 200;
-/// Examining this many bytes of a set such as `[a-z]` costs one step of the script's budget.
+/// Examining this many bytes of a set such as `[a-z]` is charged as one cost unit of the script's data
+/// budget.
 const SET_BYTES: usize = 4;
 /// The steps that are charged for trying one part of a pattern.
 const STEPS_PER_TRY: u64 = 4;

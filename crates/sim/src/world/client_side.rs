@@ -43,8 +43,8 @@ struct Turn {
     arrival: u64,
     /// The replica is running this client's command.
     is_asking: bool,
-    /// The client's timeout has passed. The client may still take an element that this server has not seen
-    /// before.
+    /// The client is exempt from the check of the order: its command is a retry, or its timeout has passed.
+    /// Even after the timeout, the client may take an element that this server had not seen yet.
     is_over: bool,
 }
 
@@ -283,8 +283,9 @@ impl World {
         }
         let gone = side.mailbox.gone();
         let is_connected = &|it: ConnectionId| self.client_links.is_open(it.0) && !gone.contains(&it);
-        // `check_gone` leaves out two cases. A retry goes to the replica at once, because it may have a
-        // stored reply. A replica without a state refuses all requests.
+        // Clients that have disconnected must take no element (`check_gone`). Two cases are not checked. A
+        // retry goes to the replica at once, because it may have a stored reply. A replica without a state
+        // refuses all requests.
         let waits = |it: &ConnectionId| {
             side.clients.is_waiting(*it) && side.turns.get(it).is_some_and(|turn| !turn.is_over)
         };

@@ -1,6 +1,6 @@
 //! The entries that recovery has read so far. Only the latest entries are kept in full. Of the earlier
-//! entries, only their terms (the *outline*) and the memberships are kept. So a log of any size needs little
-//! memory.
+//! entries, only the *outline* (a summary of their terms and sizes) and the memberships are kept. So a log of
+//! any size needs little memory.
 
 use std::collections::VecDeque;
 
