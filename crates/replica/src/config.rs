@@ -44,8 +44,8 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// Timeouts and limits of Raft.
     pub raft: quorate_raft::Limits,
-    /// Bytes of committed entries after which an apply slice ends. An expensive command also counts for its
-    /// work, converted to the bytes of small commands that take as long.
+    /// Bytes of committed entries after which an apply slice ends. An expensive command counts as more than
+    /// its size: it also counts as the bytes of as many small commands as would take the same time.
     pub apply_bytes_max: u64,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,
@@ -76,7 +76,7 @@ pub struct Config {
     /// Bytes of log entries that are kept although a snapshot covers them, for followers that are slightly
     /// behind.
     pub log_tail_bytes: u64,
-    /// Lengthens the tail until the log has the size of the data, as far as the disk has room.
+    /// Raises `log_tail_bytes` until the log has the size of the data, as far as the disk has room.
     pub log_tail_grows: bool,
     /// Bytes of committed entries that stay in memory. Earlier entries are read from the disk when needed.
     pub log_memory_bytes: u64,

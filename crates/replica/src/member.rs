@@ -103,7 +103,8 @@ impl Member {
 
     pub(crate) fn receive(&mut self, from: NodeId, message: PeerMessage, out: &mut Outbox) {
         if let PeerMessage::Service(ServiceMessage::FetchSnapshot { offset: 0, .. }) = message {
-            // The first piece may have to wait until the file is written and verified.
+            // Record the download of the snapshot already now, because the follower may have to wait for the
+            // first piece until the file is written and verified.
             self.followers.sent.insert(from, (0, self.group.data_bytes()));
         }
         if let PeerMessage::Service(ServiceMessage::DiskRoom(room)) = message {

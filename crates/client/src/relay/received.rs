@@ -124,8 +124,8 @@ impl Relay {
         Ok(())
     }
 
-    /// Whether the command at this place in the queue was sent before, so that it may have run. For `MULTI`,
-    /// the end of the transaction decides.
+    /// Whether the command at this index in the queue was sent before, so that it may have run. A `MULTI`
+    /// counts as sent only if the command that ends its transaction was sent.
     fn has_perhaps_run(&self, place: usize) -> bool {
         let mut commands = self.commands.range(place.min(self.commands.len())..);
         let Some(first) = commands.next() else { return false };
@@ -167,7 +167,7 @@ impl Relay {
         }
     }
 
-    /// The place in the queue of the first command that ends a transaction, from `place` on.
+    /// The index in the queue of the first command that ends a transaction, from `place` on.
     pub(super) fn end_of_transaction(&self, place: usize) -> Option<usize> {
         let ends = |request: &Request| request.ends_transaction() || request.role == Role::Reset;
         (place..self.commands.len()).find(|place| ends(&self.commands[*place].request))

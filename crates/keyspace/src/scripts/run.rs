@@ -83,8 +83,8 @@ impl<'a> Given<'a> {
 }
 
 /// The budget that a script gets: steps for its instructions, and a data budget for access to its strings and
-/// tables. Both add up to what is left of the command's budget. Below format level 10, the data budget has no
-/// limit.
+/// tables. Together, the two equal what is left of the command's budget. Below format level 10, the data
+/// budget has no limit.
 pub(crate) fn left_of(context: &Context) -> Left {
     let steps = context.work_left().saturating_mul(STEPS_PER_WORK);
     if !context.has_level(LEVEL_OF_DATA_BUDGETS) {

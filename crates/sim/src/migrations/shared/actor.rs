@@ -1,5 +1,5 @@
-//! One run of a command for one of the two sources, request by request. Each run copies users, as with
-//! `--users`.
+//! Simulates one run, request by request, while two sources migrate into the same cluster. Each run copies
+//! users, as with `--users`.
 //!
 //! A *run* is one execution of `quorate import` or `quorate export`.
 
@@ -19,7 +19,8 @@ type Failure = (&'static str, bool);
 
 const OVERTAKEN: Failure = ("another import has taken over", false);
 const UNANSWERED: Failure = ("the cluster does not answer", true);
-/// A run increments its number after a step without an answer, so the numbers of two runs are this far apart.
+/// The size of the range of run numbers that each run gets. A run needs several numbers, because it
+/// increments its number whenever a step gets no answer.
 const NUMBERS_EACH: u64 = 1_000;
 
 pub(super) struct Actor {
