@@ -124,7 +124,7 @@ def tables(results):
             cpu = [short(results.median("table", "cpu_us", test=t, system=name)) for t in ("SET ×64", "GET ×64")]
             disk = short(results.median("table", "disk_bytes", test="SET ×64", system=name))
             rows.append([NAMES[name], *(f"{figure} µs" for figure in cpu), f"{disk} bytes"])
-        yield Table("Cost of a command", "All servers together, with 64 clients.", rows)
+        yield Table("Cost of a command", "The sum over all servers of a database, measured with 64 clients.", rows)
 
     if results.steps("capacity"):
         rows = [["", *CAPACITY_TESTS]]
@@ -147,7 +147,8 @@ def tables(results):
 
     if results.steps("commands"):
         note = "With 64 clients. A transaction is `GET`, `SET` and `INCR` between `MULTI` and `EXEC`."
-        yield Table("Other commands per second", note, throughput(results, "commands", COMMAND_TESTS))
+        others = [test for test in COMMAND_TESTS if test not in tests]
+        yield Table("Other commands per second", note, throughput(results, "commands", others))
 
     if results.steps("large"):
         systems = results.systems("large")

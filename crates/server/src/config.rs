@@ -228,8 +228,9 @@ pub struct ServeConfig {
     /// the data, if that is more and the disk has room]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_MAX", value_parser = parse_bytes)]
     log_max: Option<u64>,
-    /// Size of the Raft log that is kept before a snapshot, for servers that are behind [default: a 32nd of
-    /// --log-max; if neither is set, as much as makes the log as large as the data, if the disk has room]
+    /// Size of the Raft log that is kept although a snapshot covers it, for servers that are behind [default:
+    /// a 32nd of --log-max. Without --log-max, enough to make the whole log as large as the data, if the disk
+    /// has room]
     #[arg(long, value_name = "BYTES", env = "QUORATE_LOG_TAIL", value_parser = parse_bytes)]
     log_tail: Option<u64>,
     /// Format of the log messages on standard error

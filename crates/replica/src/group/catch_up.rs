@@ -13,7 +13,7 @@ use super::Group;
 use crate::event::TICK_MS;
 use crate::status::Shortfall;
 
-/// Milliseconds of silence after which a follower no longer holds back entries.
+/// Milliseconds of silence after which the leader no longer keeps entries for a follower.
 const SILENT_MS: u64 = 1_000;
 /// Milliseconds for which a follower that catches up after a snapshot may stall. Long enough for a restart.
 const STALL_MS: u64 = 30_000;
@@ -21,7 +21,8 @@ const STALL_MS: u64 = 30_000;
 /// follower loads it. The leader waits as long as these steps would take at this speed, in bytes of data per
 /// millisecond.
 const SLOW_BYTES_PER_MS: u64 = 10_000;
-/// Milliseconds over which the speed of a server is compared with that of the clients.
+/// The length of a *window*, in milliseconds: the period over which the speed of a server is compared with
+/// the rate of the clients' writes.
 const WINDOW_MS: u64 = 5_000;
 
 /// What this server knows about followers that are behind, and about its own backlog.
@@ -67,7 +68,7 @@ struct OwnBacklog {
     shortfall: Option<Shortfall>,
 }
 
-/// What the leader judges each follower by.
+/// The log and the limits with which the leader compares the progress of each follower.
 struct Yardstick<'a> {
     outline: &'a Outline,
     now_ms: u64,
@@ -113,7 +114,7 @@ impl Follower {
         let start = by.outline.start().index;
         let is_cut_off = self.needed_after.is_some_and(|after| after < start);
         let log_bytes = by.outline.bytes_after(start);
-        // A log that is much shorter than its room has lost these entries to damage.
+        // If the log is far below its size limit, then damage has removed the entries, not a lack of space.
         if is_cut_off && self.least_behind > by.usual_bytes && log_bytes >= by.room_bytes / 2 {
             self.shortfall = Some(Shortfall::Room { server, log_bytes, room_bytes: by.room_bytes });
         }
@@ -177,8 +178,9 @@ impl Group {
         self.retention.memory_bytes
     }
 
-    /// A server stores entries as fast as the leader sends them, so only the server itself can see that it
-    /// applies them too slowly. That is the case if its state advances by less time than has passed.
+    /// Checks whether this server applies the log more slowly than clients write it. The leader cannot see
+    /// that, because the server acknowledges entries as soon as it has stored them. The timestamps show it: a
+    /// server is too slow if it needs five seconds to apply what clients wrote in four.
     fn judge_own_backlog(&mut self) {
         let (outline, before) = (self.node.outline(), &self.catch_ups.own);
         let (applied, time_ms) = (self.machine.applied(), self.machine.now_ms());
