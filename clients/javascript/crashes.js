@@ -47,14 +47,14 @@ const isStopped = (command) => command.role === Role.STOPPED || command.role ===
 const isSetting = ({ role }) => role === Role.SETTING || role === Role.LOGIN;
 const isEnd = ({ role }) => role === Role.EXEC || role === Role.DISCARD;
 
-/** The place of the first command that ends a transaction, from `place` on; -1 if there is none. */
+/** The index of the first command that ends a transaction, from `place` on; -1 if there is none. */
 function endOfTransaction(commands, place) {
   let end = place;
   while (end < commands.length && !isEnd(commands[end]) && commands[end].role !== Role.RESET) end += 1;
   return end < commands.length ? end : -1;
 }
 
-/** Whether the command can block for hours, so that servers may crash meanwhile for other reasons. */
+/** Whether the command can block for hours. A crash during that time may have another cause. */
 function waits({ frame }) {
   const words = texts(frame).map((word) => word.toString("latin1", 0, 20));
   return /^b.*(pop|move)|wait/i.test(words[0]) || words.some((word) => /^block$/i.test(word));

@@ -7,10 +7,11 @@
 //! client. The state machine applies sequences without gaps ([`crate::machine::session`]): a lost message
 //! delays writes, but never changes their order.
 //!
-//! A write gets its sequence when it is first sent. Until then it can be dropped without a trace, and is
-//! identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes, until
-//! it has run, even if no client waits for it any more, because all later sequences depend on it. If only
-//! such writes are left and they fill the window, the gateway abandons the session and opens a new one.
+//! A write gets its sequence number when it is first sent. Until then it can be dropped without a trace, and
+//! is identified by a `Ticket`. Once sent, the write stays in the *window*, the gateway's queue of writes,
+//! until it has run, even if no client waits for it any more, because the writes with later numbers cannot
+//! run before it. If only such writes are left and they fill the window, the gateway abandons the session and
+//! opens a new one.
 
 mod applied;
 pub mod pending;
@@ -35,8 +36,8 @@ use crate::machine::users::Caller;
 use crate::request::{Answer, ConnectionId, Ticket};
 use crate::write_marks::WriteMarks;
 
-/// The most waiting commands: writes, and the reads attached to them. At this limit, the server stops reading
-/// from its clients.
+/// The maximum number of waiting commands: writes, and the reads attached to them. At this limit, the server
+/// stops reading from its clients.
 pub const WINDOW_COMMANDS_MAX: usize = 65_536;
 /// The most bytes of waiting writes and of the reads attached to them.
 pub const WINDOW_BYTES_MAX: usize = 64 << 20;
