@@ -4,12 +4,14 @@
 //! that tree, counted from 0. Each access to the items is charged to the budget of the running command. If
 //! the budget is exhausted, lookups find nothing and changes are skipped.
 
+mod builder;
 mod bulk_changes;
 mod compact;
 mod deadlines;
 mod fields;
 mod found;
 mod groups;
+mod large;
 mod lists;
 mod packed;
 mod producers;
@@ -23,11 +25,13 @@ use crate::costs::{
 };
 use crate::data_budget::charge_ns;
 use crate::database::Hasher;
-use crate::tree::{Pair, Pairs, Tree, pair_bytes, put_length};
+use crate::tree::{Pair, Pairs, Tree, TreeBuilder, pair_bytes, put_length};
 use crate::value::mix;
+pub use builder::{BuiltCollection, CollectionBuilder};
 pub(crate) use deadlines::DEADLINE_MS_MAX;
 pub(crate) use found::Found;
 pub use groups::{Consumer, Group, Pending};
+pub(crate) use large::{LARGE_BYTES, Portion};
 use lists::REMOVED_PART;
 pub(crate) use packed::Packed;
 pub use streams::Id;
@@ -68,14 +72,16 @@ impl Kind {
     }
 }
 
-/// The most bytes that a collection may have. A snapshot keeps the whole collection in memory while writing
-/// it.
+/// The most bytes that a collection may have below
+/// [`LEVEL_OF_LARGE_COLLECTIONS`](crate::view::LEVEL_OF_LARGE_COLLECTIONS).
 pub const COLLECTION_BYTES_MAX: u64 = 256 << 20;
-/// The most bytes of a stream together with the pending entries of its consumer groups. This limit is higher,
-/// so that consumers can still read a full stream.
+/// At the same format levels, the most bytes of a stream together with the pending entries of its consumer
+/// groups. This limit is higher, so that consumers can still read a full stream.
 pub const DELIVERED_BYTES_MAX: u64 = 2 * COLLECTION_BYTES_MAX;
-/// A snapshot with a larger collection is malformed. No command comes near this size.
-pub const LOADED_BYTES_MAX: u64 = 2 * DELIVERED_BYTES_MAX;
+/// The second tree of a sorted set is built in one pass for each this many members, but in at most
+/// `PASSES_MAX` passes. A pass needs 24 bytes for each member that it sorts.
+const PASS_MEMBERS: usize = if cfg!(test) { 100 } else { 2_000_000 };
+const PASSES_MAX: usize = 16;
 /// In the tree, each name (a field or member) is preceded by a hash code of this size. The names are
 /// therefore sorted by hash code, which can serve as the cursor of a scan.
 const HASH_BYTES: usize = 4;
@@ -249,38 +255,6 @@ impl Collection {
         whole_digest(self.kind, self.len(), self.digest)
     }
 
-    /// Builds a collection from its bytes in a snapshot. `None` if the bytes are malformed.
-    pub(crate) fn load(kind: Kind, seed: u64, bytes: &[u8]) -> Option<Self> {
-        if kind == Kind::Stream {
-            return Self::load_stream(seed, bytes);
-        }
-        // In a hash, a pair with an empty key separates the fields from their deadlines.
-        let mut rest = Pairs(bytes);
-        let mut end = 0;
-        while kind == Kind::Hash && rest.next().is_some_and(|(key, _)| !key.is_empty()) {
-            end = bytes.len() - rest.0.len();
-        }
-        let (bytes, deadlines) = bytes.split_at(if kind == Kind::Hash { end } else { bytes.len() });
-        let mut pairs = Pairs(bytes);
-        let are_valid = pairs.all(|(key, value)| match kind {
-            Kind::List | Kind::Stream => key.is_empty(),
-            Kind::Hash | Kind::Set => key.len() >= HASH_BYTES,
-            Kind::SortedSet => key.len() >= SCORE_BYTES && value.is_empty(),
-        });
-        if !are_valid || !pairs.0.is_empty() {
-            return None;
-        }
-        if kind == Kind::List {
-            return Some(Self::list(seed, Pairs(bytes).map(|(_, element)| element)));
-        }
-        let mut loaded = Self::new(kind, seed);
-        loaded.pairs = Tree::of(Pairs(bytes));
-        loaded.digest = Pairs(bytes).fold(0, |sum, (key, value)| sum.wrapping_add(digest_of(key, value)));
-        loaded.fit_scores();
-        loaded.load_deadlines(deadlines)?;
-        Some(loaded)
-    }
-
     /// The scores (as bytes) and members of a sorted set that has no second tree, in the order of the scores.
     /// Nothing for other types.
     fn small_set(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
@@ -313,20 +287,31 @@ impl Collection {
         if self.len() <= SMALL_SET_MAX / 2 && self.pairs.bytes() <= SMALL_SET_BYTES_MAX / 2 {
             self.scores = None;
         } else if self.scores.is_none() && !self.is_small_set() {
-            // Loading a snapshot builds second trees for millions of members. The members are not copied,
-            // because the copies would need more memory than both trees.
-            let hasher = Hasher::new(self.seed);
-            let keys = self.pairs.between(0..self.len()).map(|(key, _)| key);
-            let mut sorted: Vec<_> = keys.map(|key| (hash_of(hasher, &key[SCORE_BYTES..]), key)).collect();
-            sorted.sort_unstable_by_key(|(hash, key)| (u32::from_be_bytes(*hash), &key[SCORE_BYTES..]));
-            let scores = Tree::of_written(sorted.into_iter(), |out, (hash, key)| {
-                let (score, member) = key.split_at(SCORE_BYTES);
-                put_length(out, HASH_BYTES + member.len());
-                put_length(out, SCORE_BYTES);
-                [&hash, member, score].iter().for_each(|part| out.extend_from_slice(part));
-            });
-            self.scores = Some(Box::new(scores));
+            self.scores = Some(Box::new(self.scores_by_member()));
         }
+    }
+
+    /// Builds the second tree of a sorted set. Loading a snapshot does that for millions of members, so the
+    /// members are not copied, and each pass sorts only those in one range of hashes.
+    fn scores_by_member(&self) -> Tree {
+        let (hasher, mut scores) = (Hasher::new(self.seed), TreeBuilder::default());
+        let passes = self.len().div_ceil(PASS_MEMBERS).min(PASSES_MAX) as u64;
+        for pass in 0..passes {
+            let keys = self.pairs.between(0..self.len()).map(|(key, _)| key);
+            let hashed = keys.map(|key| (u32::from_be_bytes(hash_of(hasher, &key[SCORE_BYTES..])), key));
+            let mut sorted: Vec<_> =
+                hashed.filter(|(hash, _)| (u64::from(*hash) * passes) >> 32 == pass).collect();
+            sorted.sort_unstable_by_key(|(hash, key)| (*hash, &key[SCORE_BYTES..]));
+            for (hash, key) in sorted {
+                let (score, member) = key.split_at(SCORE_BYTES);
+                scores.add(|out| {
+                    put_length(out, HASH_BYTES + member.len());
+                    put_length(out, SCORE_BYTES);
+                    [&hash.to_be_bytes(), member, score].iter().for_each(|part| out.extend_from_slice(part));
+                });
+            }
+        }
+        scores.finish()
     }
 
     /// A hash or a set with these fields or members. `None` if a name occurs twice.
@@ -357,11 +342,14 @@ impl Collection {
 
     /// The pairs at these places. Each pair that is read is charged.
     fn between(&self, places: Range<usize>) -> Charged<'_> {
-        Charged::new(self.pairs.between(places))
+        Charged::new(self.pairs.between(places), self.is_huge())
     }
 
-    /// Bytes of the items at these places.
+    /// Bytes of the items at these places. More bytes than any command may copy are only estimated.
     pub(crate) fn bytes_between(&self, places: Range<usize>) -> usize {
+        if self.is_huge() && self.bytes_of(&places) > large::HUGE_BYTES {
+            return self.bytes_of(&places);
+        }
         self.between(places).map(|(key, value)| key.len() + value.len()).sum()
     }
 
@@ -396,6 +384,7 @@ impl Collection {
                 if old == value {
                     return false;
                 }
+                self.charge_for_old(old);
                 self.digest = self.digest.wrapping_sub(digest_of(&key, old));
                 self.pairs.replace(at, (&key, value));
             }
@@ -415,6 +404,7 @@ impl Collection {
         }
         let key = with_hash(self.seed, name);
         let Ok((at, value)) = self.pairs.search(&key) else { return false };
+        self.charge_for_old(value);
         self.digest = self.digest.wrapping_sub(digest_of(&key, value));
         self.set_deadline(name, None);
         self.pairs.remove(at);
@@ -433,7 +423,7 @@ impl Collection {
                 chosen.map(|(_, member, score)| (member, score)).collect::<Vec<_>>().into_iter(),
             );
         }
-        Names::Tree(Charged::new(self.names_tree().between(places)))
+        Names::Tree(Charged::new(self.names_tree().between(places), self.is_huge()))
     }
 
     /// Charges for sorting a small sorted set by the hashes of its members. A server needs to sort only if

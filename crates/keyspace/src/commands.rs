@@ -29,6 +29,7 @@ mod lcs;
 mod lists;
 pub mod messages;
 mod object;
+mod scans;
 mod scripting;
 mod sets;
 mod sorted_sets;

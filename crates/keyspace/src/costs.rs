@@ -27,6 +27,8 @@ pub(crate) const CHANGED_FAR_KEY_NS: u64 = 1_700;
 /// Looking at a key table, and sorting one of its keys.
 pub(crate) const KEY_TABLE_NS: u64 = 60;
 pub(crate) const SORTED_KEY_NS: u64 = 200;
+/// Finding and sorting the pages of a key table in which a scan begins and ends.
+pub(crate) const PAGE_NS: u64 = 500;
 /// Finding a name, a score or an index in a collection.
 pub(crate) const FOUND_NS: u64 = 150;
 /// Reading the next item of a collection.
@@ -71,6 +73,9 @@ pub(crate) const EXACT_DISTANCE_NS: u64 = 600;
 
 /// Bytes that are read in one nanosecond.
 const READ_BYTES_PER_NS: NonZero<usize> = NonZero::new(16).unwrap();
+/// The terms of [`ns_to_check`].
+const CHECKED_ITEM_NS: u64 = 40;
+const CHECKED_BYTES_PER_NS: NonZero<usize> = NonZero::new(3).unwrap();
 
 /// Charges `work_ns`, plus one nanosecond for each of the `bytes` that are hashed, copied or compared.
 /// Returns whether the budget sufficed.
@@ -115,6 +120,12 @@ fn ns_to_read(bytes: usize) -> u64 {
     (bytes / READ_BYTES_PER_NS) as u64
 }
 
+/// The cost of reading items that are in no cache of the processor, and computing their checksums.
+#[inline]
+pub(crate) fn ns_to_check(items: usize, bytes: usize) -> u64 {
+    items as u64 * CHECKED_ITEM_NS + (bytes / CHECKED_BYTES_PER_NS) as u64
+}
+
 /// Charges for reading these bytes once.
 #[inline]
 pub(crate) fn charge_to_read(bytes: usize) -> bool {
@@ -128,13 +139,16 @@ pub(crate) fn charge_for_next(bytes: usize) -> bool {
 }
 
 /// An iterator that charges for each pair, and ends early if the budget is exhausted.
-pub(crate) struct Charged<'a>(Between<'a>);
+pub(crate) struct Charged<'a> {
+    pairs: Between<'a>,
+    is_huge: bool,
+}
 
 impl<'a> Charged<'a> {
-    /// Charges for finding the first pair.
-    pub(crate) fn new(pairs: Between<'a>) -> Self {
+    /// Charges for finding the first pair. The pairs of a huge collection cost more.
+    pub(crate) fn new(pairs: Between<'a>, is_huge: bool) -> Self {
         charge_ns(FOUND_NS);
-        Self(pairs)
+        Self { pairs, is_huge }
     }
 }
 
@@ -142,12 +156,14 @@ impl<'a> Iterator for Charged<'a> {
     type Item = Pair<'a>;
 
     fn next(&mut self) -> Option<Pair<'a>> {
-        let (key, value) = self.0.next()?;
-        charge_for_next(key.len() + value.len()).then_some((key, value))
+        let (key, value) = self.pairs.next()?;
+        let bytes = key.len() + value.len();
+        let is_paid = if self.is_huge { charge_ns(ns_to_check(1, bytes)) } else { charge_for_next(bytes) };
+        is_paid.then_some((key, value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.0.size_hint()
+        self.pairs.size_hint()
     }
 }
 

@@ -11,6 +11,7 @@ use siphasher::sip::SipHasher13;
 use crate::KEY_TABLES;
 use crate::collection::Collection;
 use crate::deadlines::{Deadlines, Due};
+use crate::discarded::Discarded;
 use crate::key_table::KeyTable;
 use crate::record::Record;
 use crate::sizes::Sizes;
@@ -37,6 +38,14 @@ impl Hasher {
 pub(crate) struct Hashed<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) hash: u64,
+}
+
+/// What a key had when it was removed.
+pub(crate) struct Removed {
+    pub(crate) meta: Meta,
+    /// The bytes of the value.
+    pub(crate) bytes: usize,
+    pub(crate) is_large_collection: bool,
 }
 
 /// The key table of a hash. Uses the middle bits, because the key tables themselves use the bits at both
@@ -96,12 +105,14 @@ impl Database {
     }
 
     /// Changes a key. `edit` gets the new version, and sees an expired key as missing. Returns whether an
-    /// expired key was replaced, or `None` if the key does not exist afterwards.
+    /// expired key was replaced, or `None` if the key does not exist afterwards. Here and in the methods that
+    /// remove keys, a large collection that is no longer needed goes to `discarded`.
     #[inline]
     pub(crate) fn change(
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
         Hashed { bytes: key, hash }: Hashed<'_>,
+        discarded: &mut Vec<Discarded>,
         edit: impl FnOnce(&mut Slot<'_>, u64),
     ) -> Option<bool> {
         let (old, new, has_expired) =
@@ -113,22 +124,32 @@ impl Database {
                     slot.hide();
                 }
                 edit(slot, version);
+                if let Some(old) = slot.released.take() {
+                    discarded.push(Discarded::collection(old));
+                }
                 Some((old, Account::of(hash, slot.stored()?), has_expired))
             })?;
         self.count(hash, old, Some(new));
         Some(has_expired)
     }
 
-    /// Removes a key, even if it has expired. Returns its version and deadline, and the bytes of its value.
-    pub(crate) fn remove(&mut self, hasher: Hasher, key: &[u8]) -> Option<(Meta, usize)> {
+    /// Removes a key, even if it has expired.
+    pub(crate) fn remove(
+        &mut self,
+        hasher: Hasher,
+        key: &[u8],
+        discarded: &mut Vec<Discarded>,
+    ) -> Option<Removed> {
         let hash = hasher.hash(key);
         // Removing a missing key must not copy a key table that a snapshot shares.
         let old = self.find(hash, key)?;
-        let (account, meta, bytes) = (Account::of(hash, old), old.meta, old.len());
+        let (account, meta) = (Account::of(hash, old), old.meta);
+        let removed = Removed { meta, bytes: old.len(), is_large_collection: old.is_large_collection() };
         let number = key_table_of(hash);
         let key_table = self.key_table_mut(number);
         key_table.change((hasher, hash), key, |slot| {
             slot.remove();
+            discarded.extend(slot.released.take().map(Discarded::collection));
         });
         let before = key_table.removed;
         key_table.removed = before.max(meta.version);
@@ -136,14 +157,19 @@ impl Database {
         self.digest = self.digest.wrapping_sub(removed_digest(number, before));
         self.digest = self.digest.wrapping_add(removed_digest(number, after));
         self.count(hash, Some(account), None);
-        Some((meta, bytes))
+        Some(removed)
     }
 
     /// Removes one key that has expired, and returns its name.
-    pub(crate) fn remove_expired(&mut self, hasher: Hasher, now_ms: u64) -> Option<Vec<u8>> {
+    pub(crate) fn remove_expired(
+        &mut self,
+        hasher: Hasher,
+        now_ms: u64,
+        discarded: &mut Vec<Discarded>,
+    ) -> Option<Vec<u8>> {
         let deadline = self.deadlines.first().filter(|(due, _)| *due <= now_ms)?;
         let key = self.find_deadline(hasher, deadline).expect("every deadline belongs to a key").key.to_vec();
-        self.remove(hasher, &key);
+        self.remove(hasher, &key, discarded);
         Some(key)
     }
 
@@ -171,6 +197,7 @@ impl Database {
         &mut self,
         (hasher, now_ms, version): (Hasher, u64, u64),
         count_max: usize,
+        discarded: &mut Vec<Discarded>,
     ) -> Option<(Vec<u8>, usize)> {
         let (due_ms, hash) = self.field_deadlines.first().filter(|(due, _)| *due <= now_ms)?;
         let is_it = |value: Record<'_>| field_deadline(value) == due_ms && hasher.hash(value.key()) == hash;
@@ -180,14 +207,14 @@ impl Database {
         let (key, meta) = (value.key().to_vec(), Meta { version, ..value.meta });
         let mut is_empty = false;
         // The time 0 keeps the key visible even if the key itself has expired.
-        self.change((hasher, 0, version), Hashed { bytes: &key, hash }, |slot, _| {
+        self.change((hasher, 0, version), Hashed { bytes: &key, hash }, discarded, |slot, _| {
             slot.change_unpacked(meta, |fields| {
                 fields.remove_due(now_ms, count);
                 is_empty = fields.is_empty();
             });
         });
         if is_empty {
-            self.remove(hasher, &key);
+            self.remove(hasher, &key, discarded);
         }
         Some((key, count))
     }

@@ -14,7 +14,7 @@ use crate::collection::{Collection, Kind};
 use crate::record::Record;
 pub(crate) use load::{Content, Fault, load};
 use load::{OLD_STREAM, VALKEY_HASH, VALKEY_VERSION};
-pub use pieces::{commands, details};
+pub use pieces::{commands, commands_of_part, details};
 
 const STRING: u8 = 0;
 const LIST: u8 = 1;
@@ -29,6 +29,12 @@ const EXPIRING_HASH: u8 = 24;
 const VERSIONS: [u16; 3] = [9, 10, 12];
 /// The bytes of the version and the checksum at the end of a payload.
 pub const FOOTER_BYTES: usize = 2 + 8;
+
+/// [`write_in_pieces`] passes on about this many bytes at once.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Can take the bytes that were written so far out of the buffer. Is called after each item.
+type Spill<'a> = Option<&'a mut dyn FnMut(&mut Vec<u8>)>;
 
 /// Which servers must be able to read a payload. The dialects differ in streams, and in hashes with field
 /// TTLs.
@@ -118,10 +124,35 @@ pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
             put_text(&mut out, &value.to_bytes());
             VERSIONS[0]
         }
-        Some(collection) => put_collection(&mut out, &collection, dialect),
+        Some(collection) => put_collection(&mut out, &collection, dialect, None),
     };
     seal(&mut out, version);
     out
+}
+
+/// Passes the payload of [`dump_for`] without its footer to `write`, in pieces. No piece is empty. The memory
+/// that this needs does not grow with the value.
+pub fn write_in_pieces(dialect: Dialect, value: Record<'_>, seed: u64, mut write: impl FnMut(&[u8])) {
+    let mut out = Vec::new();
+    let mut spill = |out: &mut Vec<u8>| {
+        if out.len() >= PIECE_BYTES {
+            write(out);
+            out.clear();
+        }
+    };
+    if let Some(collection) = value.collection(seed) {
+        put_collection(&mut out, &collection, dialect, Some(&mut spill));
+    } else {
+        out.push(STRING);
+        put_length(&mut out, value.len() as u64);
+        for piece in value.pieces(0, value.len()) {
+            out.extend_from_slice(piece);
+            spill(&mut out);
+        }
+    }
+    if !out.is_empty() {
+        write(&out);
+    }
 }
 
 /// Converts a payload of [`dump()`] to another dialect. `None` if the payload is equal in all dialects.
@@ -131,7 +162,7 @@ pub fn converted(payload: &[u8], dialect: Dialect) -> Option<Vec<u8>> {
     }
     let Ok(Content::Collection(collection)) = load(payload, 0, true) else { return None };
     let mut out = Vec::with_capacity(payload.len());
-    let version = put_collection(&mut out, &collection, dialect);
+    let version = put_collection(&mut out, &collection, dialect, None);
     seal(&mut out, version);
     Some(out)
 }
@@ -167,26 +198,30 @@ pub fn version(dialect: Dialect, value: Record<'_>, seed: u64) -> u16 {
 }
 
 /// Appends the type and the content of a collection. Returns the version that the payload needs.
-fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect) -> u16 {
+fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect, mut spill: Spill<'_>) -> u16 {
     let (all, length) = (0..collection.len(), collection.len() as u64);
+    // Appends the texts of one item, and the bytes that follow them.
+    let mut item = |out: &mut Vec<u8>, texts: &[&[u8]], end: &[u8]| {
+        texts.iter().for_each(|text| put_text(out, text));
+        out.extend_from_slice(end);
+        spill.iter_mut().for_each(|spill| spill(out));
+    };
     match collection.kind() {
         Kind::List => {
             out.push(LIST);
             put_length(out, length);
-            collection.elements(all).for_each(|element| put_text(out, element));
+            collection.elements(all).for_each(|element| item(out, &[element], &[]));
         }
         Kind::Set => {
             out.push(SET);
             put_length(out, length);
-            collection.names(all).for_each(|(member, _)| put_text(out, member));
+            collection.names(all).for_each(|(member, _)| item(out, &[member], &[]));
         }
         Kind::Hash if collection.next_deadline().is_some() && dialect == Dialect::Valkey => {
             out.push(VALKEY_HASH);
             put_length(out, length);
             collection.names(all).for_each(|(field, value)| {
-                put_text(out, field);
-                put_text(out, value);
-                out.extend_from_slice(&collection.deadline(field).unwrap_or(u64::MAX).to_le_bytes());
+                item(out, &[field, value], &collection.deadline(field).unwrap_or(u64::MAX).to_le_bytes());
             });
             return VALKEY_VERSION;
         }
@@ -197,34 +232,27 @@ fn put_collection(out: &mut Vec<u8>, collection: &Collection, dialect: Dialect) 
             collection.names(all).for_each(|(field, value)| {
                 // Each deadline is stored relative to the earliest, plus 1. A field without a TTL gets 0.
                 put_length(out, collection.deadline(field).map_or(0, |ms| ms - first_ms + 1));
-                put_text(out, field);
-                put_text(out, value);
+                item(out, &[field, value], &[]);
             });
             return VERSIONS[2];
         }
         Kind::Hash => {
             out.push(HASH);
             put_length(out, length);
-            collection.names(all).for_each(|(field, value)| {
-                put_text(out, field);
-                put_text(out, value);
-            });
+            collection.names(all).for_each(|(field, value)| item(out, &[field, value], &[]));
         }
         Kind::SortedSet => {
             out.push(SORTED_SET);
             put_length(out, length);
-            collection.scored(all).for_each(|(member, score)| {
-                put_text(out, member);
-                out.extend_from_slice(&score.to_le_bytes());
-            });
+            collection.scored(all).for_each(|(member, score)| item(out, &[member], &score.to_le_bytes()));
         }
         Kind::Stream if dialect == Dialect::Common => {
             out.push(OLD_STREAM);
-            streams::put(out, collection, false);
+            streams::put(out, collection, false, spill);
         }
         Kind::Stream => {
             out.push(STREAM);
-            streams::put(out, collection, true);
+            streams::put(out, collection, true, spill);
             return VERSIONS[1];
         }
     }

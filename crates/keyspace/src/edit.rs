@@ -15,11 +15,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::KEY_TABLES;
+use crate::collection::LARGE_BYTES;
 use crate::costs::{
     CHANGED_KEY_NS, CHUNK_NS, EMPTIED_NS, MESSAGE_NS, UNDO_NS, charge_for, charge_to_read, paid,
 };
 use crate::data_budget::{charge_bytes, charge_ns, charged_ns, seal};
-use crate::database::{Database, Hashed, is_expired};
+use crate::database::{Database, Hashed, Removed, is_expired};
+use crate::discarded::Discarded;
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
 use crate::keyspace::Keyspace;
@@ -30,7 +32,7 @@ use crate::scripts::Scripts;
 use crate::slot::{Slot, is_copied};
 use crate::spec::{CommandResult, Spec};
 use crate::value::{Meta, Value};
-use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, View};
+use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, LEVEL_OF_LARGE_COLLECTIONS, View};
 pub(crate) use collections::ITEM_WORK;
 
 /// The deadline that a key gets when it is set.
@@ -255,6 +257,7 @@ impl<'a> Edit<'a> {
         let length = if value.kind.is_none() { value.len() } else { 0 };
         let bytes = length / CHUNK_LIST_PART;
         paid(charge_for(bytes as u64 / 2, bytes) && charge_bytes(bytes))?;
+        self.charge_to_share(value.record())?;
         self.change(key, |slot, version| {
             if is_copied(from, length) || is_copied(key, length) {
                 charge_for(0, length);
@@ -288,9 +291,12 @@ impl<'a> Edit<'a> {
         let database = self.database;
         let state = self.state()?;
         let now_ms = state.now_ms();
-        let Some((meta, bytes)) = state.remove(database, key) else { return Ok(false) };
-        // Charges for freeing the memory of the value.
-        charge_to_read(bytes);
+        let Some(Removed { meta, bytes, is_large_collection }) = state.remove(database, key) else {
+            return Ok(false);
+        };
+        // Charges for freeing the memory of the value, which another thread does for a large collection.
+        let is_freed_later = is_large_collection && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS);
+        charge_to_read(if is_freed_later { LARGE_BYTES } else { bytes });
         let existed = !is_expired(meta, now_ms);
         let (events, event) = if existed { (Events::GENERIC, event) } else { (Events::EXPIRED, "expired") };
         let version = self.view().state()?.version();
@@ -310,7 +316,7 @@ impl<'a> Edit<'a> {
         let old = self.state()?.empty(database);
         match &mut self.undo {
             Some(undo) => undo.push(Undo::Emptied { database, old }),
-            None => self.state()?.discard(old),
+            None => self.state()?.discard(Discarded::database(old)),
         }
         Ok(())
     }
@@ -490,7 +496,7 @@ impl<'a> Edit<'a> {
     fn finish(&mut self) {
         for change in self.undo.take().unwrap_or_default() {
             if let (Undo::Emptied { old, .. }, Some(state)) = (change, self.state.as_deref_mut()) {
-                state.discard(old);
+                state.discard(Discarded::database(old));
             }
         }
     }

@@ -27,12 +27,19 @@ pub enum CommandError {
         /// The limit in bytes.
         limit: u64,
     },
-    /// A hash, set, sorted set or list would become too large.
+    /// A collection would become too large for the format level.
     CollectionTooLarge {
         /// The size of the collection in bytes.
         bytes: u64,
         /// The limit in bytes.
         limit: u64,
+    },
+    /// The command has exceeded its budget with a range of a collection.
+    TooManyItems {
+        /// The number of items in the range.
+        items: u64,
+        /// A number of these items that fits into the budget.
+        fitting: u64,
     },
     /// The text of a script is too long.
     ScriptTooLarge {
@@ -284,6 +291,7 @@ const NO_CENTER: u8 = 16;
 const NO_AREA: u8 = 17;
 const DUMP_VERSION: u8 = 18;
 const OTHER_GROUP: u8 = 19;
+const TOO_MANY_ITEMS: u8 = 200;
 
 impl CommandError {
     /// The code and numbers that represent the error in snapshots and in the digest of the state.
@@ -293,6 +301,7 @@ impl CommandError {
             Self::KeyTooLarge { bytes, limit } => (KEY_TOO_LARGE, [bytes, limit]),
             Self::ValueTooLarge { bytes, limit } => (VALUE_TOO_LARGE, [bytes, limit]),
             Self::CollectionTooLarge { bytes, limit } => (COLLECTION_TOO_LARGE, [bytes, limit]),
+            Self::TooManyItems { items, fitting } => (TOO_MANY_ITEMS, [items, fitting]),
             Self::ScriptTooLarge { bytes, limit } => (SCRIPT_TOO_LARGE, [bytes, limit]),
             Self::TooManyScripts { bytes, limit } => (TOO_MANY_SCRIPTS, [bytes, limit]),
             Self::InvalidExpireTime { command } => (INVALID_EXPIRE_TIME, [command.into(), 0]),
@@ -315,6 +324,7 @@ impl CommandError {
             self,
             Self::Plain(TooMuchWork | ScriptSteps | ScriptBytes | CrossSlot | ScriptSeesOneGroup)
                 | Self::OtherGroup { .. }
+                | Self::TooManyItems { .. }
         )
     }
 
@@ -329,6 +339,7 @@ impl CommandError {
             KEY_TOO_LARGE => Some(Self::KeyTooLarge { bytes: first, limit }),
             VALUE_TOO_LARGE => Some(Self::ValueTooLarge { bytes: first, limit }),
             COLLECTION_TOO_LARGE => Some(Self::CollectionTooLarge { bytes: first, limit }),
+            TOO_MANY_ITEMS => Some(Self::TooManyItems { items: first, fitting: limit }),
             SCRIPT_TOO_LARGE => Some(Self::ScriptTooLarge { bytes: first, limit }),
             TOO_MANY_SCRIPTS => Some(Self::TooManyScripts { bytes: first, limit }),
             INVALID_EXPIRE_TIME => {
@@ -372,8 +383,13 @@ impl fmt::Display for CommandError {
             ),
             Self::CollectionTooLarge { bytes, limit } => write!(
                 f,
-                "ERR the key would have {bytes} bytes, the limit for hashes, sets, sorted sets, lists and streams is {limit}: use \
-                 several keys"
+                "ERR the key would have {bytes} bytes, the limit for hashes, sets, sorted sets, lists and streams is {limit} \
+                 until `quorate upgrade finish` has run"
+            ),
+            Self::TooManyItems { items, fitting } => write!(
+                f,
+                "ERR this command would keep the servers busy for too long with {items} items; nothing was changed. Take at most \
+                 {fitting} items in one call. DEL removes a whole key of any size"
             ),
             Self::ScriptTooLarge { bytes, limit } => write!(
                 f,

@@ -15,6 +15,13 @@ use crate::slot::Slot;
 const PAGE_WEIGHT: usize = 1_024;
 /// If the average weight falls below this, two pages are joined.
 const JOINED_WEIGHT: usize = PAGE_WEIGHT * 7 / 8;
+/// The number of *positions* in a key table. The position of a key is the lowest bits of its hash in reverse
+/// order, so the keys of a page are one range of positions, however many pages there are.
+///
+/// **Part of the log format**, because of the cursor of `SCAN`. With more positions, the cursor of a sharded
+/// cluster would soon be too long for the numbers of Lua.
+pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
+const POSITION_BITS: u32 = 24;
 
 /// A hash table with a part of the keys of a database.
 #[derive(Default)]
@@ -52,6 +59,11 @@ fn page_of(hash: u64, pages: usize) -> usize {
     let all = pages.next_power_of_two();
     let number = hash as usize & (all - 1);
     if number < pages { number } else { number - all / 2 }
+}
+
+/// Converts a hash to its position, and a position to the lowest bits of its hashes.
+fn reversed(bits: u64) -> u64 {
+    bits.reverse_bits() >> (u64::BITS - POSITION_BITS)
 }
 
 impl KeyTable {
@@ -103,6 +115,27 @@ impl KeyTable {
             (pages, skipped) = (rest, skipped - first.keys());
         }
         pages.iter().flat_map(|page| page.records().iter()).skip(skipped)
+    }
+
+    /// The keys from this position on, with their positions. They are sorted by position and then by name, so
+    /// their order is equal on all servers. Reads one page at a time.
+    pub(crate) fn ordered_from(&self, hasher: Hasher, start: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
+        let (count, mut next) = (self.pages.len(), start);
+        let pages = std::iter::from_fn(move || {
+            (next < POSITIONS && self.keys > 0).then_some(())?;
+            let (number, half) = (page_of(reversed(next), count), count.next_power_of_two() / 2);
+            // A page that has not been split yet has twice as many positions as the others.
+            let is_whole = number < half && number + half >= count;
+            let width = POSITIONS / if is_whole { half } else { count.next_power_of_two() } as u64;
+            next = next - next % width + width;
+            Some(&self.pages[number])
+        });
+        pages.flat_map(move |page| {
+            let keys = page.records().iter().map(|record| (reversed(hasher.hash(record.key)), record));
+            let mut keys: Vec<_> = keys.filter(|(position, _)| *position >= start).collect();
+            keys.sort_unstable_by_key(|(position, record)| (*position, record.key));
+            keys
+        })
     }
 
     /// A random key. Keys in pages with few other keys are chosen more often.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::command::{Call, Command, Transaction, WatchedKey};
 use crate::commands;
 use crate::costs::{CHANGED_FAR_KEY_NS, charge_arguments, require};
-use crate::database::{Database, Hashed, Hasher, is_expired, key_table_of};
+use crate::database::{Database, Hashed, Hasher, Removed, is_expired, key_table_of};
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
@@ -21,6 +21,7 @@ use crate::record::Record;
 use crate::reply::Reply;
 use quorate_lua::Edition;
 
+pub use crate::discarded::Discarded;
 use crate::scripts::{Scripts, split_head};
 use crate::slot::Slot;
 use crate::slots::Placement;
@@ -47,25 +48,16 @@ pub struct Keyspace {
     now_ms: u64,
     imported: Imported,
     placement: Placement,
+    /// The format level of the group, for the replies to reads that other servers must understand.
+    level: u16,
     /// How many keys have expired since this server loaded its state. Not replicated.
     expired: u64,
     /// How many keys were evicted since this server loaded its state. Not replicated.
     evicted: u64,
-    /// Emptied databases. The caller frees them on another thread, because that can take seconds.
     discarded: Vec<Discarded>,
     news: News,
     history: History,
     scripts: Arc<Scripts>,
-}
-
-/// Data that is no longer needed, and whose memory must be freed on another thread.
-#[derive(Clone)]
-pub struct Discarded(Arc<Database>);
-
-impl std::fmt::Debug for Discarded {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} discarded keys", self.0.keys)
-    }
 }
 
 impl Keyspace {
@@ -79,6 +71,7 @@ impl Keyspace {
             now_ms: 0,
             imported: Imported::default(),
             placement: Placement::ALONE,
+            level: 1,
             expired: 0,
             evicted: 0,
             discarded: Vec::new(),
@@ -105,8 +98,8 @@ impl Keyspace {
     pub fn frozen(&self) -> Self {
         let databases = self.databases.iter().map(Database::frozen).collect();
         let (scripts, history) = (Arc::clone(&self.scripts), self.history.clone());
-        let (version, now_ms, placement) = (self.version, self.now_ms, self.placement);
-        Self { databases, scripts, history, version, now_ms, placement, ..Self::new(self.seed) }
+        let Self { version, now_ms, placement, level, .. } = *self;
+        Self { databases, scripts, history, version, now_ms, placement, level, ..Self::new(self.seed) }
     }
 
     /// The latest changes of all keys, for change feeds. They are not part of the replicated state.
@@ -153,6 +146,15 @@ impl Keyspace {
         self.placement = placement;
     }
 
+    pub(crate) fn level(&self) -> u16 {
+        self.level
+    }
+
+    /// Sets the format level of the group, from a log entry or a snapshot.
+    pub fn set_level(&mut self, level: u16) {
+        self.level = level;
+    }
+
     /// The number of write commands so far.
     pub fn version(&self) -> u64 {
         self.version
@@ -197,7 +199,7 @@ impl Keyspace {
         self.databases.iter().fold(seed, |sum, database| mix(sum ^ database.whole_digest()))
     }
 
-    /// Takes the databases that were emptied since the last call.
+    /// Takes the data that was discarded since the last call. Whoever applies entries must call this.
     pub fn take_discarded(&mut self) -> Vec<Discarded> {
         std::mem::take(&mut self.discarded)
     }
@@ -501,12 +503,12 @@ impl Keyspace {
     ) -> Option<bool> {
         self.news.changes(database, key.bytes, self.version);
         let at = (self.hasher, self.now_ms, self.version);
-        self.databases[usize::from(database)].change(at, key, edit)
+        self.databases[usize::from(database)].change(at, key, &mut self.discarded, edit)
     }
 
     /// Removes a key, see [`Database::remove`].
-    pub(crate) fn remove(&mut self, database: u8, key: &[u8]) -> Option<(Meta, usize)> {
-        let removed = self.databases[usize::from(database)].remove(self.hasher, key)?;
+    pub(crate) fn remove(&mut self, database: u8, key: &[u8]) -> Option<Removed> {
+        let removed = self.databases[usize::from(database)].remove(self.hasher, key, &mut self.discarded)?;
         self.news.changes(database, key, self.version);
         Some(removed)
     }
@@ -543,10 +545,8 @@ impl Keyspace {
         old
     }
 
-    pub(crate) fn discard(&mut self, database: Database) {
-        if database.keys > 0 {
-            self.discarded.push(Discarded(Arc::new(database)));
-        }
+    pub(crate) fn discard(&mut self, data: Discarded) {
+        self.discarded.push(data);
     }
 }
 

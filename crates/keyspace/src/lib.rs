@@ -37,6 +37,7 @@
 //! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
 //! | `deadlines` | The keys with a TTL, in the order in which they expire |
 //! | `collection`, `tree` | Hashes, sets, sorted sets, lists and streams, and the B+ tree that holds them |
+//! | `discarded` | Emptied databases and large collections, whose memory another thread frees |
 //! | `scripts` | Lua scripts and libraries of functions, and the commands inside them |
 //! | `slots` | Sharding: which group has a key |
 //! | `load` | The keyspace in a snapshot, and loading it |
@@ -58,6 +59,7 @@ mod costs;
 mod data_budget;
 mod database;
 mod deadlines;
+mod discarded;
 pub mod dump;
 pub mod edit;
 pub mod error;

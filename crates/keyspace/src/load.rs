@@ -7,14 +7,14 @@
 use std::sync::Arc;
 
 use crate::DATABASES;
-use crate::collection::Kind;
+use crate::collection::{BuiltCollection, Kind};
 use crate::database::{Account, Database, Hasher, field_deadline, key_table_of};
 use crate::deadlines::Deadlines;
 use crate::history::Chunk;
 use crate::key_table::KeyTable;
 use crate::keyspace::Keyspace;
 use crate::page::{PageBuilder, Place, tag_of};
-use crate::record::{Held, Record};
+use crate::record::{Held, Record, key_digest};
 use crate::scripts::Scripts;
 use crate::value::{Meta, SMALL_BYTES_MAX, Value};
 
@@ -149,7 +149,44 @@ impl KeyLoader {
             value = loaded;
             Held::Shared(&value.body)
         };
-        let record = Record { key, meta, kind, held };
+        self.add_record(seed, database, Record { key, meta, kind, held });
+        true
+    }
+
+    /// Adds a key whose collection has arrived in pieces.
+    pub fn add_built(
+        &mut self,
+        seed: u64,
+        (database, key, meta): (u8, &[u8], Meta),
+        built: &BuiltCollection,
+    ) {
+        if let Some(collection) = &built.collection {
+            let value = Value::of_collection(collection.clone());
+            self.add_record(seed, database, Record { key, meta, ..value.record() });
+            return;
+        }
+        assert!(self.keeps_nothing, "a loader that keeps its keys needs their items");
+        // An empty string stands in for the collection, but the digest is that of the collection.
+        let empty = Record { key, meta, kind: None, held: Held::Borrowed(&[]) };
+        let hash = self.add_record(seed, database, empty);
+        let sum = &mut self.databases[usize::from(database)].database.digest;
+        *sum = sum.wrapping_sub(empty.digest(hash)).wrapping_add(key_digest(
+            hash,
+            meta,
+            built.digest,
+            built.bytes,
+        ));
+    }
+
+    /// Whether the keyspace of this loader has the data, and not only the digest.
+    pub fn keeps_keys(&self) -> bool {
+        !self.keeps_nothing
+    }
+
+    /// Returns the hash of the key.
+    #[inline]
+    fn add_record(&mut self, seed: u64, database: u8, record: Record<'_>) -> u64 {
+        let key = record.key;
         let hash = self.hasher.get_or_insert_with(|| Hasher::new(seed)).hash(key);
         if self.current != (database, key_table_of(hash)) {
             self.end_key_table();
@@ -157,7 +194,7 @@ impl KeyLoader {
         }
         self.places.push((hash, self.keys.add(tag_of(hash), record)));
         self.databases[usize::from(database)].count(hash, record);
-        true
+        hash
     }
 
     fn end_key_table(&mut self) {

@@ -127,6 +127,11 @@ impl<'a> Record<'a> {
         if let Content::Collection(collection) = self.content() { Some(collection) } else { None }
     }
 
+    #[inline]
+    pub(crate) fn is_large_collection(self) -> bool {
+        self.kind.is_some() && self.unpacked().is_some_and(Collection::is_large)
+    }
+
     /// The length of the value in bytes, without the key. For a collection, this is its length in a snapshot.
     #[inline]
     pub fn len(self) -> usize {
@@ -160,6 +165,11 @@ impl<'a> Record<'a> {
             None if self.len() <= CHUNK_BYTES => Cow::Borrowed(self.piece_at(0)),
             None => Cow::Owned(self.pieces(0, self.len()).collect::<Vec<_>>().concat()),
         }
+    }
+
+    /// Whether [`Record::pieces`] returns the value's bytes in a snapshot, and the value can be long.
+    pub fn has_pieces(self) -> bool {
+        self.held.block().is_err()
     }
 
     /// Passes the value to `out` piece by piece, encoded as a snapshot stores it. `seed` is the keyspace's
@@ -220,8 +230,13 @@ impl<'a> Record<'a> {
             Content::Packed(packed) => packed.digest(),
             Content::Collection(collection) => collection.digest(),
         };
-        let Meta { version, deadline_ms } = self.meta;
-        let length = self.len() as u64;
-        mix(hash ^ mix(content ^ length.rotate_left(48)) ^ mix(version ^ mix(deadline_ms)).rotate_left(1))
+        key_digest(hash, self.meta, content, self.len())
     }
+}
+
+/// The digest of a key, from its hash, and from the digest and the length of its value.
+#[inline(always)]
+pub(crate) fn key_digest(hash: u64, Meta { version, deadline_ms }: Meta, content: u64, length: usize) -> u64 {
+    let length = length as u64;
+    mix(hash ^ mix(content ^ length.rotate_left(48)) ^ mix(version ^ mix(deadline_ms)).rotate_left(1))
 }

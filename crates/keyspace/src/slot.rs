@@ -15,6 +15,10 @@ pub(crate) struct Slot<'a> {
     place: Option<Place>,
     /// The key has expired, so a change does not see it.
     is_hidden: bool,
+    /// The key had a large collection when the change began.
+    is_large: bool,
+    /// The large collection that the change has removed or replaced. Another thread must drop it.
+    pub(crate) released: Option<Value>,
 }
 
 /// Whether a command is charged for a copy of a string when it changes a part of the string, or stores it
@@ -28,8 +32,18 @@ pub(crate) fn is_copied(key: &[u8], bytes: usize) -> bool {
 impl<'a> Slot<'a> {
     #[inline]
     pub(crate) fn new(page: &'a mut Page, tag: u8, key: &'a [u8]) -> Self {
-        let place = page.records().find(tag, |record| record.key == key).map(|(place, _)| place);
-        Self { page, tag, key, place, is_hidden: false }
+        let found = page.records().find(tag, |record| record.key == key);
+        let is_large = found.is_some_and(|(_, record)| record.is_large_collection());
+        let place = found.map(|(place, _)| place);
+        Self { page, tag, key, place, is_hidden: false, is_large, released: None }
+    }
+
+    /// Keeps a large collection alive, so that the page does not free it.
+    #[inline]
+    fn release(&mut self) {
+        if std::mem::take(&mut self.is_large) {
+            self.released = self.stored().map(Record::value);
+        }
     }
 
     /// The key, unless it is missing or hidden.
@@ -50,6 +64,7 @@ impl<'a> Slot<'a> {
     }
 
     pub(crate) fn remove(&mut self) {
+        self.release();
         if let Some(place) = self.place.take() {
             self.page.remove(place);
         }
@@ -57,6 +72,7 @@ impl<'a> Slot<'a> {
 
     #[inline]
     pub(crate) fn put(&mut self, kind: Option<Kind>, held: Held<'_>, meta: Meta) {
+        self.release();
         self.place = Some(self.page.put(self.place, self.tag, Record { key: self.key, meta, kind, held }));
         self.is_hidden = false;
     }

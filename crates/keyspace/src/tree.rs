@@ -4,9 +4,14 @@
 //! This is a B+ tree in which each node knows how many pairs are below it, so a pair can also be found by its
 //! *place* (its index). The caller decides whether the keys are sorted.
 
+mod builder;
+mod ranges;
+
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+
+pub(crate) use builder::TreeBuilder;
 
 /// The reference counts of an [`Arc`].
 const ARC_BYTES: usize = 2 * size_of::<usize>();
@@ -391,33 +396,6 @@ fn join(children: &mut Vec<Node>, place: usize) {
 }
 
 impl Tree {
-    /// Builds a tree of many pairs, which is much faster than inserting them.
-    pub(crate) fn of<'a>(pairs: impl Iterator<Item = Pair<'a>>) -> Self {
-        Self::of_written(pairs, put)
-    }
-
-    /// Builds a tree from items whose keys are not in one piece. `put` appends one item as [`put`] does.
-    pub(crate) fn of_written<T>(pairs: impl Iterator<Item = T>, put: impl Fn(&mut Vec<u8>, T)) -> Self {
-        let (mut nodes, mut bytes, mut count) = (Vec::new(), Vec::new(), 0);
-        for pair in pairs {
-            let before = bytes.len();
-            put(&mut bytes, pair);
-            if bytes.len() > LEAF_BYTES_MAX && count > 0 {
-                nodes.push(Node::leaf(&bytes[..before], count));
-                bytes.drain(..before);
-                count = 0;
-            }
-            count += 1;
-        }
-        if count > 0 {
-            nodes.push(Node::leaf(&bytes, count));
-        }
-        while nodes.len() > 1 {
-            nodes = nodes.chunks(CHILDREN_MAX).map(|children| Node::branch(children.to_vec())).collect();
-        }
-        Self(nodes.pop().unwrap_or_default())
-    }
-
     /// A tree of encoded pairs that fit in one leaf.
     pub(crate) fn of_small(bytes: &[u8], pairs: usize) -> Self {
         debug_assert!(bytes.len() <= APPENDED_BYTES_MAX, "a small collection has one leaf");
@@ -560,6 +538,11 @@ impl Tree {
             new.insert(0, std::mem::take(&mut self.0));
             self.0 = Node::branch(new);
         }
+        self.lower_root();
+    }
+
+    /// Replaces a root that has only one child by that child.
+    fn lower_root(&mut self) {
         while let Content::Branch(children) = &self.0.content
             && children.len() <= 1
         {

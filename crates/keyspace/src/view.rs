@@ -16,9 +16,10 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::collection::{Found, Kind};
+use crate::collection::{Collection, Found, Kind, Portion};
 use crate::costs::{KEY_NS, KEY_TABLE_NS, SORTED_KEY_NS, charge_for, paid};
 use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
@@ -94,6 +95,9 @@ pub struct Context {
     /// The sum of the estimated bytes, which [`ESTIMATED_BYTES_MAX`] limits.
     estimated_bytes: Cell<usize>,
     data_budget: DataBudget,
+    /// Set if the running command has taken on more than one portion of a collection: the number of items,
+    /// and the number in a portion. They go into the error if the command exceeds its budget.
+    items: Cell<Option<[u64; 2]>>,
     pub(crate) touched: Touched,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
@@ -116,6 +120,14 @@ pub const LEVEL_OF_DATA_BUDGETS: u16 = 10;
 /// estimate of work no longer does.
 pub const LEVEL_OF_REAL_WORK: u16 = 11;
 
+/// From this format level on, only the memory limits the size of a collection, and removing a collection
+/// costs the same at every size.
+pub const LEVEL_OF_LARGE_COLLECTIONS: u16 = 12;
+
+/// From this format level on, `SCAN` and `RANDOMKEY` look at a part of a key table, so they cost the same at
+/// every size.
+pub const LEVEL_OF_SHORT_SCANS: u16 = 12;
+
 impl Context {
     /// A context for a command outside of the log. `seed` determines all random choices of the command.
     pub fn new(limits: Limits, clock_ms: u64, seed: u64) -> Self {
@@ -128,6 +140,7 @@ impl Context {
             work_max: ANY_WORK,
             estimated_bytes: Cell::new(0),
             data_budget: DataBudget::of_read(),
+            items: Cell::new(None),
             touched: Touched::default(),
             permissions: None,
         }
@@ -268,10 +281,29 @@ impl Context {
             Ok(Reply::Array(items)) => charge_for_copies(items),
             _ => !is_exceeded(),
         };
-        if has_paid || result.as_ref().is_err_and(|error| error.undoes()) {
-            return result;
+        let (items, too_much) = (self.items.take(), CommandError::from(ErrorText::TooMuchWork));
+        match &result {
+            Err(error) if *error == too_much => {}
+            Err(error) if error.undoes() => return result,
+            _ if has_paid => return result,
+            _ => {}
         }
-        Err(ErrorText::TooMuchWork.into())
+        Err(items.map_or(too_much, |[items, fitting]| CommandError::TooManyItems { items, fitting }))
+    }
+
+    /// Notes that the command works on these items, so that a refusal can name a count that fits.
+    #[inline]
+    pub(crate) fn note_places(&self, collection: &Collection, places: &Range<usize>, portion: Portion) {
+        if places.len() > 1 {
+            self.note_items(places.len(), collection.fitting(places, portion));
+        }
+    }
+
+    /// Like [`Context::note_places`], for items that are not in one range.
+    pub(crate) fn note_items(&self, items: usize, fitting: usize) {
+        if items > fitting && self.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
+            self.items.set(Some([items as u64, fitting as u64]));
+        }
     }
 
     /// The reply of a transaction, after charging for the values that it shares with keys.

@@ -46,6 +46,36 @@ const LINES: [&str; 34] = [
     "scan N count 1000",
     "setbit K N 1",
 ];
+/// Commands whose costs or limits differ from format level 12 on. `Q` is one of a few keys, whose collections
+/// become large, and `L` is a long value.
+const LARGE_LINES: [&str; 26] = [
+    "rpush list * L",
+    "lpush list * M",
+    "lpop list 3",
+    "rpop list N",
+    "ltrim list 20 -30",
+    "lrem list -2 M",
+    "lrem list 1 M",
+    "lrem list 0 M",
+    "lpos list M rank -1 count 2",
+    "linsert list after M V",
+    "lrange list 0 -1",
+    "xadd stream maxlen 300 ID * M L",
+    "xtrim stream maxlen 20",
+    "xgroup create stream g 0",
+    "xreadgroup group g c streams stream >",
+    "xgroup delconsumer stream g c",
+    "xgroup destroy stream g",
+    "zadd sorted * N L",
+    "zremrangebyrank sorted 0 20",
+    "hset hash * M L",
+    "copy Q K replace",
+    "rename Q K",
+    "del K K K K",
+    "set K V",
+    "randomkey",
+    "scan N count 3",
+];
 /// Around the lengths at which the form of a key or value changes.
 const LENGTHS: [u64; 10] = [0, 0, 0, 0, 0, 90, 245, 2_030, 4_080, 32_760];
 
@@ -67,12 +97,15 @@ impl Random {
             "V" => vec![b'1'; (LENGTHS[self.below(10) as usize] + self.below(20)) as usize],
             "M" => format!("{}{}", ["", "member"][self.below(2) as usize], self.below(300)).into_bytes(),
             "N" => (1 + self.below(5_000)).to_string().into_bytes(),
+            "Q" => ["list", "stream", "sorted", "hash", "missing", "missing"][self.below(6) as usize].into(),
+            "L" => format!("{:3000}", self.below(1_000)).into_bytes(),
+            "ID" => b"*".to_vec(),
             word => word.into(),
         }
     }
 
-    fn call(&mut self) -> Call {
-        let line = LINES[self.below(LINES.len() as u64) as usize];
+    fn call(&mut self, lines: &[&str]) -> Call {
+        let line = lines[self.below(lines.len() as u64) as usize];
         let (first, repeated) = line.split_once(" * ").unwrap_or((line, ""));
         let count = [1, 3, 10, 40, 200][self.below(5) as usize];
         let forms = first.split(' ').chain((0..count).flat_map(|_| repeated.split_whitespace()));
@@ -83,22 +116,22 @@ impl Random {
 }
 
 /// A digest of everything that has happened, and how many commands were refused.
-fn replay(level: u16) -> (u64, usize) {
+fn replay(level: u16, lines: &[&str], limits: Limits, commands: u64) -> (u64, usize) {
     let (mut keyspace, mut random) = (Keyspace::new(7), Random(0));
     let (mut digest, mut refused) = (0, 0);
-    for now_ms in 1..=COMMANDS {
+    for now_ms in 1..=commands {
         keyspace.advance(now_ms, 2);
         let command = match random.below(10) {
             0 => Command::Transaction(Box::new(Transaction {
                 watched: Vec::new(),
-                commands: (0..4).map(|_| random.call()).collect(),
+                commands: (0..4).map(|_| random.call(lines)).collect(),
             })),
-            _ => Command::Single(random.call()),
+            _ => Command::Single(random.call(lines)),
         };
         if command.calls().iter().any(|call| call.spec.level > level) {
             continue;
         }
-        let context = Context::new(LIMITS, now_ms, now_ms).at_level(level);
+        let context = Context::new(limits, now_ms, now_ms).at_level(level);
         let reply = keyspace.write(&command, &context);
         refused += usize::from(matches!(reply, Reply::Error(CommandError::OutOfMemory { .. })));
         let ((work, bytes), [data, overhead]) = (context.paid(), keyspace.used_bytes(level));
@@ -116,5 +149,13 @@ fn logs_at_the_memory_limit_replay_as_they_were_written() {
         (10_610_734_010_427_234_779, 15_292),
         (313_887_020_487_991_838, 15_876),
     ];
-    assert_eq!([1, 9, 10].map(replay), written);
+    assert_eq!([1, 9, 10].map(|level| replay(level, &LINES, LIMITS, COMMANDS)), written);
+}
+
+/// The numbers are those of this file in commit 45e8d8d1.
+#[test]
+fn logs_with_large_collections_replay_as_they_were_written() {
+    let limits = Limits { memory_bytes_max: 0, ..LIMITS };
+    let digests = [9, 10, 11].map(|level| replay(level, &LARGE_LINES, limits, 3_000).0);
+    assert_eq!(digests, [5_694_313_257_584_836_280, 9_493_549_892_447_495_661, 9_886_530_702_905_024_370]);
 }

@@ -113,13 +113,14 @@ fn an_entry_is_not_added_if_the_others_cannot_be_trimmed() {
     assert_eq!(text(&run(&mut keyspace, "xlen s")), "1000");
 }
 
-/// Reading is how the consumers of a full stream make room in it.
+/// At the format levels that limit a stream, reading is how the consumers of a full stream make room in it.
 #[test]
 fn a_full_stream_can_still_be_read() {
     let mut keyspace = Keyspace::new(7);
     run(&mut keyspace, "xgroup create s g 0 mkstream");
     let add = command(&format!("xadd s * f {}", "v".repeat(8_000_000)));
-    while !text(&run_command(&mut keyspace, &add, LIMITS)).contains("the limit for") {}
-    assert!(text(&run(&mut keyspace, "xreadgroup group g c count 1 streams s >")).starts_with("keyed"));
+    assert!((0..40).any(|_| text(&run_old(&mut keyspace, &add)).contains("the limit for")));
+    let read = command("xreadgroup group g c count 1 streams s >");
+    assert!(text(&run_old(&mut keyspace, &read)).starts_with("keyed"));
     assert_eq!(text(&run(&mut keyspace, "xack s g 0-1")), "1");
 }

@@ -345,6 +345,7 @@ impl Machine {
                     EntryPayload::Level(level) => {
                         let knew_migrations = self.knows_migrations();
                         self.level = self.level.max(level);
+                        self.keyspace.set_level(self.level);
                         if self.knows_migrations() && !knew_migrations {
                             self.begin_migrations();
                         }

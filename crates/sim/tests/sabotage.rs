@@ -23,6 +23,11 @@ fn a_commit_without_a_majority_is_found() {
 }
 
 #[test]
+fn a_value_that_loses_a_byte_between_two_blocks_is_found() {
+    is_found("value-cut-at-block", 1, 10);
+}
+
+#[test]
 fn a_vote_before_its_sync_is_found() {
     is_found("vote-before-sync", 1, 5);
 }

@@ -312,6 +312,7 @@ impl<'a> Replay<'a> {
     fn apply_entry(&mut self, entry: &Entry, watcher: &mut impl Watcher) -> anyhow::Result<()> {
         watcher.begins(entry, &self.machine);
         let applied = self.machine.apply(entry, watcher);
+        drop(self.machine.take_discarded());
         applied.map_err(|error| {
             anyhow!("entry {}: {}; a newer version of Quorate may read it", error.position, error.why)
         })?;

@@ -2,7 +2,7 @@
 //! restored point in time. Otherwise, for example, all login sessions in yesterday's state would expire at
 //! once.
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use quorate_keyspace::dump::{self, Dialect};
 use quorate_keyspace::{Call, Command, DATABASES, Reply as Data};
 use quorate_replica::Machine;
@@ -40,7 +40,7 @@ pub(super) fn extend(machine: Machine, by_ms: u64) -> anyhow::Result<Machine> {
 
 fn deadlines_of_fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::Result<Vec<(Vec<u8>, u64)>> {
     let mut found = Vec::new();
-    for name in texts(&ask(machine, database, &[b"hkeys", key])?) {
+    for name in fields(machine, database, key)? {
         let answer = ask(machine, database, &[b"hpexpiretime", key, b"fields", b"1", &name])?;
         if let Data::Array(values) = answer
             && let [Data::Integer(deadline_ms)] = values[..]
@@ -50,6 +50,21 @@ fn deadlines_of_fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::R
         }
     }
     Ok(found)
+}
+
+/// The fields of a hash. One command could not return all fields of a large hash.
+fn fields(machine: &Machine, database: u8, key: &[u8]) -> anyhow::Result<Vec<Vec<u8>>> {
+    let (mut cursor, mut fields) = (b"0".to_vec(), Vec::new());
+    loop {
+        let answer = ask(machine, database, &[b"hscan", key, &cursor, b"count", b"4", b"novalues"])?;
+        let Data::Array(parts) = &answer else { bail!("unexpected answer: {answer:?}") };
+        let [Data::Value(next), names] = &parts[..] else { bail!("unexpected answer: {answer:?}") };
+        fields.extend(texts(names));
+        cursor = next.to_bytes().into_owned();
+        if cursor == b"0" {
+            return Ok(fields);
+        }
+    }
 }
 
 fn ask(machine: &Machine, database: u8, words: &[&[u8]]) -> anyhow::Result<Data> {

@@ -10,8 +10,8 @@
 use std::ops::Range;
 
 use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, score_to_bytes, with_hash};
-use crate::costs::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS};
-use crate::data_budget::charge_ns;
+use crate::costs::{CHANGED_SCORE_NS, KEPT_ITEM_NS, SORTED_KEY_NS, require};
+use crate::data_budget::{charge_bytes, charge_ns};
 use crate::tree::Tree;
 
 /// The most bytes of a collection that `fill_leaves` rebuilds. Unlike the other thresholds, this limit is not
@@ -57,7 +57,14 @@ impl Collection {
     pub(crate) fn remove_places(&mut self, places: Range<usize>) {
         assert!(self.kind == Kind::SortedSet, "only a sorted set has an order of its own");
         let (removed, all) = (places.len() as u64, self.len() as u64);
-        if removed * CHANGED_SCORE_NS <= all * KEPT_ITEM_NS {
+        if self.is_huge() {
+            let bytes = self.bytes_of(&places);
+            // The names are copied, so the budget must suffice before anything is done.
+            if require(removed * CHANGED_SCORE_NS + 2 * bytes as u64).is_err() || !charge_bytes(bytes) {
+                return;
+            }
+        }
+        if self.is_huge() || removed * CHANGED_SCORE_NS <= all * KEPT_ITEM_NS {
             let members: Vec<Vec<u8>> = self.scored(places).map(|(member, _)| member.to_vec()).collect();
             return members.iter().for_each(|member| {
                 self.remove(member);

@@ -11,7 +11,7 @@
 use super::{Collection, Kind, REMOVED_PART, digest_of, with_hash};
 use crate::costs::{KEPT_FIELD_NS, REMOVED_FIELD_NS};
 use crate::data_budget::charge_ns;
-use crate::tree::{Pairs, Tree};
+use crate::tree::{Pair, Tree};
 
 /// Every deadline of a field is below this value, as in Redis.
 pub(crate) const DEADLINE_MS_MAX: u64 = 1 << 46;
@@ -90,6 +90,17 @@ impl Collection {
 
     fn remove_oldest(&mut self, count: usize) {
         let first = self.places_of(&[BY_TIME]).start;
+        if self.is_huge() {
+            // Each removal is charged, so the loop ends with the budget, however many fields have expired.
+            for _ in 0..count {
+                let Some((key, _)) = self.more().get(self.places_of(&[BY_TIME]).start) else { return };
+                let field = key[9..].to_vec();
+                if !self.remove(&field) {
+                    return;
+                }
+            }
+            return;
+        }
         let due = self.more().between(first..first + count);
         let mut due: Vec<Vec<u8>> = due.map(|(key, _)| key[9..].to_vec()).collect();
         if count * REMOVED_PART <= self.len() {
@@ -129,21 +140,18 @@ impl Collection {
         new
     }
 
-    /// Loads the deadlines from a snapshot. `None` if they are malformed.
-    pub(super) fn load_deadlines(&mut self, bytes: &[u8]) -> Option<()> {
-        let mut pairs = Pairs(bytes);
-        for (key, value) in &mut pairs {
-            match key.split_first() {
-                Some((&BY_FIELD, field)) if self.contains(field) => {
-                    let deadline_ms = value.try_into().ok().map(u64::from_be_bytes)?;
-                    self.set_deadline(field, Some(deadline_ms));
-                }
-                // Skip the empty key and the `t` keys: `set_deadline` creates them from the `f` keys.
-                None | Some((&BY_TIME, _)) => {}
-                Some(_) => return None,
+    /// Loads one pair of the second tree from a snapshot. `None` if it is malformed.
+    pub(super) fn load_deadline(&mut self, (key, value): Pair<'_>) -> Option<()> {
+        match key.split_first() {
+            Some((&BY_FIELD, field)) if self.contains(field) => {
+                let deadline_ms = value.try_into().ok().map(u64::from_be_bytes)?;
+                self.set_deadline(field, Some(deadline_ms));
             }
+            // Skip the empty key and the `t` keys: `set_deadline` creates them from the `f` keys.
+            None | Some((&BY_TIME, _)) => {}
+            Some(_) => return None,
         }
-        pairs.0.is_empty().then_some(())
+        Some(())
     }
 }
 

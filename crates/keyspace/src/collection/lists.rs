@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use super::{Collection, Kind, digest_of};
 use crate::costs::{CHANGED_ITEM_NS, FOUND_NS, charge_for};
+use crate::data_budget::{charge_bytes, is_exceeded};
 use crate::tree::Tree;
 
 /// The digest of an element is multiplied by this number once for each element before it, so that the digest
 /// of a list depends on the order.
-const PLACE_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+pub(super) const PLACE_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 /// `PLACE_FACTOR * PLACE_FACTOR_INVERSE == 1`, modulo 2^64.
 const PLACE_FACTOR_INVERSE: u64 = inverse(PLACE_FACTOR);
 /// If more elements than this are removed from the middle of a list, the list is rebuilt.
@@ -21,6 +22,8 @@ const REMOVED_SINGLY_MAX: usize = 8;
 ///
 /// **Part of the log format:** removing elements one by one and rebuilding have different costs.
 pub(super) const REMOVED_PART: usize = 16;
+/// The most elements that a search reads at once. **Part of the log format**, because they are charged.
+const SEARCHED_MAX: usize = 1_024;
 
 /// The multiplicative inverse of an odd number, modulo 2^64. Each step doubles the number of correct bits.
 const fn inverse(odd: u64) -> u64 {
@@ -33,9 +36,20 @@ const fn inverse(odd: u64) -> u64 {
     result
 }
 
+/// `base.wrapping_pow`, but for an exponent of any size: a list can have more than 2^32 elements.
+fn power(mut base: u64, mut exponent: usize) -> u64 {
+    let mut result = 1u64;
+    while exponent > 0 {
+        if exponent % 2 == 1 {
+            result = result.wrapping_mul(base);
+        }
+        (base, exponent) = (base.wrapping_mul(base), exponent / 2);
+    }
+    result
+}
+
 fn place_factor(place: usize) -> u64 {
-    // No list has 2^32 elements, because each needs two bytes.
-    PLACE_FACTOR.wrapping_pow(place as u32)
+    power(PLACE_FACTOR, place)
 }
 
 impl Collection {
@@ -71,6 +85,57 @@ impl Collection {
         self.between(places).map(|(_, element)| element)
     }
 
+    /// The places among `places` that have this element, from the first place on or from the last place on.
+    /// Reads, and is charged for, only about as many elements as it has to.
+    pub(crate) fn places_of_element<'a>(
+        &'a self,
+        element: &'a [u8],
+        places: Range<usize>,
+        is_reversed: bool,
+    ) -> impl Iterator<Item = usize> + 'a {
+        let mut rest = places;
+        let mut step = 1;
+        // A tree is read forwards, so the search takes parts of growing length.
+        let parts = std::iter::from_fn(move || {
+            let length = step.min(rest.len());
+            step = SEARCHED_MAX.min(2 * step);
+            let part =
+                if is_reversed { rest.end - length..rest.end } else { rest.start..rest.start + length };
+            rest = if is_reversed { rest.start..part.start } else { part.end..rest.end };
+            (length > 0 && !is_exceeded()).then_some(part)
+        });
+        parts.flat_map(move |part| {
+            let elements = self.elements(part.clone()).zip(part);
+            let mut found: Vec<_> =
+                elements.filter(|(other, _)| *other == element).map(|(_, at)| at).collect();
+            charge_bytes(size_of_val(&found[..]));
+            if is_reversed {
+                found.reverse();
+            }
+            found
+        })
+    }
+
+    /// The part of the digest that belongs to these elements, if the first of them is at this place.
+    pub(super) fn digest_of_elements<'a>(place: usize, elements: impl Iterator<Item = &'a [u8]>) -> u64 {
+        let mut factor = place_factor(place);
+        elements.fold(0u64, |sum, element| {
+            let part = digest_of(&[], element).wrapping_mul(factor);
+            factor = factor.wrapping_mul(PLACE_FACTOR);
+            sum.wrapping_add(part)
+        })
+    }
+
+    /// The digest of some elements after `count` elements before them were removed.
+    pub(super) fn digest_moved_back(digest: u64, count: usize) -> u64 {
+        digest.wrapping_mul(power(PLACE_FACTOR_INVERSE, count))
+    }
+
+    /// The digest of an element that is removed or replaced.
+    fn old_digest(&self, at: usize) -> u64 {
+        self.element(at).inspect(|old| self.charge_for_old(old)).map_or(0, |old| digest_of(&[], old))
+    }
+
     /// The part of the digest that belongs to the elements before this place.
     #[inline]
     fn digest_before(&self, place: usize) -> u64 {
@@ -79,14 +144,7 @@ impl Collection {
             charge_for(FOUND_NS, 0);
             return if place == 0 { 0 } else { self.digest };
         }
-        let sum = |places: Range<usize>| {
-            let mut factor = place_factor(places.start);
-            self.elements(places).fold(0u64, |sum, element| {
-                let part = digest_of(&[], element).wrapping_mul(factor);
-                factor = factor.wrapping_mul(PLACE_FACTOR);
-                sum.wrapping_add(part)
-            })
-        };
+        let sum = |places: Range<usize>| Self::digest_of_elements(places.start, self.elements(places));
         match place <= self.len() / 2 {
             true => sum(0..place),
             false => self.digest.wrapping_sub(sum(place..self.len())),
@@ -109,7 +167,7 @@ impl Collection {
         if !charge_for(CHANGED_ITEM_NS, element.len()) {
             return;
         }
-        let old = self.element(at).map_or(0, |old| digest_of(&[], old));
+        let old = self.old_digest(at);
         let change = digest_of(&[], element).wrapping_sub(old).wrapping_mul(place_factor(at));
         self.digest = self.digest.wrapping_add(change);
         self.pairs.replace(at, (&[], element));
@@ -120,7 +178,7 @@ impl Collection {
             return;
         }
         let before = self.digest_before(at);
-        let own = self.element(at).map_or(0, |old| digest_of(&[], old)).wrapping_mul(place_factor(at));
+        let own = self.old_digest(at).wrapping_mul(place_factor(at));
         let after = self.digest.wrapping_sub(before).wrapping_sub(own).wrapping_mul(PLACE_FACTOR_INVERSE);
         self.digest = before.wrapping_add(after);
         self.pairs.remove(at);
@@ -149,7 +207,7 @@ impl Collection {
 
     /// Removes the elements at these places, which are in ascending order.
     pub(crate) fn remove_elements(&mut self, places: &[usize]) {
-        if places.len() <= REMOVED_SINGLY_MAX {
+        if places.len() <= REMOVED_SINGLY_MAX || self.is_huge() {
             places.iter().rev().for_each(|place| self.remove_element(*place));
             return;
         }

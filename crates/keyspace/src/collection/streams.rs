@@ -26,7 +26,7 @@ use super::compact::{put_text, take_text};
 use super::{Collection, Kind, digest_of};
 use crate::costs::{CHANGED_ITEM_NS, CHANGED_SCORE_NS, Charged, FIELD_NS, FOUND_NS, charge_for};
 use crate::data_budget::charge_ns;
-use crate::tree::{Pairs, Tree, put_length, take_length};
+use crate::tree::{Tree, put_length, take_length};
 
 /// The most shapes of one stream. An entry without a shape contains its own field names.
 const SHAPES_MAX: usize = 16;
@@ -161,28 +161,6 @@ impl Collection {
         new
     }
 
-    /// Builds a stream from its bytes in a snapshot: the entries, and then the second tree, whose first key
-    /// is empty.
-    pub(super) fn load_stream(seed: u64, bytes: &[u8]) -> Option<Self> {
-        let mut pairs = Pairs(bytes);
-        let mut entries = 0;
-        while let Some((key, _)) = pairs.next().filter(|(key, _)| !key.is_empty()) {
-            Id::decode(key)?;
-            entries = bytes.len() - pairs.0.len();
-        }
-        let (entries, more) = bytes.split_at(entries);
-        let mut rest = Pairs(more);
-        let are_sorted = rest.by_ref().is_sorted_by(|(one, _), (other, _)| one < other);
-        if more.is_empty() || !rest.0.is_empty() || !are_sorted {
-            return None;
-        }
-        let mut loaded = Self::stream(seed);
-        loaded.pairs = Tree::of(Pairs(entries));
-        loaded.more = Some(Box::new(Tree::of(Pairs(more))));
-        loaded.digest = Pairs(bytes).fold(0, |sum, (key, value)| sum.wrapping_add(digest_of(key, value)));
-        Some(loaded)
-    }
-
     pub(super) fn more(&self) -> &Tree {
         self.more.as_deref().expect("a stream has a second tree")
     }
@@ -221,7 +199,7 @@ impl Collection {
 
     /// The pairs of the second tree at these places. Each pair that is read is charged.
     pub(super) fn more_between(&self, places: Range<usize>) -> Charged<'_> {
-        Charged::new(self.more().between(places))
+        Charged::new(self.more().between(places), self.is_huge())
     }
 
     /// The places of the keys in the second tree that begin with this prefix.
@@ -367,6 +345,7 @@ impl Collection {
             return;
         }
         let Some((key, value)) = self.pairs.get(place) else { return };
+        self.charge_for_old(value);
         self.digest = self.digest.wrapping_sub(digest_of(key, value));
         self.pairs.remove(place);
     }

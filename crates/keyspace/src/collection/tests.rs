@@ -156,3 +156,83 @@ fn malformed_content_is_refused() {
         assert!(Collection::load(kind, 7, bytes).is_none());
     }
 }
+
+/// A collection of this type with `count` items, and with a second tree if the type can have one.
+fn filled(kind: Kind, count: usize) -> Collection {
+    let mut collection = Collection::new(kind, 7);
+    for number in 0..count {
+        let (name, value) = (number.to_string().into_bytes(), vec![b'v'; number * 37 % 300]);
+        match kind {
+            Kind::List => collection.insert_element(number, &value),
+            Kind::Set => assert!(collection.set(&name, b"")),
+            Kind::SortedSet => assert!(collection.set_score(&name, (number % 9) as f64).is_none()),
+            Kind::Stream => collection.add_entry(Id { ms: number as u64, seq: 1 }, &[&name, &value]),
+            Kind::Hash => {
+                collection.set(&name, &value);
+                collection.set_deadline(&name, Some(number as u64).filter(|ms| ms % 3 == 1));
+            }
+        }
+    }
+    collection
+}
+
+fn snapshot_bytes(collection: &Collection) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    collection.pairs.write_to(&mut bytes);
+    collection.more.iter().for_each(|more| more.write_to(&mut bytes));
+    bytes
+}
+
+proptest! {
+    #[test]
+    fn a_collection_is_built_from_pieces_of_any_length(
+        kind in prop::sample::select(&Kind::ALL[..]), count in 1..400usize, piece_bytes in 1..700usize,
+    ) {
+        let collection = filled(kind, count);
+        let bytes = snapshot_bytes(&collection);
+        let build = |bytes: &[u8], keeps_items| {
+            let mut builder = CollectionBuilder::new(kind, 7, keeps_items);
+            bytes.chunks(piece_bytes).try_for_each(|piece| builder.add(piece))?;
+            builder.finish()
+        };
+        let (built, counted) = (build(&bytes, true).unwrap().collection.unwrap(), build(&bytes, false).unwrap());
+        prop_assert!(snapshot_bytes(&built) == bytes && built.digest() == collection.digest());
+        prop_assert!(kind != Kind::SortedSet || built.names(0..count).eq(collection.names(0..count)));
+        prop_assert_eq!((counted.digest, counted.bytes), (collection.digest(), bytes.len()));
+        prop_assert!(counted.collection.is_none() && build(&bytes[..bytes.len() - 1], true).is_none());
+    }
+
+    #[test]
+    fn trimming_a_large_collection_has_the_result_of_single_removals(
+        is_list in any::<bool>(),
+        count in 1..300usize,
+        ends in [any::<prop::sample::Index>(), any::<prop::sample::Index>()],
+    ) {
+        let mut single = filled(if is_list { Kind::List } else { Kind::Stream }, count);
+        let [one, other] = ends.map(|end| end.index(count + 1));
+        let kept = one.min(other)..one.max(other);
+        let mut trimmed = single.clone();
+        drop(trimmed.trim_large(kept.clone()));
+        let remove = if is_list { Collection::remove_element } else { Collection::remove_entry };
+        (0..count).rev().filter(|place| !kept.contains(place)).for_each(|place| remove(&mut single, place));
+        prop_assert!(snapshot_bytes(&trimmed) == snapshot_bytes(&single));
+        prop_assert_eq!(trimmed.digest(), single.digest());
+    }
+
+    #[test]
+    fn a_search_finds_an_element_from_both_ends(elements in prop::collection::vec(0..9u8, 1..4_000), start in 0..9usize) {
+        let list = Collection::list(7, elements.chunks(1));
+        let places = start.min(elements.len())..elements.len();
+        let expected = places.clone().filter(|place| elements[*place] == 3);
+        prop_assert!(list.places_of_element(&[3], places.clone(), false).eq(expected.clone()));
+        prop_assert!(list.places_of_element(&[3], places, true).eq(expected.rev()));
+    }
+}
+
+/// A list with more than 2^32 elements needs 8 GiB, so the test uses only the last element of such a list.
+#[test]
+fn the_digest_of_a_list_has_no_limit_for_places() {
+    let at = |place| Collection::digest_of_elements(place, [&b"element"[..]].into_iter());
+    assert_ne!(at(1 << 32), at(0));
+    assert_eq!(Collection::digest_moved_back(at(1 << 32), (1 << 32) - 1), at(1));
+}

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Kind};
+use crate::collection::{Collection, Kind, Portion};
 use crate::costs::SORTED_KEY_NS;
 use crate::edit::ITEM_WORK;
 use crate::error::{CommandError, ErrorText};
@@ -177,6 +177,7 @@ pub(super) fn charge_names(
     collection: &Collection,
     places: Range<usize>,
 ) -> Result<(), CommandError> {
+    context.note_places(collection, &places, Portion::COPIED);
     context.charge(places.len() as u64)?;
     context.charge_bytes(collection.bytes_between(places))
 }
@@ -219,6 +220,7 @@ pub(super) fn random_places(
     if length == 0 {
         return Ok(Vec::new());
     }
+    context.note_items(number, Portion::COPIED.items());
     context.compute(number as u64 * SORTED_KEY_NS, number as u64)?;
     let below = |limit: usize| (context.random() % limit as u64) as usize;
     if count < 0 {

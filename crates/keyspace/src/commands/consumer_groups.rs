@@ -4,12 +4,13 @@
 
 use super::streams::{Room, count, entries, find, id, id_reply, interval, read, read_options, write};
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind};
+use crate::collection::{Collection, Consumer, DELIVERED_BYTES_MAX, Group, Id, Kind, Portion};
+use crate::costs::{CHANGED_SCORE_NS, require};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText, shown};
 use crate::reply::Reply;
 use crate::spec::{Args, CommandResult, Keys, Spec, WRITES};
-use crate::view::{Context, View};
+use crate::view::{Context, LEVEL_OF_LARGE_COLLECTIONS, View};
 
 /// The most bytes that the record of a pending entry takes.
 const PENDING_BYTES: usize = 64;
@@ -158,8 +159,18 @@ fn destroy(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let Some(group) = stream.group(args[1]) else { return Ok(Reply::Integer(0)) };
     let items = group.pending + stream.count_consumers(&group) as u64;
     edit.context.charge(items.saturating_mul(ITEM_WORK))?;
+    admit_removal(edit.context, items)?;
     edit.collection(args[0], Kind::Stream, |stream| stream.remove_group(args[1]))?;
     Ok(Reply::Integer(1))
+}
+
+/// Fails at once if the budget does not suffice to remove this number of pending entries.
+fn admit_removal(context: &Context, count: u64) -> Result<(), CommandError> {
+    if !context.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
+        return Ok(());
+    }
+    context.note_items(count as usize, Portion::COPIED.items());
+    require(count.saturating_mul(CHANGED_SCORE_NS))
 }
 
 fn create_consumer(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
@@ -179,10 +190,9 @@ fn create_consumer(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 fn remove_consumer(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let found = find_group(&edit.view(), args[0], args[1])?;
     if let Some((stream, group)) = found {
-        if stream.consumer(&group, args[2]).is_none() {
-            return Ok(Reply::Integer(0));
-        }
+        let Some(consumer) = stream.consumer(&group, args[2]) else { return Ok(Reply::Integer(0)) };
         edit.context.charge(group.pending.saturating_mul(ITEM_WORK))?;
+        admit_removal(edit.context, consumer.pending)?;
     }
     change_group(edit, args, |stream, group| Reply::count(stream.remove_consumer(group, args[2]) as usize))
 }
@@ -331,7 +341,7 @@ pub(super) fn admit_delivery(
 ) -> Result<(), CommandError> {
     edit.check_value(name.len())?;
     let bytes = (stream.bytes() + 2 * name.len() + count * PENDING_BYTES) as u64;
-    match bytes > DELIVERED_BYTES_MAX {
+    match bytes > DELIVERED_BYTES_MAX && !edit.context.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
         true => Err(CommandError::CollectionTooLarge { bytes, limit: DELIVERED_BYTES_MAX }),
         false => Ok(()),
     }

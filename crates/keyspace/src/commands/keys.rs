@@ -1,19 +1,18 @@
 //! Commands for keys of any type.
 
-use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
+use super::scans::{keys, randomkey, scan};
 use super::{integer, is_word, syntax};
+use crate::DATABASES;
 use crate::categories::Categories;
 use crate::collection::Kind;
 use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::flags::Flags;
-use crate::glob::{matches, steps_max};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
 use crate::value::Value;
 use crate::view::View;
-use crate::{DATABASES, KEY_TABLES};
 
 const BOTH: Keys = Keys::range(1, 2, 1);
 
@@ -107,7 +106,7 @@ fn type_of(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     Ok(Reply::Status(view.get(args[0])?.map_or("none", type_name)))
 }
 
-fn type_name(value: Record<'_>) -> &'static str {
+pub(super) fn type_name(value: Record<'_>) -> &'static str {
     value.kind().map_or("string", Kind::name)
 }
 
@@ -173,6 +172,7 @@ fn copy(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     edit.check_imported(to)?;
     let Some(value) = take(edit, source)? else { return Ok(Reply::Integer(0)) };
+    edit.admit_copy(value.value.record())?;
     edit.event = "copy_to";
     place(edit, to, destination, &value, replaces)
 }
@@ -213,76 +213,6 @@ fn place(edit: &mut Edit<'_>, to: u8, key: &[u8], taken: &Taken<'_>, replaces: b
     }
     edit.database = from;
     Ok(Reply::Integer(is_free.into()))
-}
-
-fn names<'a>(values: impl IntoIterator<Item = Record<'a>>) -> Reply {
-    Reply::Array(values.into_iter().map(|value| Reply::bytes(value.key())).collect())
-}
-
-/// Examines one key table (one of the hash tables of a database). Returns the number of examined keys, and
-/// the keys that match the pattern. Charges for the matching before doing it.
-fn matching<'a>(
-    view: &View<'a>,
-    key_table: usize,
-    pattern: Option<&[u8]>,
-) -> Result<(usize, Vec<Record<'a>>), CommandError> {
-    let mut values = view.key_table(key_table)?;
-    let examined = values.len();
-    view.context.charge(examined as u64 + 1)?;
-    if let Some(pattern) = pattern {
-        let steps: usize = values.iter().map(|value| steps_max(pattern, value.key().len())).sum();
-        view.context.compute(steps as u64, (steps / STEPS_PER_WORK) as u64)?;
-        values.retain(|value| matches(pattern, value.key()));
-    }
-    Ok((examined, values))
-}
-
-fn keys(view: &View<'_>, args: &Args<'_>) -> CommandResult {
-    let mut found = Vec::new();
-    for key_table in 0..KEY_TABLES {
-        found.append(&mut matching(view, key_table, Some(args[0]))?.1);
-    }
-    Ok(names(found))
-}
-
-/// Runs `SCAN`. Each call examines whole key tables, and stops before `COUNT` keys if it has done much work.
-/// The cursor is the number of the next key table, so no server has to remember the cursor, and the scan can
-/// continue on another server.
-fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
-    let mut wanted = None;
-    let ScanOptions { cursor, pattern, count } =
-        ScanOptions::parse(args[0], &args[1..], |rest| match rest {
-            [option, name, ..] if is_word(option, "type") => {
-                wanted = Some(*name);
-                2
-            }
-            _ => 0,
-        })?;
-    let is_wanted = |value: &Record<'_>| wanted.is_none_or(|name| is_word(name, type_name(*value)));
-    let first = usize::try_from(cursor).unwrap_or(KEY_TABLES);
-    let mut key_table = first;
-    let (mut examined, mut found) = (0, Vec::new());
-    while key_table < KEY_TABLES && examined < count && (key_table == first || !view.context.is_half_used()) {
-        let (seen, values) = matching(view, key_table, pattern)?;
-        examined += seen;
-        found.extend(values.into_iter().filter(is_wanted));
-        key_table += 1;
-    }
-    let next = if key_table < KEY_TABLES { key_table } else { 0 };
-    Ok(Reply::Array(vec![Reply::bytes(next.to_string().as_bytes()), names(found)]))
-}
-
-fn randomkey(view: &View<'_>, _: &Args<'_>) -> CommandResult {
-    view.data()?;
-    let start = view.context.random() as usize;
-    for offset in 0..KEY_TABLES {
-        let (_, values) = matching(view, start.wrapping_add(offset) % KEY_TABLES, None)?;
-        if !values.is_empty() {
-            let chosen = values[view.context.random() as usize % values.len()];
-            return Ok(Reply::bytes(chosen.key()));
-        }
-    }
-    Ok(Reply::Nil)
 }
 
 fn dbsize(view: &View<'_>, _: &Args<'_>) -> CommandResult {

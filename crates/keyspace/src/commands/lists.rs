@@ -1,5 +1,7 @@
 //! Lists: keys whose values consist of elements in an order that the clients determine.
 
+use std::ops::Range;
+
 use super::collection_commands::{charge_names, copy, counted_keys, not_negative, places};
 use super::{integer, is_word, syntax};
 use crate::collection::{Collection, Found, Kind};
@@ -7,7 +9,7 @@ use crate::edit::Edit;
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
 use crate::spec::{Access, Args, CommandResult, Keys, Spec, TOUCHES, WRITES};
-use crate::view::View;
+use crate::view::{Context, LEVEL_OF_LARGE_COLLECTIONS, View};
 
 type Read = fn(&View<'_>, &Args<'_>) -> CommandResult;
 type Write = fn(&mut Edit<'_>, &Args<'_>) -> CommandResult;
@@ -165,16 +167,54 @@ pub(super) fn take(
         End::Right => (length - count..length, 0..length - count),
     };
     charge_names(edit.context, &list, places.clone())?;
-    edit.context.charge(list.work_to_keep(&kept))?;
+    let is_large = edit.trims_as_large(&list);
+    // Popping reads the removed elements anyway, and has just estimated that.
+    edit.context.charge(if is_large { 0 } else { list.work_to_keep(&kept) })?;
     edit.event = end.taken_from();
-    edit.collection(key, Kind::List, |list| {
+    let (taken, old) = edit.collection(key, Kind::List, |list| {
         let mut taken: Vec<Reply> = list.elements(places.clone()).map(Reply::bytes).collect();
         if end == End::Right {
             taken.reverse();
         }
-        list.keep(kept);
-        taken
-    })
+        (taken, keep(list, kept, is_large))
+    })?;
+    edit.discard(old)?;
+    Ok(taken)
+}
+
+/// Removes all elements outside of these places. Returns what [`Edit::discard`] must get.
+fn keep(list: &mut Collection, kept: Range<usize>, is_large: bool) -> Option<Collection> {
+    if is_large {
+        return list.trim_large(kept);
+    }
+    list.keep(kept);
+    None
+}
+
+/// The first `count_max` of these places that have this element, or the last ones, beginning with the last.
+fn search(
+    context: &Context,
+    (list, element): (&Collection, &[u8]),
+    places: Range<usize>,
+    (count_max, is_reversed): (usize, bool),
+) -> Result<Vec<usize>, CommandError> {
+    if is_searched_lazily(context, list) {
+        return Ok(list.places_of_element(element, places, is_reversed).take(count_max).collect());
+    }
+    charge_names(context, list, places.clone())?;
+    let elements = list.elements(places.clone()).zip(places);
+    let mut found: Vec<usize> = elements.filter(|(other, _)| *other == element).map(|(_, at)| at).collect();
+    if is_reversed {
+        found.reverse();
+    }
+    found.truncate(count_max);
+    Ok(found)
+}
+
+/// Whether a search is charged only for the elements up to its last match. Otherwise, no command could
+/// remove a job from the head of a long queue.
+fn is_searched_lazily(context: &Context, list: &Collection) -> bool {
+    list.is_large() && context.has_level(LEVEL_OF_LARGE_COLLECTIONS)
 }
 
 fn pop(edit: &mut Edit<'_>, args: &Args<'_>, end: End) -> CommandResult {
@@ -238,20 +278,14 @@ fn lpos(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let length = list.len();
     let examined = if length_max == 0 { length } else { length_max.min(length) };
     let places = if rank > 0 { 0..examined } else { length - examined..length };
-    charge_names(view.context, &list, places.clone())?;
-    let elements = list.elements(places.clone()).zip(places);
-    let mut found: Vec<usize> =
-        elements.filter(|(element, _)| *element == args[1]).map(|(_, place)| place).collect();
-    if rank < 0 {
-        found.reverse();
-    }
     let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     let wanted = match count {
         None => 1,
         Some(0) => usize::MAX,
         Some(count) => count,
     };
-    let mut found = found.into_iter().skip(skipped).take(wanted).map(Reply::count);
+    let found = search(view.context, (&list, args[1]), places, (skipped.saturating_add(wanted), rank < 0))?;
+    let mut found = found.into_iter().skip(skipped).map(Reply::count);
     Ok(if count.is_some() { Reply::Array(found.collect()) } else { found.next().unwrap_or(Reply::Nil) })
 }
 
@@ -274,8 +308,12 @@ fn linsert(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     edit.admit(key, Kind::List, &[element])?;
     let view = edit.view();
     let Some(list) = find(&view, key)? else { return Ok(Reply::Integer(0)) };
-    charge_names(view.context, &list, 0..list.len())?;
-    let pivot = list.elements(0..list.len()).position(|other| other == *pivot);
+    let pivot = if is_searched_lazily(view.context, &list) {
+        list.places_of_element(pivot, 0..list.len(), false).next()
+    } else {
+        charge_names(view.context, &list, 0..list.len())?;
+        list.elements(0..list.len()).position(|other| other == *pivot)
+    };
     let Some(pivot) = pivot else { return Ok(Reply::Integer(-1)) };
     edit.collection(key, Kind::List, |list| {
         list.insert_element(pivot + after, element);
@@ -287,16 +325,9 @@ fn lrem(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     let count = integer(args[1])?;
     let view = edit.view();
     let Some(list) = find(&view, args[0])? else { return Ok(Reply::Integer(0)) };
-    charge_names(view.context, &list, 0..list.len())?;
-    let elements = list.elements(0..list.len()).enumerate();
-    let mut places: Vec<usize> =
-        elements.filter(|(_, element)| *element == args[2]).map(|(place, _)| place).collect();
-    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-    if count > 0 {
-        places.truncate(wanted);
-    } else if count < 0 {
-        places.drain(..places.len().saturating_sub(wanted));
-    }
+    let wanted = usize::try_from(count.unsigned_abs()).ok().filter(|count| *count > 0).unwrap_or(usize::MAX);
+    let mut places = search(view.context, (&list, args[2]), 0..list.len(), (wanted, count < 0))?;
+    places.sort_unstable();
     if !places.is_empty() {
         // The list may have to be rebuilt.
         edit.context.charge(list.len() as u64)?;
@@ -314,8 +345,13 @@ fn ltrim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         edit.changes(args[0], "ltrim")?;
         edit.remove(args[0])?;
     } else if kept.len() < list.len() {
-        edit.context.charge(list.work_to_keep(&kept))?;
-        edit.collection(args[0], Kind::List, |list| list.keep(kept))?;
+        let is_large = edit.trims_as_large(&list);
+        match is_large {
+            true => edit.admit_trim(&list, &kept)?,
+            false => edit.context.charge(list.work_to_keep(&kept))?,
+        }
+        let old = edit.collection(args[0], Kind::List, |list| keep(list, kept, is_large))?;
+        edit.discard(old)?;
     } else {
         edit.changes(args[0], "ltrim")?;
     }

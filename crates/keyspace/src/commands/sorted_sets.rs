@@ -12,7 +12,7 @@ use super::collection_commands::{
 use super::sets::remove;
 use super::zadd::zadd;
 use super::{collection_commands, integer, is_word, syntax};
-use crate::collection::{Collection, Found, Kind, score_from_bytes};
+use crate::collection::{Collection, Found, Kind, Portion, score_from_bytes};
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
 use crate::reply::Reply;
@@ -274,6 +274,9 @@ fn remove_places(edit: &mut Edit<'_>, key: &[u8], places: Range<usize>) -> Resul
     edit.context.charge(places.len() as u64 * ITEM_WORK)?;
     let view = edit.view();
     let Some(set) = find(&view, key)?.filter(|_| !places.is_empty()) else { return Ok(()) };
+    if let Found::Open(set) = &set {
+        edit.context.note_places(set, &places, Portion::COPIED);
+    }
     if edit.context.has_level(LEVEL_OF_REAL_WORK) {
         return edit.collection(key, Kind::SortedSet, |set| set.remove_places(places));
     }

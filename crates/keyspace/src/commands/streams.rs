@@ -7,7 +7,7 @@ use std::ops::Range;
 use quorate_resp::parse_integer;
 
 use super::{integer, is_word, syntax};
-use crate::collection::{Collection, Id, Kind};
+use crate::collection::{Collection, Id, Kind, Portion};
 use crate::database::Hasher;
 use crate::edit::{Edit, ITEM_WORK};
 use crate::error::{CommandError, ErrorText};
@@ -121,6 +121,7 @@ pub(super) fn entries(
     stream: &Collection,
     places: Range<usize>,
 ) -> Result<Vec<Reply>, CommandError> {
+    context.note_places(stream, &places, Portion::COPIED);
     context.charge(places.len() as u64 * ITEM_WORK)?;
     context.charge_bytes(stream.bytes_between(places.clone()))?;
     let entries = stream.entries(places);
@@ -263,10 +264,13 @@ impl<'a> TrimOptions<'a> {
     }
 
     /// Estimates the work of trimming. The estimate ignores the entry that `XADD` adds afterwards.
-    fn charge(&self, context: &Context, stream: &Collection) -> Result<(), CommandError> {
+    fn charge(&self, edit: &Edit<'_>, stream: &Collection) -> Result<(), CommandError> {
         let removed = self.removed(stream);
+        if removed > 0 && edit.trims_as_large(stream) {
+            return edit.admit_trim(stream, &(removed..stream.len()));
+        }
         let work = stream.work_to_keep(&(removed..stream.len())) + removed as u64 / REMOVED_PER_WORK;
-        if removed > 0 { context.charge(work) } else { Ok(()) }
+        if removed > 0 { edit.context.charge(work) } else { Ok(()) }
     }
 }
 
@@ -275,9 +279,13 @@ fn trim(edit: &mut Edit<'_>, key: &[u8], options: &TrimOptions<'_>) -> Result<us
     if options.kept.is_none() {
         return Ok(0);
     }
-    let removed = find(&edit.view(), key)?.map_or(0, |stream| options.removed(stream));
-    if removed > 0 {
-        edit.event = "xtrim";
+    let Some(stream) = find(&edit.view(), key)? else { return Ok(0) };
+    let (removed, is_large) = (options.removed(stream), edit.trims_as_large(stream));
+    edit.event = "xtrim";
+    if removed > 0 && is_large {
+        let old = edit.collection(key, Kind::Stream, |stream| stream.trim_large(removed..stream.len()))?;
+        edit.discard(old)?;
+    } else if removed > 0 {
         edit.collection(key, Kind::Stream, |stream| stream.trim(removed))?;
     }
     Ok(removed)
@@ -339,7 +347,7 @@ fn xadd(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     let id = new_id(name, old.map(Collection::state).unwrap_or_default().last, now_ms)?;
     // The trimming is charged first, because nothing may fail after the entry is added.
-    old.map_or(Ok(()), |stream| options.charge(edit.context, stream))?;
+    old.map_or(Ok(()), |stream| options.charge(edit, stream))?;
     edit.collection(args[0], Kind::Stream, |stream| {
         stream.begin_at(id.ms);
         stream.add_entry(id, fields);
@@ -448,7 +456,7 @@ fn xtrim(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
     }
     let view = edit.view();
     let Some(stream) = find(&view, args[0])? else { return Ok(Reply::Integer(0)) };
-    options.charge(edit.context, stream)?;
+    options.charge(edit, stream)?;
     trim(edit, args[0], &options).map(Reply::count)
 }
 

@@ -175,6 +175,15 @@ fn score(text: &[u8]) -> Option<f64> {
 /// # Errors
 /// If the payload is malformed.
 pub(crate) fn load(payload: &[u8], seed: u64, is_corrected: bool) -> Result<Content, Fault> {
+    load_as(payload, seed, is_corrected, false)
+}
+
+/// Decodes one part of a large collection, see [`commands_of_part`](super::commands_of_part).
+pub(super) fn load_part(payload: &[u8]) -> Result<Content, Fault> {
+    load_as(payload, 0, true, true)
+}
+
+fn load_as(payload: &[u8], seed: u64, is_corrected: bool, is_part: bool) -> Result<Content, Fault> {
     let end = payload.len().checked_sub(FOOTER_BYTES).ok_or(Fault::Footer)?;
     let mut footer = Reader::new(&payload[end..]);
     let (version, sum) = (footer.array().map_or(u16::MAX, u16::from_le_bytes), footer.u64());
@@ -184,7 +193,7 @@ pub(crate) fn load(payload: &[u8], seed: u64, is_corrected: bool) -> Result<Cont
     if !is_valid {
         return Err(Fault::Footer);
     }
-    let format = Format { version, is_corrected };
+    let format = Format { version, is_corrected, is_part };
     let fault = if version > VERSION_MAX { Fault::Version(version) } else { Fault::Content };
     content(&payload[..end], seed, &format).ok_or(fault)
 }
@@ -193,6 +202,8 @@ pub(crate) fn load(payload: &[u8], seed: u64, is_corrected: bool) -> Result<Cont
 pub(super) struct Format {
     version: u16,
     pub(super) is_corrected: bool,
+    /// The payload has only some of the items. A stream can then end after its entries.
+    pub(super) is_part: bool,
 }
 
 impl Format {
@@ -266,7 +277,8 @@ fn content(bytes: &[u8], seed: u64, format: &Format) -> Option<Content> {
         _ => packed(kind, &reader.text()?, seed)?,
     };
     // An empty collection cannot exist.
-    (reader.left() == 0 && !collection.is_empty()).then(|| Content::Collection(Box::new(collection)))
+    (reader.left() == 0 && (format.is_part || !collection.is_empty()))
+        .then(|| Content::Collection(Box::new(collection)))
 }
 
 /// Decodes a collection that is one listpack, ziplist, zipmap or intset.

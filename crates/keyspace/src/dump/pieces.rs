@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::load::{Content, load};
+use super::load::{Content, load, load_part};
 use crate::collection::{Collection, Id, Kind};
 
 /// The most elements in one command. Far more would keep the servers busy for too long.
@@ -28,19 +28,21 @@ pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Word
         Content::Collection(collection) => collection,
     };
     let mut pieces = Pieces { key, bytes_max, commands: vec![vec![b"DEL".to_vec(), key.to_vec()]] };
-    let all = 0..collection.len();
-    match collection.kind() {
-        Kind::List => pieces.add("RPUSH", collection.elements(all).map(|element| [element.to_vec()])),
-        Kind::Set => pieces.add("SADD", collection.names(all).map(|(member, _)| [member.to_vec()])),
-        Kind::SortedSet => {
-            let scored = collection.scored(all);
-            pieces.add("ZADD", scored.map(|(member, score)| [number(&score), member.to_vec()]));
-        }
-        Kind::Hash => {
-            pieces.add("HSET", collection.names(all).map(|(field, value)| [field.to_vec(), value.to_vec()]));
-            pieces.deadlines(&collection);
-        }
-        Kind::Stream => pieces.stream(&collection),
+    pieces.items(&collection);
+    if collection.kind() == Kind::Stream {
+        pieces.state(&collection);
+    }
+    Some(pieces.commands)
+}
+
+/// The commands that add one part of a large collection to a key. A part is a payload with some of the items.
+/// Only the last part of a stream has what follows the entries. `None` if the payload is malformed.
+pub fn commands_of_part(key: &[u8], payload: &[u8], is_last: bool, bytes_max: usize) -> Option<Vec<Words>> {
+    let Content::Collection(collection) = load_part(payload).ok()? else { return None };
+    let mut pieces = Pieces { key, bytes_max, commands: Vec::new() };
+    pieces.items(&collection);
+    if collection.kind() == Kind::Stream && is_last {
+        pieces.state(&collection);
     }
     Some(pieces.commands)
 }
@@ -112,13 +114,36 @@ impl Pieces<'_> {
         self.command(&[b"XSETID", self.key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]);
     }
 
-    fn stream(&mut self, stream: &Collection) {
-        let key = self.key;
-        for (at, fields) in stream.entries(0..stream.len()) {
-            self.command(&[b"XADD", key, &id(at)]);
-            let command = self.commands.last_mut().expect("one was added above");
-            command.extend(fields.into_iter().map(Cow::into_owned));
+    /// Adds the commands that add the items of a collection.
+    fn items(&mut self, collection: &Collection) {
+        let all = 0..collection.len();
+        match collection.kind() {
+            Kind::List => self.add("RPUSH", collection.elements(all).map(|element| [element.to_vec()])),
+            Kind::Set => self.add("SADD", collection.names(all).map(|(member, _)| [member.to_vec()])),
+            Kind::SortedSet => {
+                let scored = collection.scored(all);
+                self.add("ZADD", scored.map(|(member, score)| [number(&score), member.to_vec()]));
+            }
+            Kind::Hash => {
+                self.add(
+                    "HSET",
+                    collection.names(all).map(|(field, value)| [field.to_vec(), value.to_vec()]),
+                );
+                self.deadlines(collection);
+            }
+            Kind::Stream => {
+                for (at, fields) in collection.entries(all) {
+                    self.command(&[b"XADD", self.key, &id(at)]);
+                    let command = self.commands.last_mut().expect("one was added above");
+                    command.extend(fields.into_iter().map(Cow::into_owned));
+                }
+            }
         }
+    }
+
+    /// Adds the commands that give a stream its counters and its consumer groups.
+    fn state(&mut self, stream: &Collection) {
+        let key = self.key;
         self.counts(stream);
         for (name, group) in stream.groups() {
             let read = group.read.map_or_else(|| b"-1".to_vec(), |read| number(&read));

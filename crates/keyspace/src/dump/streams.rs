@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::load::{Format, Reader};
 use super::packed::{Listpack, listpack};
-use super::{put_length, put_text};
+use super::{Spill, put_length, put_text};
 use crate::collection::{Collection, Group, Id, Pending};
 use crate::costs::{CHANGED_ITEM_NS, charge_for};
 
@@ -72,20 +72,33 @@ fn put_entries(out: &mut Vec<u8>, stream: &Collection, start: usize) -> usize {
     start + count
 }
 
-/// Writes a stream. `has_counts` adds the counters that Redis has known since version 7.0.
-pub(super) fn put(out: &mut Vec<u8>, stream: &Collection, has_counts: bool) {
-    let (mut packs, mut count, mut place) = (Vec::new(), 0, 0);
+/// Writes all listpacks, and calls `after_each` after each. Returns their number.
+fn put_listpacks(out: &mut Vec<u8>, stream: &Collection, after_each: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+    let (mut count, mut place) = (0, 0);
     while place < stream.len() {
-        let after = put_entries(&mut packs, stream, place);
+        let after = put_entries(out, stream, place);
         if after == place {
             // The budget is exhausted, so the iterator returns no more entries.
             break;
         }
+        after_each(out);
         place = after;
         count += 1;
     }
-    put_length(out, count);
-    out.append(&mut packs);
+    count
+}
+
+/// Writes a stream. `has_counts` adds the counters that Redis has known since version 7.0.
+pub(super) fn put(out: &mut Vec<u8>, stream: &Collection, has_counts: bool, mut spill: Spill<'_>) {
+    let mut packs = Vec::new();
+    if let Some(spill) = &mut spill {
+        // The number of listpacks comes first, so they are encoded twice instead of being kept.
+        put_length(out, put_listpacks(&mut packs, stream, &mut Vec::clear));
+        put_listpacks(out, stream, spill);
+    } else {
+        put_length(out, put_listpacks(&mut packs, stream, &mut |_| {}));
+        out.append(&mut packs);
+    }
     put_length(out, stream.len() as u64);
     let state = stream.state();
     put_id(out, state.last);
@@ -109,6 +122,7 @@ pub(super) fn put(out: &mut Vec<u8>, stream: &Collection, has_counts: bool) {
             put_length(out, pending.times);
             let owner = stream.owner(&group, &pending).map_or(&b""[..], |(name, _)| name);
             of_consumers.entry(owner).or_default().extend_from_slice(&whole(id));
+            spill.iter_mut().for_each(|spill| spill(out));
         }
         put_length(out, stream.count_consumers(&group) as u64);
         for (name, consumer) in stream.consumers(&group) {
@@ -188,6 +202,9 @@ pub(super) fn load(
         stream.begin_at(first.ms);
         load_entries(&mut stream, first, &packed, &mut last)?;
     }
+    if format.is_part && reader.left() == 0 {
+        return Some(stream);
+    }
     let length = reader.length()?;
     let mut state = stream.state();
     state.last = id(reader)?;
@@ -197,7 +214,7 @@ pub(super) fn load(
         state.deleted = id(reader)?;
         state.added = counter(reader)?;
     }
-    if length != stream.len() as u64 || state.last < last {
+    if length != stream.len() as u64 && !format.is_part || state.last < last {
         return None;
     }
     stream.set_state(state);
@@ -249,7 +266,7 @@ fn load_group(
     let read = match version {
         2.. => Some(reader.length()?).filter(|read| *read != u64::MAX),
         // Older versions of Redis did not count the entries that a group has read.
-        _ if format.is_corrected => stream.counted_up_to(last),
+        _ if format.is_corrected && !format.is_part => stream.counted_up_to(last),
         _ => None,
     };
     if read.is_some_and(|read| i64::try_from(read).is_err()) {

@@ -3,21 +3,30 @@
 //! A small collection is *packed*: it is stored as one block of bytes. To *open* a collection is to prepare
 //! it for a change, which costs more if it is packed or has expired fields.
 
-use super::Edit;
-use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed};
+use std::ops::Range;
+
+use super::{Edit, SEALED_WORK_MAX};
+use crate::collection::{COLLECTION_BYTES_MAX, Collection, Kind, Packed, Portion};
 use crate::costs::{KEY_NS, charge_for, paid};
-use crate::data_budget::charge_ns;
+use crate::data_budget::{charge_bytes, charge_ns};
 use crate::database::Hashed;
+use crate::discarded::Discarded;
 use crate::error::CommandError;
 use crate::record::{Held, Record};
 use crate::spec::Args;
-use crate::value::Meta;
-use crate::view::EXPIRED_WORK;
+use crate::value::{Meta, Value};
+use crate::view::{EXPIRED_WORK, LEVEL_OF_LARGE_COLLECTIONS, WORK_NS};
 
 /// The estimated work of changing one item of a collection.
 pub(crate) const ITEM_WORK: u64 = 10;
 /// The most bytes that an item of a collection needs besides its content: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;
+/// A command that changes a huge collection is sealed only up to this estimate, because each of its items can
+/// be as large as the largest value.
+const SEALED_HUGE_WORK_MAX: u64 = 16 * ITEM_WORK;
+/// The time and memory for copying one path through the trees of a large collection.
+const PATH_NS: u64 = 10_000;
+const PATH_BYTES: usize = 16 << 10;
 
 /// A key that is known to be missing or to have the type `kind`. The command was already charged for opening
 /// its collection.
@@ -78,14 +87,70 @@ impl Edit<'_> {
     fn charge_to_open(&self, found: Option<Record<'_>>) -> Result<(), CommandError> {
         let now_ms = self.view().state()?.now_ms();
         paid(charge_ns(found.map_or(0, Record::opening_ns)))?;
-        let due = found.and_then(Record::unpacked).map_or(0, |found| found.due(now_ms));
-        self.context.charge(due as u64 * EXPIRED_WORK)
+        let found = found.and_then(Record::unpacked);
+        self.context.charge(found.map_or(0, |found| found.due(now_ms)) as u64 * EXPIRED_WORK)?;
+        if found.is_some_and(Collection::is_huge) && self.context.work() > SEALED_HUGE_WORK_MAX {
+            self.context.charge(SEALED_WORK_MAX)?;
+        }
+        Ok(())
+    }
+
+    /// Charges for storing a value under another key. A large collection is shared and not copied, so its
+    /// next change has to copy a path.
+    pub(super) fn charge_to_share(&self, value: Record<'_>) -> Result<(), CommandError> {
+        let is_charged = value.is_large_collection() && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS);
+        paid(!is_charged || charge_ns(PATH_NS) && charge_bytes(PATH_BYTES))
+    }
+
+    /// Fails if a copy of a huge collection would exceed the memory limit. The copy shares its memory at
+    /// first, but a server that loads a snapshot needs the memory for both.
+    pub(crate) fn admit_copy(&self, value: Record<'_>) -> Result<(), CommandError> {
+        let limits = self.context.limits;
+        if limits.memory_bytes_max == 0 || !value.unpacked().is_some_and(Collection::is_huge) {
+            return Ok(());
+        }
+        let used = self.view().state()?.used_by(self.context) + limits.other_bytes;
+        match used + value.used_bytes(self.context.level()) {
+            used if used > limits.memory_bytes_max => {
+                Err(CommandError::OutOfMemory { used, limit: limits.memory_bytes_max })
+            }
+            _ => self.check_memory(),
+        }
+    }
+
+    /// Whether [`Collection::trim_large`] trims this list or stream.
+    pub(crate) fn trims_as_large(&self, collection: &Collection) -> bool {
+        collection.is_large() && self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS)
+    }
+
+    /// Estimates the work of trimming a large collection to these places.
+    pub(crate) fn admit_trim(
+        &self,
+        collection: &Collection,
+        kept: &Range<usize>,
+    ) -> Result<(), CommandError> {
+        let removed = collection.len() - kept.len();
+        let ends = [0..kept.start, kept.end..collection.len()];
+        let fitting =
+            |end: &Range<usize>| Some(collection.fitting(end, Portion::TRIMMED)).filter(|it| *it < end.len());
+        if let Some(fitting) = ends.iter().filter_map(fitting).min() {
+            self.context.note_items(removed, fitting);
+        }
+        self.context.charge(collection.trimming_ns(kept) / WORK_NS)
+    }
+
+    /// Hands over the result of [`Collection::trim_large`], so that another thread frees it.
+    pub(crate) fn discard(&mut self, old: Option<Collection>) -> Result<(), CommandError> {
+        if let Some(old) = old {
+            self.state()?.discard(Discarded::collection(Value::of_collection(old)));
+        }
+        Ok(())
     }
 
     /// Fails if a collection may not have this size.
     pub(crate) fn check_collection(&self, bytes: usize) -> Result<(), CommandError> {
         let bytes = bytes as u64;
-        match bytes > COLLECTION_BYTES_MAX {
+        match bytes > COLLECTION_BYTES_MAX && !self.context.has_level(LEVEL_OF_LARGE_COLLECTIONS) {
             true => Err(CommandError::CollectionTooLarge { bytes, limit: COLLECTION_BYTES_MAX }),
             false => Ok(()),
         }

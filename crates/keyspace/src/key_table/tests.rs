@@ -134,3 +134,19 @@ fn any_number_of_keys_can_share_a_page() {
         assert!(Slot::new(&mut page, 1, &key).get().unwrap().is(&[key[3]; 200]));
     }
 }
+
+/// Servers with the same keys can have different numbers of pages.
+#[test]
+fn the_order_of_the_positions_does_not_depend_on_the_pages() {
+    let hasher = Hasher::new(7);
+    for keys in (0..400).step_by(7) {
+        let key_table = filled(hasher, keys);
+        let mut all: Vec<_> = key_table.iter().map(|it| (reversed(hasher.hash(it.key)), it.key)).collect();
+        all.sort_unstable();
+        for start in [0, 1, POSITIONS / 3, POSITIONS / 2, POSITIONS - 1] {
+            let found =
+                key_table.ordered_from(hasher, start).map(|(position, record)| (position, record.key));
+            assert!(found.eq(all.iter().copied().filter(|(position, _)| *position >= start)), "{keys} keys");
+        }
+    }
+}

@@ -14,7 +14,7 @@ impl Keyspace {
         let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0
-                && let Some(key) = database.remove_expired(hasher, self.now_ms)
+                && let Some(key) = database.remove_expired(hasher, self.now_ms, &mut self.discarded)
             {
                 left -= 1;
                 self.expired += 1;
@@ -39,7 +39,8 @@ impl Keyspace {
         let databases = (0..).zip(&mut self.databases).filter(|(number, _)| !imported.contains(*number));
         for (number, database) in databases {
             while left > 0
-                && let Some((key, count)) = database.remove_expired_fields(at, left as usize)
+                && let Some((key, count)) =
+                    database.remove_expired_fields(at, left as usize, &mut self.discarded)
             {
                 left -= count as u64;
                 let exists = database.find(self.hasher.hash(&key), &key).is_some();

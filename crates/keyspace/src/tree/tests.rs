@@ -141,3 +141,27 @@ fn malformed_bytes_end_early() {
         assert!(pairs.next().is_none() && !pairs.0.is_empty());
     }
 }
+
+proptest! {
+    #[test]
+    fn a_slice_has_the_pairs_of_its_places_and_can_change(
+        (count, size) in (0..3_000usize, prop_oneof![0..20usize, 600..700usize]),
+        ends in [any::<prop::sample::Index>(), any::<prop::sample::Index>()],
+    ) {
+        let model: Model = (0..count).map(|at| (at.to_be_bytes().to_vec(), vec![7; size + at % 3])).collect();
+        let tree = Tree::of(model.iter().map(|(key, value)| (&key[..], &value[..])));
+        let [one, other] = ends.map(|end| end.index(count + 1));
+        let places = one.min(other)..one.max(other);
+        let (mut slice, mut kept) = (tree.slice(places.clone()), model[places.clone()].to_vec());
+        same(&slice, &kept);
+        prop_assert_eq!(slice.bytes(), tree.bytes_of(&places));
+        for _ in 0..kept.len().min(40) {
+            slice.remove(0);
+            kept.remove(0);
+            slice.insert(kept.len(), (b"last", b""));
+            kept.push((b"last".to_vec(), Vec::new()));
+        }
+        same(&slice, &kept);
+        same(&tree, &model);
+    }
+}

@@ -84,6 +84,7 @@ pub fn open(
         let entry = entry?;
         let amended = amended(&entry, &skipped);
         machine.apply(amended.as_ref().unwrap_or(&entry), &mut marks).map_err(RecoverError::Entry)?;
+        drop(machine.take_discarded());
         let places = skipped.iter().filter(|place| place.index == entry.position.index);
         left_out.extend(places.map(|place| describe_write(Some(&entry), *place)));
     }

@@ -13,8 +13,9 @@ impl Machine {
         self.keyspace.take_published()
     }
 
-    /// Takes the databases that were emptied since the last call, so that another thread can free them.
-    pub(crate) fn take_discarded(&mut self) -> Vec<Discarded> {
+    /// Takes the databases and large collections that were removed since the last call, so that another
+    /// thread can free them. Their memory stays in use until then.
+    pub fn take_discarded(&mut self) -> Vec<Discarded> {
         self.keyspace.take_discarded()
     }
 

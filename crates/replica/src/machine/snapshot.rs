@@ -50,8 +50,10 @@
 
 mod blocks;
 mod cursor;
+mod key_walk;
 mod load_worker;
 mod loader;
+mod open_collection;
 mod splitter;
 #[cfg(test)]
 mod tests;
@@ -145,8 +147,8 @@ impl MachineSnapshot {
     }
 
     /// Encodes the state in blocks of [`quorate_storage::snapshot::BLOCK_BYTES_MAX`]. Besides the current
-    /// block, only one session or value is in memory. Each encoded key table is released, so later writes
-    /// need not copy it.
+    /// block, only one session is in memory, and no long value. Each encoded key table is released, so later
+    /// writes need not copy it.
     pub fn blocks(self) -> Blocks {
         Blocks::new(self, quorate_storage::snapshot::BLOCK_BYTES_MAX)
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_cutover::{Migration, Phase};
 use quorate_keyspace::view::WORK_MAX;
 use quorate_keyspace::{
-    Changed, Command, CommandError, Context, ErrorText, Keyspace, Published, Reply, WatchedKey,
+    Changed, Command, CommandError, Context, ErrorText, Keyspace, Published, Reply, Value, WatchedKey,
 };
 use quorate_raft::sabotage::{correctly, is_on};
 
@@ -351,4 +351,9 @@ pub(crate) fn snapshot(machine: &Machine) -> Option<MachineSnapshot> {
     let head = (machine.limits, machine.membership().cloned(), Arc::clone(machine.users()));
     let rest = Machine::of_parts((machine.cluster(), machine.applied_position()), head, sessions, keyspace);
     Some(correctly(|| rest.snapshot()))
+}
+
+/// A value that continues in the next block of a snapshot loses a byte there.
+pub(crate) fn continue_value(next: &mut Option<(Value, usize)>, value: &Value, end: usize) -> Option<()> {
+    (is_on("value-cut-at-block") && end < value.len()).then(|| *next = Some((value.clone(), end + 1)))
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_raft::Position;
-use quorate_storage::snapshot::is_possible;
+use quorate_storage::snapshot::{BLOCK_BYTES_MAX, is_possible};
 use quorate_storage::{
     ClusterId, Disk, DiskError, LogReader, SnapshotError, SnapshotFile, SnapshotReader, SnapshotReceiver,
     SnapshotWriter, StateError,
@@ -76,7 +76,7 @@ fn restore_with(
     reader: &mut SnapshotReader<'_>,
     mut worker: LoadWorker,
 ) -> Result<Box<Machine>, RestoreError> {
-    let mut splitter = Splitter::new(reader.cluster(), reader.position());
+    let mut splitter = Splitter::new(reader.cluster(), reader.position()).for_worker(&worker);
     let mut block = Vec::new();
     while let Some(content) = reader.block_into(&mut block)? {
         let content = &block[content];
@@ -143,6 +143,7 @@ pub struct SnapshotWorker {
     reading: SnapshotReading,
     backups: OpenBackups,
     has_room: HasRoom,
+    block_bytes: usize,
 }
 
 impl SnapshotWorker {
@@ -157,7 +158,14 @@ impl SnapshotWorker {
             reading: SnapshotReading::default(),
             backups: OpenBackups::default(),
             has_room: Box::new(|_| true),
+            block_bytes: BLOCK_BYTES_MAX,
         }
+    }
+
+    /// Writes smaller blocks, so that even the small values of a simulation span many blocks.
+    #[must_use]
+    pub fn with_block_bytes(self, block_bytes: usize) -> Self {
+        Self { block_bytes: block_bytes.clamp(1, BLOCK_BYTES_MAX), ..self }
     }
 
     /// Sets the function that decides whether a snapshot of a given size from another server fits into
@@ -232,7 +240,8 @@ impl SnapshotWorker {
         }
         match SnapshotWriter::create(Arc::clone(&self.disk), cluster, position) {
             Ok(writer) => {
-                self.writing = Some(Writing { writer, blocks: snapshot.blocks(), position, digest });
+                let blocks = Blocks::new(snapshot, self.block_bytes);
+                self.writing = Some(Writing { writer, blocks, position, digest });
                 Ok(Worked::More)
             }
             Err(error) => not_taken(position, error),

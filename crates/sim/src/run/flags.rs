@@ -27,6 +27,9 @@ pub struct Flags {
     /// No server has room for a snapshot beside its state, so a server restarts to load a snapshot.
     #[serde(default)]
     pub restarts_for_snapshots: bool,
+    /// The blocks of snapshots have this size, so that collections span many blocks.
+    #[serde(default)]
+    pub snapshot_block_bytes: Option<usize>,
     /// The servers have a socket thread, whose reports need up to this time to reach the main loop.
     #[serde(with = "duration::or_off", default)]
     pub socket_thread_delay: Option<Micros>,

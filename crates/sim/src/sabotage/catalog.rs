@@ -506,6 +506,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         conditions: conditions::power_cuts,
     },
     named("snapshot-without-sessions", "a snapshot lacks the sessions", conditions::snapshots),
+    named("value-cut-at-block", "a value loses a byte between two blocks", conditions::long_collections),
     named(
         "snapshot-without-data",
         "a snapshot lacks the keys and values (NodeDB#162)",

@@ -19,7 +19,9 @@ impl World {
     /// Creates the snapshot worker of a starting process.
     pub(super) fn snapshot_worker(&self, host: HostIndex, log: LogReader) -> SnapshotWorker {
         let has_room = !self.options.faults.flags.restarts_for_snapshots;
-        SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone()), log).with_room(move |_| has_room)
+        let block_bytes = self.options.faults.flags.snapshot_block_bytes.unwrap_or(usize::MAX);
+        let worker = SnapshotWorker::new(Arc::new(self.hosts[host].disk.clone()), log);
+        worker.with_room(move |_| has_room).with_block_bytes(block_bytes)
     }
 
     /// Queues the snapshot work that the replica asks for.

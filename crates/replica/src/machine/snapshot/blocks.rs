@@ -35,12 +35,13 @@ use std::vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use quorate_keyspace::history::Chunk;
-use quorate_keyspace::load::{DatabaseHead, KeyTableSnapshot};
+use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::view::LEVEL_OF_RELEASE;
 
+use super::key_walk::KeyWalk;
 use super::{
-    HAS_CHANGES, HAS_DEADLINE, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS,
-    HAS_USERS, KIND_SHIFT, MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
+    HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
+    MACHINE_SNAPSHOT_FORMAT, MachineSnapshot, have_refusals,
 };
 use crate::cluster::versions::{LEVEL_FIRST, LEVEL_OF_ARCHIVES};
 use crate::command::SessionKey;
@@ -58,11 +59,11 @@ pub struct Blocks {
     clients: Walk<Arc<ClientTable>>,
     databases: Walk<DatabaseHead>,
     changes: Walk<Arc<Chunk>>,
-    keys: Walk<KeyTableSnapshot>,
+    keys: KeyWalk,
 }
 
 impl Blocks {
-    pub(super) fn new(snapshot: MachineSnapshot, block_bytes: usize) -> Self {
+    pub(crate) fn new(snapshot: MachineSnapshot, block_bytes: usize) -> Self {
         let mut buffer = BytesMut::new();
         put_head(&mut buffer, &snapshot);
         for (key, gateway) in &snapshot.gateways {
@@ -78,7 +79,7 @@ impl Blocks {
         let databases = Walk::new(snapshot.keyspace.heads, put_database);
         let changes = if has_changes(snapshot.level) { snapshot.keyspace.changes } else { Vec::new() };
         let changes = Walk::new(changes, put_changes);
-        let keys = Walk::new(snapshot.keyspace.key_tables, put_keys);
+        let keys = KeyWalk::new(snapshot.keyspace.key_tables);
         Self { buffer, block_bytes, clients, databases, changes, keys }
     }
 }
@@ -96,8 +97,8 @@ impl Iterator for Blocks {
     }
 }
 
-/// Encodes the records of a list of tables, such as the key tables. Can stop after any record and continue
-/// there.
+/// Encodes the records of a list of tables, such as those of the sessions. Can stop after any record and
+/// continue there.
 struct Walk<S> {
     key_tables: vec::IntoIter<S>,
     current: Option<S>,
@@ -182,30 +183,6 @@ fn put_changes(changes: &Arc<Chunk>, skip: usize, out: &mut BytesMut, _: usize) 
     put_number(out, bytes.len() as u64);
     out.put_slice(&bytes);
     1
-}
-
-fn put_keys(key_table: &KeyTableSnapshot, skip: usize, out: &mut BytesMut, enough: usize) -> usize {
-    let mut count = 0;
-    for value in key_table.records(skip) {
-        let meta = value.meta();
-        let kind = value.kind().map_or(0, |kind| kind as u8);
-        let has_deadline = if meta.deadline_ms == 0 { 0 } else { HAS_DEADLINE };
-        out.put_u8(key_table.database | has_deadline | kind << KIND_SHIFT);
-        put_number(out, meta.version);
-        if meta.deadline_ms != 0 {
-            put_number(out, meta.deadline_ms);
-        }
-        put_number(out, value.key().len() as u64);
-        out.put_slice(value.key());
-        put_number(out, value.len() as u64);
-        out.reserve(value.len());
-        value.write_to(key_table.seed, |piece| out.put_slice(piece));
-        count += 1;
-        if out.len() >= enough {
-            break;
-        }
-    }
-    count
 }
 
 fn put_head(out: &mut BytesMut, snapshot: &MachineSnapshot) {

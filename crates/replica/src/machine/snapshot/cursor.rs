@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_keyspace::Placement;
-use quorate_keyspace::collection::LOADED_BYTES_MAX;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::view::STRING_VALUES;
 use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
@@ -56,6 +55,15 @@ pub(super) struct KeyRecord<'a> {
     pub(super) meta: Meta,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
+}
+
+/// What precedes the bytes of a key's value.
+pub(super) struct KeyHead<'a> {
+    pub(super) database: u8,
+    pub(super) kind: Option<Kind>,
+    pub(super) meta: Meta,
+    pub(super) key: &'a [u8],
+    pub(super) value_bytes: usize,
 }
 
 /// The bytes that are still to be decoded. Methods return slices of them, not copies.
@@ -142,13 +150,28 @@ impl<'a> Cursor<'a> {
         Ok((database, kind, Meta { version, deadline_ms }))
     }
 
-    /// Decodes a key and its value.
-    pub(super) fn key_and_value(&mut self, limits: &StateLimits) -> Result<KeyRecord<'a>, Stop> {
+    /// Decodes a key, and the length of its value. A collection can have any length.
+    #[inline]
+    pub(super) fn before_value(&mut self, limits: &StateLimits) -> Result<KeyHead<'a>, Stop> {
         let (database, kind, meta) = self.key_head()?;
         let key = self.bytes(limits.key_bytes_max, KEY_TOO_LARGE)?;
         let string_bytes_max = limits.value_bytes_max.saturating_mul(STRING_VALUES);
-        let bytes_max = if kind.is_some() { LOADED_BYTES_MAX } else { string_bytes_max };
-        let value = self.bytes(bytes_max, VALUE_TOO_LARGE)?;
+        let length = Some(self.number()?).filter(|length| kind.is_some() || *length <= string_bytes_max);
+        let value_bytes = length.and_then(|length| usize::try_from(length).ok());
+        Ok(KeyHead {
+            database,
+            kind,
+            meta,
+            key,
+            value_bytes: value_bytes.ok_or(Stop::Wrong(VALUE_TOO_LARGE))?,
+        })
+    }
+
+    /// Decodes a key and its value.
+    pub(super) fn key_and_value(&mut self, limits: &StateLimits) -> Result<KeyRecord<'a>, Stop> {
+        let KeyHead { database, kind, meta, key, value_bytes } = self.before_value(limits)?;
+        let (value, rest) = self.rest.split_at_checked(value_bytes).ok_or(Stop::More)?;
+        self.rest = rest;
         Ok(KeyRecord { database, kind, meta, key, value })
     }
 

@@ -22,8 +22,15 @@ impl LoadWorker {
         Self { keys: KeyLoader::without_keys(), is_malformed: false }
     }
 
+    pub(super) fn keeps_keys(&self) -> bool {
+        self.keys.keeps_keys()
+    }
+
     /// Loads the keys of a block. Each block must be given to exactly one worker, no matter which.
     pub fn load(&mut self, keys: &Keys, content: &[u8]) {
+        if let Some(((database, key, meta), built)) = keys.built.as_deref() {
+            self.keys.add_built(keys.seed, (*database, key, *meta), built);
+        }
         self.records(keys.seed, &keys.first);
         self.records(keys.seed, &content[keys.rest.clone()]);
     }

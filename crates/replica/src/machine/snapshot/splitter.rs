@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_keyspace::DATABASES;
 use quorate_keyspace::Placement;
+use quorate_keyspace::collection::BuiltCollection;
 use quorate_keyspace::history::Chunk;
 use quorate_keyspace::load::DatabaseHead;
 use quorate_keyspace::scripts::{SCRIPTS_BYTES_MAX, Scripts};
@@ -16,6 +17,7 @@ use quorate_storage::ClusterId;
 use super::cursor::{Cursor, Open, Stop};
 use super::load_worker::{self, LoadWorker};
 use super::loader::LoadError;
+use super::open_collection::{Name, OpenCollection};
 use super::{
     HAS_CHANGES, HAS_GROUP, HAS_IMPORT, HAS_LEVEL, HAS_LIMITS, HAS_MEMBERSHIP, HAS_SCRIPTS, HAS_USERS,
     MACHINE_SNAPSHOT_FORMAT, MEMBERSHIP_BYTES_MAX,
@@ -42,6 +44,8 @@ pub struct Keys {
     pub(super) seed: u64,
     /// The record that began in an earlier block and ends in this one, if there is one.
     pub(super) first: Vec<u8>,
+    /// That record if it is a long collection, which the splitter has built.
+    pub(super) built: Option<Box<(Name, BuiltCollection)>>,
     /// All other keys: a range of the block.
     pub(super) rest: Range<usize>,
 }
@@ -66,6 +70,9 @@ pub struct Splitter {
     blocks: u64,
     /// The beginning of a record that continues in the next block.
     carry: Vec<u8>,
+    /// Takes the place of `carry` for a long collection.
+    collection: Option<OpenCollection>,
+    keeps_items: bool,
 }
 
 struct Head {
@@ -103,7 +110,15 @@ impl Splitter {
             history: Vec::new(),
             blocks: 0,
             carry: Vec::new(),
+            collection: None,
+            keeps_items: true,
         }
+    }
+
+    /// This splitter for a worker that may keep no keys. Long collections are then not built either.
+    #[must_use]
+    pub(crate) fn for_worker(self, worker: &LoadWorker) -> Self {
+        Self { keeps_items: worker.keeps_keys(), ..self }
     }
 
     /// Decodes the next block. Its keys must then be given to one of the workers.
@@ -133,6 +148,12 @@ impl Splitter {
                 return Ok(keys);
             }
             (at, keys.first) = (used, first);
+        }
+        if let Some(open) = &mut self.collection {
+            at += open.add(&content[at..])?;
+            let Some(complete) = self.collection.take_if(|open| open.is_complete()) else { return Ok(keys) };
+            keys.built = Some(Box::new(complete.finish()?));
+            self.keys -= 1;
         }
         at += self.records(&content[at..])?;
         if self.has_only_keys() {
@@ -183,7 +204,8 @@ impl Splitter {
     }
 
     /// Completes the key that began in an earlier block, and copies no byte more than needed. Returns how
-    /// many bytes of this block were used, and the complete record.
+    /// many bytes of this block were used, and the complete record. Stops as soon as the key turns out to be a
+    /// long collection.
     fn complete_key(&mut self, content: &[u8]) -> Result<(usize, Vec<u8>), Stop> {
         let limits = self.limits();
         let mut used = 0;
@@ -195,6 +217,12 @@ impl Splitter {
                     return Ok((used, std::mem::take(&mut self.carry)));
                 }
                 Err(Stop::More) if used < content.len() => {
+                    let building = (self.head.as_ref().map_or(0, |head| head.seed), self.keeps_items);
+                    self.collection = OpenCollection::begin(&self.carry, (&limits, content.len()), building)?;
+                    if self.collection.is_some() {
+                        self.carry = Vec::new();
+                        return Ok((used, Vec::new()));
+                    }
                     let more = Cursor::lacks(&self.carry).min(content.len() - used);
                     self.carry.extend_from_slice(&content[used..used + more]);
                     used += more;
@@ -256,6 +284,7 @@ impl Splitter {
             keyspace.with_scripts(head.scripts),
         );
         machine.level = head.level;
+        machine.keyspace.set_level(head.level);
         machine.keyspace.set_placement(head.placement);
         machine.set_import(head.import);
         machine.set_migrations(head.moves);

@@ -519,6 +519,38 @@ fn a_large_value_spans_several_blocks() {
     check_equal(&history.machine, &load(&history.machine, &blocks).unwrap());
 }
 
+#[test]
+fn long_collections_are_written_and_loaded_in_pieces() {
+    let mut history = History::new(&StateLimits::default());
+    history.step(Step::Level(12));
+    history.step(Step::OpenGateway(1, 1));
+    let script = "for i = 1, 3000 do
+        local text = ('x'):rep(i % 200) .. i
+        redis.call('rpush', 'list', text) redis.call('sadd', 'set', text) redis.call('zadd', 'sorted', i, text)
+        redis.call('hset', 'hash', i, text) redis.call('hexpire', 'hash', 1000 + i, 'fields', 1, i)
+        redis.call('xadd', 'stream', '*', 'job', text) redis.call('set', i % 50, text)
+    end";
+    let write = LoggedWrite::Plain(Command::of(&[b"eval", script.as_bytes(), b"0"]).unwrap());
+    let session = *history.machine.sessions().parts().1.keys().next().unwrap();
+    let head = BundleHead { session, attempt: 1, acknowledged: Seq(0), first: Seq(1) };
+    let item = entry::bundle(head, [entry::encode_write_of(&Caller::default(), &write)].iter());
+    history.apply(Payload::Data(entry::batch(NOW_MS, 0, &[item])));
+    let machine = history.machine;
+    assert_eq!(machine.keyspace().keys(), 55);
+    for block_bytes in [7, 1_000, 30_000] {
+        let blocks = encode(&machine, block_bytes);
+        check_equal(&machine, &load(&machine, &blocks).unwrap());
+        // A server without room for the state still checks the digest.
+        let mut worker = LoadWorker::without_keys();
+        let mut splitter = Splitter::new(cluster(), machine.applied_position()).for_worker(&worker);
+        for block in &blocks {
+            worker.load(&splitter.block(block).unwrap(), block);
+            assert!(splitter.carried() < 150_000, "a collection of 300 kB is copied");
+        }
+        assert_eq!(splitter.finish(vec![worker]).unwrap().digest(), machine.digest());
+    }
+}
+
 /// Three servers, and one client that has written 800 times to one key.
 #[test]
 fn a_small_state_makes_a_small_file() {

@@ -80,6 +80,16 @@ pub(in crate::sabotage) fn transactions(options: &mut Options, prng: &mut Prng) 
     options.workload.think_max = 10 * MS;
 }
 
+/// The collections of the transactions span many blocks of the snapshots, and servers need those snapshots.
+pub(in crate::sabotage) fn long_collections(options: &mut Options, prng: &mut Prng) {
+    transactions(options, prng);
+    super::snapshots(options, prng);
+    options.host.log_bytes_max = prng.between(20_000, 60_000);
+    options.host.snapshot_chunk_bytes = 8_000;
+    options.faults.flags.snapshot_block_bytes = Some(prng.between(100, 200) as usize);
+    options.faults.flags.restarts_for_snapshots = prng.chance(0.5);
+}
+
 /// Many clients with transactions on slow processors, so that each entry has commands of many clients.
 pub(in crate::sabotage) fn crowded_entries(options: &mut Options, prng: &mut Prng) {
     transactions(options, prng);

@@ -1,0 +1,56 @@
+//! Builds a tree from pairs that arrive in their order, which is much faster than inserting them.
+
+use super::{CHILDREN_MAX, LEAF_BYTES_MAX, Node, Pair, Tree, put};
+
+/// Besides the tree, a builder holds only one unfinished leaf, and one unfinished branch at each height.
+#[derive(Default)]
+pub(crate) struct TreeBuilder {
+    leaf: Vec<u8>,
+    /// The number of pairs in `leaf`.
+    pairs: usize,
+    /// The nodes that have no parent yet, by their height. None of the lists is empty.
+    nodes: Vec<Vec<Node>>,
+}
+
+impl TreeBuilder {
+    /// Appends one pair, which `write` encodes as [`put`] does.
+    #[inline]
+    pub(crate) fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let before = self.leaf.len();
+        write(&mut self.leaf);
+        if self.leaf.len() > LEAF_BYTES_MAX && self.pairs > 0 {
+            self.add_node(0, Node::leaf(&self.leaf[..before], self.pairs));
+            self.leaf.drain(..before);
+            self.pairs = 0;
+        }
+        self.pairs += 1;
+    }
+
+    fn add_node(&mut self, height: usize, node: Node) {
+        let Some(nodes) = self.nodes.get_mut(height) else { return self.nodes.push(vec![node]) };
+        if nodes.len() < CHILDREN_MAX {
+            return nodes.push(node);
+        }
+        let full = std::mem::replace(nodes, vec![node]);
+        self.add_node(height + 1, Node::branch(full));
+    }
+
+    pub(crate) fn finish(mut self) -> Tree {
+        let (mut last, mut height) = (Node::leaf(&self.leaf, self.pairs), 0);
+        while height < self.nodes.len() {
+            self.add_node(height, last);
+            let mut children = std::mem::take(&mut self.nodes[height]);
+            children.shrink_to_fit();
+            (last, height) = (Node::branch(children), height + 1);
+        }
+        Tree(last)
+    }
+}
+
+impl Tree {
+    pub(crate) fn of<'a>(pairs: impl Iterator<Item = Pair<'a>>) -> Self {
+        let mut builder = TreeBuilder::default();
+        pairs.for_each(|pair| builder.add(|out| put(out, pair)));
+        builder.finish()
+    }
+}
