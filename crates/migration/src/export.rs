@@ -25,7 +25,7 @@ use quorate_keyspace::{DATABASES, Keyspace, REDIS_VERSION, Record, dump};
 use quorate_rdb::Writer;
 
 use super::import::{self, Connecting, Exporter, Source};
-use super::{Failed, Target, backup, backup_file, complain, exit, keys, old_backup, print};
+use super::{Failed, Target, backup, backup_file, complain, exit, old_backup, print};
 
 /// The oldest RDB version that can hold function libraries.
 const VERSION_OF_LIBRARIES: u16 = 10;
@@ -215,8 +215,7 @@ fn write<W: Write>(
     libraries().try_for_each(|text| writer.library(text))?;
     let (mut done, all) = (0, keyspace.data_bytes());
     for (number, value) in values(keyspace) {
-        let content = keys::Value::new(value, dump::dump_for(dialect, value, seed));
-        writer.key(&content.for_file((number, value.key().to_vec())))?;
+        writer.record(number, value, (dialect, seed))?;
         done += (value.key().len() + value.len()) as u64;
         progress.at(done, all);
     }

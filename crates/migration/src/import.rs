@@ -23,6 +23,7 @@ mod executor;
 mod file_summary;
 mod follow;
 mod groups;
+mod large_collection;
 mod live_migration;
 mod load;
 mod migrate_back;
@@ -54,7 +55,7 @@ use quorate_basis::log_output;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
 use quorate_cutover::Command;
-use quorate_rdb::{Item, Reader};
+use quorate_rdb::{Item, Key, Reader};
 
 use super::keys::{Name, error_in, select};
 use super::{Failed, Target, ask_info, complain, print};
@@ -303,12 +304,14 @@ fn survey(input: impl Read, bytes: u64, name: &str) -> anyhow::Result<Found> {
         let mut reader = Reader::new(input)?;
         while let Some(item) = reader.read()? {
             match item {
-                Item::Key(key) => match key.value {
+                Item::Part { key: Key { value: Ok(_), .. }, is_last: false, .. }
+                | Item::Script(_)
+                | Item::Count(_) => {}
+                Item::Key(key) | Item::Part { key, .. } => match key.value {
                     Ok(_) => found.note_key(key.deadline_ms),
                     Err(foreign) => found.leave_out(&key.name, foreign),
                 },
                 Item::Library(_) => found.libraries += 1,
-                Item::Script(_) | Item::Count(_) => {}
                 Item::Note(name, value) => found.note(&name, &value),
             }
             progress.at(reader.position(), bytes);

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
-use quorate_keyspace::{self as keyspace, dump};
+use quorate_keyspace::dump;
 use quorate_rdb::Key;
 use quorate_resp::{Frame, encode_command};
 
@@ -11,6 +11,8 @@ use quorate_resp::{Frame, encode_command};
 const SCAN_COUNT: &[u8] = b"1000";
 /// Larger values are written in pieces of this size.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
+/// Why a value is left out if its payload cannot be decoded.
+const MALFORMED: &str = "a malformed value, or one whose compressed texts have more than 256 MiB";
 
 /// A database number and a key.
 pub(crate) type Name = (u8, Vec<u8>);
@@ -87,11 +89,6 @@ pub(crate) struct Value {
 }
 
 impl Value {
-    /// Combines the deadline of a key in the cluster with the key's `DUMP` payload.
-    pub(crate) fn new(value: keyspace::Record<'_>, payload: Vec<u8>) -> Self {
-        Self { payload: payload.into(), due_ms: value.meta().deadline_ms }
-    }
-
     /// The key with this value, for an RDB file.
     pub(crate) fn for_file(self, (database, name): Name) -> Key {
         let deadline_ms = Some(self.due_ms).filter(|due_ms| *due_ms > 0);
@@ -174,10 +171,28 @@ pub(crate) struct Pieces {
 impl Pieces {
     /// Splits a value into pieces. Fails with the reason if the cluster cannot hold this value.
     pub(crate) fn of(value: &Value, part: &[u8]) -> Result<Self, &'static str> {
-        let commands = dump::commands(part, &value.payload, PIECE_BYTES);
-        let mut commands = commands.ok_or("a malformed value, or one of more than 256 MiB")?;
-        if value.due_ms > 0 {
-            commands.push(vec![b"PEXPIREAT".to_vec(), part.to_vec(), value.due_ms.to_string().into_bytes()]);
+        let commands = dump::commands(part, &value.payload, PIECE_BYTES).ok_or(MALFORMED)?;
+        Ok(Self::of_commands(commands, part, value.due_ms))
+    }
+
+    /// The pieces of one part of a large collection in an RDB file.
+    pub(crate) fn of_part(
+        value: &Value,
+        part: &[u8],
+        is_first: bool,
+        is_last: bool,
+    ) -> Result<Self, &'static str> {
+        let mut commands =
+            dump::commands_of_part(part, &value.payload, is_last, PIECE_BYTES).ok_or(MALFORMED)?;
+        if is_first {
+            commands.insert(0, vec![b"DEL".to_vec(), part.to_vec()]);
+        }
+        Ok(Self::of_commands(commands, part, if is_last { value.due_ms } else { 0 }))
+    }
+
+    fn of_commands(mut commands: Vec<Vec<Vec<u8>>>, part: &[u8], due_ms: u64) -> Self {
+        if due_ms > 0 {
+            commands.push(vec![b"PEXPIREAT".to_vec(), part.to_vec(), due_ms.to_string().into_bytes()]);
         }
         let mut requests: Vec<BytesMut> = Vec::new();
         for command in commands {
@@ -186,7 +201,7 @@ impl Pieces {
                 _ => requests.push(encoded(&[command])),
             }
         }
-        Ok(Self { part: part.to_vec(), requests })
+        Self { part: part.to_vec(), requests }
     }
 }
 

@@ -8,11 +8,13 @@ use std::io::{BufWriter, Seek as _};
 use anyhow::Context as _;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::plural;
+use quorate_keyspace::dump::Dialect;
 use quorate_keyspace::{DATABASES, Keyspace, Record, dump, matches};
 use quorate_rdb::Writer;
 use quorate_replica::Machine;
+use ring::digest::{Context, SHA256};
 
-use super::keys::{self, Name};
+use super::keys::Name;
 use super::{Failed, Target, backup, backup_file, complain, import, print};
 
 /// The most key names that are shown for each kind of difference.
@@ -109,9 +111,6 @@ impl RestoreKeys<'_> {
             let deadline_ms = value.meta().deadline_ms;
             deadline_ms == 0 || deadline_ms > keyspace.now_ms()
         };
-        let content = |keyspace: &Keyspace, value: Record<'_>| {
-            (dump::dump(value, keyspace.seed()), value.meta().deadline_ms > 0)
-        };
         let mut found = Differences::default();
         for database in 0..DATABASES as u8 {
             for (key, value) in
@@ -153,11 +152,18 @@ impl RestoreKeys<'_> {
         let mut writer = Writer::new(BufWriter::new(file), VERSION).with_context(context)?;
         for (database, name) in names {
             let Some(value) = then.get(*database, name) else { continue };
-            let content = keys::Value::new(value, dump::dump(value, then.seed()));
-            writer.key(&content.for_file((*database, name.clone()))).with_context(context)?;
+            writer.record(*database, value, (Dialect::Redis, then.seed())).with_context(context)?;
         }
         Ok(writer.finish()?.into_inner()?)
     }
+}
+
+/// What is compared of a key: a checksum of its payload, which can be too large for memory, and whether the
+/// key expires.
+fn content(keyspace: &Keyspace, value: Record<'_>) -> (Vec<u8>, bool) {
+    let mut checksum = Context::new(&SHA256);
+    dump::write_in_pieces(Dialect::Redis, value, keyspace.seed(), |piece| checksum.update(piece));
+    (checksum.finish().as_ref().to_vec(), value.meta().deadline_ms > 0)
 }
 
 /// Warns about collections that have lost elements. If an application has written to a deleted collection,

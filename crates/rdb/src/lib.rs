@@ -1,14 +1,15 @@
 //! Reads and writes RDB files, in which Redis and Valkey keep their data.
 //!
-//! [`Reader`] returns one [`Item`] after another and keeps only one value at a time, so a file can be larger
-//! than memory. A value stays in the encoding of the file, which is also the encoding of `DUMP` and
-//! `RESTORE`.
+//! [`Reader`] returns one [`Item`] after another and keeps only one value, or one part of a large collection,
+//! at a time. So a file can be larger than memory. A value stays in the encoding of the file, which is also
+//! the encoding of `DUMP` and `RESTORE`.
 //!
 //! | module | contents |
 //! |---|---|
 //! | this file | the reader, its items and its errors |
 //! | `source` | reads bytes, lengths and strings, and keeps the checksum |
 //! | `types` | the layout of each type of value |
+//! | `parts` | reads a large collection in parts |
 //! | `writer` | writes a file |
 //!
 //! Servers write these versions of the format:
@@ -22,6 +23,7 @@
 
 #![forbid(unsafe_code)]
 
+mod parts;
 mod source;
 mod types;
 mod writer;
@@ -29,6 +31,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use parts::Items;
 use source::Source;
 pub use types::is_empty;
 pub use writer::Writer;
@@ -90,6 +93,16 @@ pub enum RdbError {
 pub enum Item {
     /// A key with its value.
     Key(Key),
+    /// A key with some of the items of its large collection. The other parts of the key follow directly. See
+    /// [`quorate_keyspace::dump::commands_of_part`].
+    Part {
+        /// The key. Its payload has only the items of this part.
+        key: Key,
+        /// No part of the key has come before.
+        is_first: bool,
+        /// No part of the key follows.
+        is_last: bool,
+    },
     /// The text of a library of functions.
     Library(Vec<u8>),
     /// A Lua script that clients run with `EVALSHA`.
@@ -135,6 +148,8 @@ pub struct Reader<R> {
     database: u64,
     /// The field names that several hashes share, by the number of their template.
     templates: BTreeMap<u64, Vec<Vec<u8>>>,
+    /// The name and the deadline of a key of which some parts are still to be read.
+    unfinished: Option<(Vec<u8>, Option<u64>, Items)>,
     has_ended: bool,
 }
 
@@ -183,7 +198,15 @@ impl<R: Read> Reader<R> {
         };
         let version = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
         let version = version.ok_or_else(|| RdbError::NotRdb(String::from_utf8_lossy(&header).into()))?;
-        Ok(Self { source, version, is_valkey, database: 0, templates: BTreeMap::new(), has_ended: false })
+        Ok(Self {
+            source,
+            version,
+            is_valkey,
+            database: 0,
+            templates: BTreeMap::new(),
+            unfinished: None,
+            has_ended: false,
+        })
     }
 
     /// How many bytes were read.
@@ -197,6 +220,9 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// If the file is damaged, incomplete or unreadable, or contains something that is not supported.
     pub fn read(&mut self) -> Result<Option<Item>, RdbError> {
+        if let Some((name, deadline_ms, items)) = self.unfinished.take() {
+            return self.read_part((name, deadline_ms), items, false).map(Some);
+        }
         let mut deadline_ms = None;
         while !self.has_ended {
             let kind = self.source.byte()?;
@@ -238,17 +264,38 @@ impl<R: Read> Reader<R> {
                 mark::KEY_NOTES => self.pass_key_notes()?,
                 kind if mark::ENTERPRISE.contains(&kind) => drop(self.source.length()?),
                 kind => {
-                    let name = self.source.text()?;
-                    let value = self.value(kind)?;
-                    if value.as_deref().is_ok_and(is_empty) {
-                        deadline_ms = None;
-                        continue;
+                    let item = self.read_key(kind, deadline_ms.take())?;
+                    if !matches!(&item, Item::Key(key) if key.value.as_deref().is_ok_and(is_empty)) {
+                        return Ok(Some(item));
                     }
-                    return Ok(Some(Item::Key(Key { database: self.database, name, deadline_ms, value })));
                 }
             }
         }
         Ok(None)
+    }
+
+    fn read_key(&mut self, kind: u8, deadline_ms: Option<u64>) -> Result<Item, RdbError> {
+        let name = self.source.text()?;
+        match self.items(kind)? {
+            Some(items) => self.read_part((name, deadline_ms), items, true),
+            None => {
+                Ok(Item::Key(Key { database: self.database, name, deadline_ms, value: self.value(kind)? }))
+            }
+        }
+    }
+
+    /// Reads the next items of a collection. If they are all its items, the result is a whole key.
+    fn read_part(
+        &mut self,
+        (name, deadline_ms): (Vec<u8>, Option<u64>),
+        mut items: Items,
+        is_first: bool,
+    ) -> Result<Item, RdbError> {
+        let value = self.next_items(&mut items)?;
+        let is_last = items.is_complete();
+        self.unfinished = (!is_last).then(|| (name.clone(), deadline_ms, items));
+        let key = Key { database: self.database, name, deadline_ms, value };
+        Ok(if is_first && is_last { Item::Key(key) } else { Item::Part { key, is_first, is_last } })
     }
 
     fn end(&mut self) -> Result<(), RdbError> {

@@ -8,8 +8,7 @@ use crate::RdbError;
 
 /// The most bytes to read from the file at once.
 const READ_BYTES: usize = 256 << 10;
-/// The most bytes of a value that is kept. A larger value is read and dropped, because Quorate cannot store
-/// it.
+/// The most bytes of a string, or of one part of a collection. A larger one is read and dropped.
 pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 
 /// The code that stands in place of a string's length if the string is compressed with LZF.
@@ -54,6 +53,11 @@ impl<R: Read> Source<R> {
     pub(crate) fn begin_value(&mut self, kind: u8) {
         self.value = vec![kind];
         self.value_bytes = 1;
+    }
+
+    /// The bytes since [`Self::begin_value`].
+    pub(crate) fn value_bytes(&self) -> u64 {
+        self.value_bytes
     }
 
     /// Returns the collected value, or only its length if it is too large.

@@ -4,6 +4,7 @@ use std::io::Read;
 
 use quorate_keyspace::dump::{FOOTER_BYTES, listpack, seal};
 
+use crate::parts::Items;
 use crate::source::Source;
 use crate::{Foreign, RdbError, Reader};
 
@@ -19,7 +20,7 @@ const VERSION_OF_BITMAPS: u16 = 17;
 const HASH: u8 = 4;
 
 /// A part of a value.
-enum Part {
+pub(crate) enum Part {
     Number,
     Text,
     Bytes(u64),
@@ -128,7 +129,7 @@ fn module_name(id: u64) -> String {
 }
 
 impl<R: Read> Source<R> {
-    fn pass_all(&mut self, parts: &[Part]) -> Result<(), RdbError> {
+    pub(crate) fn pass_all(&mut self, parts: &[Part]) -> Result<(), RdbError> {
         parts.iter().try_for_each(|part| match part {
             Number => self.length().map(drop),
             Text => self.pass_text(),
@@ -178,8 +179,25 @@ impl<R: Read> Source<R> {
     }
 }
 
+/// The version in the payload of a value of this type.
+pub(crate) fn version_of(kind: u8) -> u16 {
+    match kind {
+        22 => VERSION_OF_VALKEY,
+        26 | 27 => VERSION_OF_PRODUCERS,
+        _ => VERSION,
+    }
+}
+
 impl<R: Read> Reader<R> {
-    /// Reads a value of this type.
+    /// Begins a value of this type, if it is a collection that can be read in parts.
+    pub(crate) fn items(&mut self, kind: u8) -> Result<Option<Items>, RdbError> {
+        match layout(kind, self.is_valkey, self.version) {
+            Some((parts, None)) => self.begin_items(kind, parts),
+            Some((_, Some(_))) | None => Ok(None),
+        }
+    }
+
+    /// Reads a whole value of this type.
     pub(crate) fn value(&mut self, kind: u8) -> Result<Result<Vec<u8>, Foreign>, RdbError> {
         let mut payload = match (kind, self.is_valkey) {
             (6, _) => return Err(RdbError::OldModule),
@@ -203,12 +221,7 @@ impl<R: Read> Reader<R> {
                 }
             }
         };
-        let version = match kind {
-            22 => VERSION_OF_VALKEY,
-            26 | 27 => VERSION_OF_PRODUCERS,
-            _ => VERSION,
-        };
-        seal(&mut payload, version);
+        seal(&mut payload, version_of(kind));
         Ok(Ok(payload))
     }
 

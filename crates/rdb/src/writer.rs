@@ -2,7 +2,8 @@
 
 use std::io::{self, Write};
 
-use quorate_keyspace::dump::{FOOTER_BYTES, checksum_after, put_length, put_text};
+use quorate_keyspace::Record;
+use quorate_keyspace::dump::{Dialect, FOOTER_BYTES, checksum_after, put_length, put_text, write_in_pieces};
 
 use crate::types::VERSION_OF_VALKEY;
 use crate::{Key, mark};
@@ -76,18 +77,47 @@ impl<W: Write> Writer<W> {
     /// If the output cannot be written.
     pub fn key(&mut self, key: &Key) -> io::Result<()> {
         let Ok(payload) = &key.value else { return Ok(()) };
-        if self.database.replace(key.database) != Some(key.database) {
+        self.begin_key((key.database, key.deadline_ms), payload[0], &key.name);
+        self.bytes.extend_from_slice(&payload[1..payload.len() - FOOTER_BYTES]);
+        self.flush()
+    }
+
+    /// Writes a key of a cluster like [`Writer::key`], but in pieces. `seed` is the hash seed of its keyspace.
+    ///
+    /// # Errors
+    /// If the output cannot be written.
+    pub fn record(
+        &mut self,
+        database: u8,
+        record: Record<'_>,
+        (dialect, seed): (Dialect, u64),
+    ) -> io::Result<()> {
+        let deadline_ms = Some(record.meta().deadline_ms).filter(|deadline_ms| *deadline_ms > 0);
+        let (mut name, mut result) = (Some(record.key()), Ok(()));
+        write_in_pieces(dialect, record, seed, |mut piece| {
+            if let Some(name) = name.take() {
+                self.begin_key((database.into(), deadline_ms), piece[0], name);
+                piece = &piece[1..];
+            }
+            if result.is_ok() {
+                self.bytes.extend_from_slice(piece);
+                result = self.flush();
+            }
+        });
+        result
+    }
+
+    fn begin_key(&mut self, (database, deadline_ms): (u64, Option<u64>), kind: u8, name: &[u8]) {
+        if self.database.replace(database) != Some(database) {
             self.bytes.push(mark::DATABASE);
-            put_length(&mut self.bytes, key.database);
+            put_length(&mut self.bytes, database);
         }
-        if let Some(deadline_ms) = key.deadline_ms {
+        if let Some(deadline_ms) = deadline_ms {
             self.bytes.push(mark::DEADLINE_MS);
             self.bytes.extend_from_slice(&deadline_ms.to_le_bytes());
         }
-        self.bytes.push(payload[0]);
-        put_text(&mut self.bytes, &key.name);
-        self.bytes.extend_from_slice(&payload[1..payload.len() - FOOTER_BYTES]);
-        self.flush()
+        self.bytes.push(kind);
+        put_text(&mut self.bytes, name);
     }
 
     /// Ends the file.

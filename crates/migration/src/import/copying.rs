@@ -180,7 +180,7 @@ impl<'a> Executor<'a> {
 fn only_in(databases: u16, mut items: Items) -> Items {
     Box::new(move || {
         let next = items()?;
-        if let Some((Item::Key(key), _)) = &next
+        if let Some((Item::Key(key) | Item::Part { key, .. }, _)) = &next
             && key.database < DATABASES as u64
             && databases & bit(key.database as u8) == 0
         {

@@ -15,6 +15,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinSet;
 
 use super::Found;
+use super::large_collection::{Building, Part};
 use super::record::PART;
 use super::route::group_of;
 use super::steps::has_run;
@@ -47,6 +48,10 @@ struct Batch {
     database: u64,
     /// A large value, which is built before `request` is sent. It is the only key of its batch.
     pieces: Option<Pieces>,
+    /// One part of a large collection. Only the last part has a `request` and a subject.
+    part: Option<Part>,
+    /// Why the parts could not be written, so that `request` must not be sent.
+    refusal: Option<String>,
     request: BytesMut,
     /// The *subject* of each command: the key, library or script that it writes. All commands for a large
     /// value share one subject.
@@ -129,7 +134,10 @@ fn read(
         position = end;
         let message = match item {
             Item::Key(Key { name, value: Err(foreign), .. }) => Message::LeftOut(name, foreign.to_string()),
-            Item::Key(Key { name, database, .. }) if database >= DATABASES as u64 => {
+            Item::Part { key, is_last: false, .. } if key.database >= DATABASES as u64 => continue,
+            Item::Key(Key { name, database, .. }) | Item::Part { key: Key { name, database, .. }, .. }
+                if database >= DATABASES as u64 =>
+            {
                 Message::LeftOut(name, format!("a database above {}", DATABASES - 1))
             }
             Item::Key(Key { name, database, deadline_ms, value: Ok(payload) }) => {
@@ -151,16 +159,16 @@ fn read(
                     }
                 }
             }
+            Item::Part { key, is_first, is_last } => {
+                let group = group_of(key.database as u8, &key.name, groups);
+                Message::Batch(Batch {
+                    group,
+                    position,
+                    ..Batch::of_part(key, (is_first, is_last), replaces)
+                })
+            }
             Item::Library(text) => {
-                let words: &[&[u8]] = if replaces {
-                    &[b"FUNCTION", b"LOAD", b"REPLACE", &text]
-                } else {
-                    &[b"FUNCTION", b"LOAD", &text]
-                };
-                for batch in &mut batches {
-                    batch.add(words);
-                    batch.subjects.push(Subject::Library);
-                }
+                batches.iter_mut().for_each(|batch| batch.put_library(&text, replaces));
                 continue;
             }
             Item::Script(text) => {
@@ -200,18 +208,47 @@ impl Batch {
         }
         let part = [PART.as_bytes(), name].concat();
         self.pieces = Some(Pieces::of(&value, &part)?);
-        let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
-        self.add(&[rename, &part, name]);
-        // Delete the temporary key, in case it was not renamed.
-        self.add(&[b"DEL", &part]);
+        self.rename(&part, name, replaces);
         Ok(())
+    }
+
+    /// A batch with one part of a large collection.
+    fn of_part(key: Key, (is_first, is_last): (bool, bool), replaces: bool) -> Self {
+        let Key { database, name, deadline_ms, value } = key;
+        let (mut batch, part) = (Self { database, ..Self::default() }, [PART.as_bytes(), &name].concat());
+        let pieces = value.map_err(|foreign| foreign.to_string()).and_then(|payload| {
+            let value = Value { payload: payload.into(), due_ms: deadline_ms.unwrap_or(0) };
+            Ok(Pieces::of_part(&value, &part, is_first, is_last)?)
+        });
+        if is_last {
+            batch.rename(&part, &name, replaces);
+            batch.subjects.push(Subject::Key { name, deadline_ms });
+        }
+        Self { part: Some(Part { name: part, pieces, is_last }), ..batch }
+    }
+
+    /// Gives a large value its real name.
+    fn rename(&mut self, part: &[u8], name: &[u8], replaces: bool) {
+        let rename: &[u8] = if replaces { b"RENAME" } else { b"RENAMENX" };
+        self.add(&[rename, part, name]);
+        // Delete the temporary key, in case it was not renamed.
+        self.add(&[b"DEL", part]);
+    }
+
+    fn put_library(&mut self, text: &[u8], replaces: bool) {
+        match replaces {
+            true => self.add(&[b"FUNCTION", b"LOAD", b"REPLACE", text]),
+            false => self.add(&[b"FUNCTION", b"LOAD", text]),
+        }
+        self.subjects.push(Subject::Library);
     }
 
     /// Sends the batch. Returns a reply for each subject.
     async fn send(&mut self, cluster: &Cluster) -> anyhow::Result<Vec<Frame>> {
-        if let Some(pieces) = self.pieces.take()
-            && let Err(text) = cluster.build(pieces).await?
-        {
+        if let Some(pieces) = self.pieces.take() {
+            self.refusal = cluster.build(pieces).await?.err();
+        }
+        if let Some(text) = self.refusal.take() {
             return Ok(vec![Frame::Error(text.into())]);
         }
         cluster.send_encoded(std::mem::take(&mut self.request)).await
@@ -255,6 +292,7 @@ async fn send_all(
     // For each group: its database, its connections, and the number of batches sent, which selects the next
     // connection.
     let mut all: Vec<(Option<u64>, Vec<Cluster>, usize)> = vec![Default::default(); groups.len()];
+    let mut building = Building::default();
     while let Some(message) = inbox.recv().await {
         let mut batch = match message {
             Message::Batch(batch) => batch,
@@ -269,7 +307,7 @@ async fn send_all(
         };
         let (database, connections, next) = &mut all[batch.group];
         let is_other = database.replace(batch.database) != Some(batch.database);
-        let is_alone = is_other || batch.pieces.is_some();
+        let is_alone = is_other || batch.pieces.is_some() || batch.part.is_some();
         while !sent.is_empty() && (is_alone || sent.len() >= groups.len() * CONNECTIONS * BATCHES_EACH) {
             show(settle(sent, found).await?);
         }
@@ -278,12 +316,20 @@ async fn send_all(
         }
         let cluster: Cluster = connections[*next % CONNECTIONS].clone();
         *next += 1;
+        if let Some(part) = batch.part.take() {
+            let Some(built) = building.add(&cluster, part).await? else {
+                show(batch.position);
+                continue;
+            };
+            batch.refusal = built.err();
+        }
         sent.spawn(async move {
             let answers = batch.send(&cluster).await;
             (batch, answers)
         });
     }
-    Ok(())
+    // The file may have ended in the middle of a collection.
+    building.abandon().await
 }
 
 async fn connect(
