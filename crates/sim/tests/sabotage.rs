@@ -28,6 +28,15 @@ fn a_value_that_loses_a_byte_between_two_blocks_is_found() {
 }
 
 #[test]
+fn collections_that_span_many_blocks_survive_snapshots() {
+    let conditions = Sabotage::named("value-cut-at-block").expect("a bug of the list");
+    for seed in 2..=4 {
+        let report = conditions.run_without(seed, quorate_sim::report::trace::Trace::default());
+        assert!(report.violation.is_none(), "seed {seed}: {:?}", report.violation);
+    }
+}
+
+#[test]
 fn a_vote_before_its_sync_is_found() {
     is_found("vote-before-sync", 1, 5);
 }
