@@ -199,7 +199,7 @@ impl Keyspace {
         self.databases.iter().fold(seed, |sum, database| mix(sum ^ database.whole_digest()))
     }
 
-    /// Takes the data that was discarded since the last call. Whoever applies entries must call this.
+    /// Takes the data that was discarded since the last call. Its memory stays in use until then.
     pub fn take_discarded(&mut self) -> Vec<Discarded> {
         std::mem::take(&mut self.discarded)
     }

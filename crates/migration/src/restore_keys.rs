@@ -158,8 +158,8 @@ impl RestoreKeys<'_> {
     }
 }
 
-/// What is compared of a key: a checksum of its payload, which can be too large for memory, and whether the
-/// key expires.
+/// Returns a checksum of a key's payload, and whether the key expires. The payload itself can be too large
+/// for memory.
 fn content(keyspace: &Keyspace, value: Record<'_>) -> (Vec<u8>, bool) {
     let mut checksum = Context::new(&SHA256);
     dump::write_in_pieces(Dialect::Redis, value, keyspace.seed(), |piece| checksum.update(piece));

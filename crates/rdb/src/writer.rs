@@ -82,7 +82,7 @@ impl<W: Write> Writer<W> {
         self.flush()
     }
 
-    /// Writes a key of a cluster like [`Writer::key`], but in pieces. `seed` is the hash seed of its keyspace.
+    /// Writes a key of a cluster like [`Writer::key`], but in pieces. `seed` is that of its keyspace.
     ///
     /// # Errors
     /// If the output cannot be written.

@@ -204,8 +204,8 @@ impl Splitter {
     }
 
     /// Completes the key that began in an earlier block, and copies no byte more than needed. Returns how
-    /// many bytes of this block were used, and the complete record. Stops as soon as the key turns out to be a
-    /// long collection.
+    /// many bytes of this block were used, and the complete record. Stops as soon as the key turns out to
+    /// be a long collection.
     fn complete_key(&mut self, content: &[u8]) -> Result<(usize, Vec<u8>), Stop> {
         let limits = self.limits();
         let mut used = 0;
