@@ -45,6 +45,14 @@ pub enum Event {
     Disconnected(ConnectionId),
     /// A message from another server: decoded, but not trusted.
     Peer(PeerEnvelope),
+    /// Bytes have arrived on a connection that is always in the middle of a message. Repeated every
+    /// [`ARRIVING_EVERY_MS`](crate::replica::ARRIVING_EVERY_MS) while that lasts.
+    Arriving {
+        /// The sender.
+        from: NodeId,
+        /// Milliseconds since the first bytes of the current message arrived.
+        message_ms: u64,
+    },
     /// The connection to this server works again. Earlier messages may be lost.
     LinkUp(NodeId),
     /// Another server has connected and has reported the version of its binary.

@@ -48,6 +48,9 @@ pub const SENT_BYTES_MAX: usize = 16 << 20;
 /// a lost message.
 const RESEND_MS: u64 = 500;
 const RESEND_MS_MAX: u64 = 8_000;
+/// The gateway waits a millisecond longer for each such number of sent bytes, because the servers need time
+/// to store and apply them.
+const RESEND_BYTES_PER_MS: usize = 16 << 10;
 /// Milliseconds after which the gateway asks for its session again.
 const OPEN_AGAIN_MS: u64 = 200;
 /// An idle gateway keeps its session alive with a write after this fraction (1/n) of the session's TTL.
@@ -77,6 +80,7 @@ struct PendingWrite {
     write: Bytes,
     /// The client that waits for the reply; `None` after it was answered.
     waiter: Option<(ConnectionId, u64)>,
+    /// On the clock of [`Gateway::request_clock_ms`].
     arrived_ms: u64,
     /// Reads that are answered from the state before this write.
     before: Vec<AttachedRead>,
@@ -169,6 +173,8 @@ pub(crate) struct Gateway {
     old_writes: usize,
     /// The time of the current step.
     now_ms: u64,
+    /// The part of `now_ms` in which requests have waited for bytes on a slow link.
+    excused_ms: u64,
     /// What the replies of reads may depend on besides the state.
     context: ReadContext,
     /// Replies for clients, in order. The caller takes them after each step.
@@ -221,6 +227,7 @@ impl Gateway {
             has_fresh_entry: false,
             old_writes: 0,
             now_ms: 0,
+            excused_ms: 0,
             context: ReadContext { clock_ms: 0, clock_known_ms: 0, seed: boot_nonce },
             answers: Vec::new(),
             before: 0,
@@ -239,6 +246,23 @@ impl Gateway {
     /// Sets the time at the beginning of a step.
     pub(crate) fn set_now(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
+    }
+
+    /// The clock for the time limits of requests. It runs slowly while requests wait for a slow link.
+    pub(crate) fn request_clock_ms(&self) -> u64 {
+        self.now_ms - self.excused_ms
+    }
+
+    /// Exempts this part of the last tick from the time limits of requests.
+    pub(crate) fn excuse(&mut self, waited_ms: u64) {
+        sabotage!(excuse());
+        self.excused_ms += waited_ms;
+    }
+
+    /// Restarts the wait before writes are sent again, because they are probably still on their way.
+    pub(crate) fn put_off_resend(&mut self) {
+        sabotage!(put_off_resend());
+        self.progress_ms = self.now_ms;
     }
 
     /// The replicated time when this server last heard it from the leader.
@@ -290,8 +314,8 @@ impl Gateway {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         let write = entry::encode_write_in(&mut self.buffer, caller, write);
-        let pending =
-            PendingWrite { ticket, write, waiter, arrived_ms: self.now_ms, before, after: Vec::new() };
+        let arrived_ms = self.request_clock_ms();
+        let pending = PendingWrite { ticket, write, waiter, arrived_ms, before, after: Vec::new() };
         self.load.add(&pending);
         self.window.push_back(pending);
         ticket
@@ -473,7 +497,8 @@ impl Gateway {
         if !self.has_room() && self.ever_sent > 0 && self.timed_out == self.ever_sent {
             self.forget_sent();
         }
-        if self.sent > 0 && can_be_lost && self.now_ms.saturating_sub(self.progress_ms) >= self.resend_ms {
+        let resend_ms = self.resend_ms + (self.sent_bytes / RESEND_BYTES_PER_MS) as u64;
+        if self.sent > 0 && can_be_lost && self.now_ms.saturating_sub(self.progress_ms) >= resend_ms {
             self.resend_ms = (self.resend_ms * 2).min(RESEND_MS_MAX);
             self.resend_all();
         }
@@ -486,7 +511,8 @@ impl Gateway {
     /// Drops the writes that were never sent and have waited for `timeout_ms`. Only unsent writes are certain
     /// not to run.
     fn refuse_unsent(&mut self, timeout_ms: u64, error: &ReplyError) {
-        let is_due = |pending: &&PendingWrite| self.now_ms.saturating_sub(pending.arrived_ms) >= timeout_ms;
+        let now_ms = self.request_clock_ms();
+        let is_due = |pending: &&PendingWrite| now_ms.saturating_sub(pending.arrived_ms) >= timeout_ms;
         let count = self.window.range(self.ever_sent..).take_while(is_due).count();
         for mut pending in self.window.drain(self.ever_sent..self.ever_sent + count) {
             self.load.remove(&pending);
@@ -498,10 +524,11 @@ impl Gateway {
     /// run, so they stay in the window, and their clients learn that the outcome is unknown. Reads have no
     /// effect and get `read_error`.
     fn time_out_sent(&mut self, timeout_ms: u64, read_error: &ReplyError) {
+        let now_ms = self.request_clock_ms();
         while self.timed_out < self.ever_sent {
             let error = self.timeout_error();
             let pending = &mut self.window[self.timed_out];
-            if self.now_ms.saturating_sub(pending.arrived_ms) < timeout_ms {
+            if now_ms.saturating_sub(pending.arrived_ms) < timeout_ms {
                 return;
             }
             self.load.remove(pending);

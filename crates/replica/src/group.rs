@@ -40,6 +40,7 @@ use quarantine::Quarantine;
 use reads::IndexRequests;
 use replay::Replay;
 use replicated_clock::ReplicatedClock;
+use slow_links::SlowLinks;
 
 pub(crate) mod admission;
 mod apply_slice;
@@ -60,6 +61,7 @@ mod reads;
 mod replay;
 mod replicated_clock;
 mod requests;
+pub(crate) mod slow_links;
 mod snapshots;
 
 /// This server's part in one Raft group: the Raft node, the state machine, and the requests in progress.
@@ -75,6 +77,7 @@ pub(crate) struct Group {
     pub(crate) gateway: Gateway,
     connections: Connections,
     reads: Reads,
+    slow_links: SlowLinks,
     pub(crate) backups: Backups,
     archiver: Option<archivers::HeardArchiver>,
     // What a leader proposes and confirms.
@@ -140,6 +143,7 @@ impl Group {
             gateway: Gateway::new(config),
             connections: Connections::with_hasher(FixedState::with_seed(config.seed)),
             reads: Reads::default(),
+            slow_links: SlowLinks::default(),
             index_requests: IndexRequests::default(),
             proposals: Proposals::new(config.raft.uncommitted_bytes_max),
             founding: FoundingProposal::new(config, founding_level),
@@ -207,12 +211,13 @@ impl Group {
         self.step(Input::Tick, out);
         self.correct_time();
         self.tick_held(out);
+        self.tick_transit(out);
         let (patience_ms, error) = self.patience(left_behind);
         let gateway_ttl_ms = self.limits().gateway_ttl_ms;
         if !self.has_diverged() {
             self.gateway.tick((patience_ms, &error), !self.is_leader(), gateway_ttl_ms);
         }
-        if let Some(arrived_ms_max) = self.uptime_ms.checked_sub(patience_ms) {
+        if let Some(arrived_ms_max) = self.gateway.request_clock_ms().checked_sub(patience_ms) {
             self.refuse_reads(arrived_ms_max, &error, out);
         }
         if !self.is_leader() {
@@ -278,6 +283,7 @@ impl Group {
             }
             ServiceMessage::AskHeld { place } => self.asked_about_held(from, place, out),
             ServiceMessage::Held { place, answer } => self.told_about_held(from, place, answer, out),
+            ServiceMessage::InTransit => self.note_transit(from),
             ServiceMessage::KeysRead { hashes } => self.receive_reads(&hashes),
             ServiceMessage::Clients { message } => out.actions.heard.push(Heard::Message(from, message)),
             // This server does not lead, so the sender of a `ReadIndex` will ask the leader. The other two
@@ -437,7 +443,9 @@ impl Group {
         sabotage!(leave_waiters());
         let leader = (self.node.term(), self.node.leader());
         if std::mem::replace(&mut self.seen_leader, leader) != leader {
-            self.gateway.resend_all();
+            if !self.follow_transit() {
+                self.gateway.resend_all();
+            }
             self.reads.forget_requests();
             self.proposals.clear();
             self.index_requests.forget_delayed();

@@ -39,6 +39,7 @@ pub use crate::event::{
     Actions, Answer, Compaction, ConnectionId, DiskSpace, DiskWrite, Event, Notice, Now, PeerReport, Request,
     Shutdown, TICK_MS,
 };
+pub use crate::group::slow_links::{ARRIVING_EVERY_MS, TRANSIT_TIMEOUT_FACTOR};
 pub use exclusion::{Cause, Exclusion};
 
 use crate::event::Outbox;
@@ -216,6 +217,9 @@ impl Replica {
             match event {
                 Event::Tick => self.tick(),
                 Event::Peer(envelope) => self.receive(envelope),
+                Event::Arriving { from, message_ms } => {
+                    self.with_member(|member, out| member.group.bytes_arrive(from, message_ms, out));
+                }
                 Event::IdentityStored => self.identity_stored(),
                 Event::BootsStored => {
                     self.peer_boots.stored_now().into_iter().for_each(|envelope| self.receive(envelope));

@@ -111,6 +111,19 @@ pub(crate) fn timeout_error(is_sent_in_this_attempt: bool) -> Option<ReplyError>
     is_wrong.then_some(ReplyError::ClusterDown)
 }
 
+/// The bytes of a large message do not show that their sender is alive.
+pub(crate) fn step_keepalive() -> Option<()> {
+    is_on("arriving-bytes-ignored").then_some(())
+}
+
+pub(crate) fn excuse() -> Option<()> {
+    is_on("timeout-in-transit").then_some(())
+}
+
+pub(crate) fn put_off_resend() -> Option<()> {
+    is_on("resend-in-transit").then_some(())
+}
+
 pub(crate) fn first_seq() -> Option<u64> {
     is_on("gateway-floor").then_some(2)
 }

@@ -715,6 +715,8 @@ mod notices;
 mod older_folders;
 #[path = "cluster/replay.rs"]
 mod replay;
+#[path = "cluster/slow_links.rs"]
+mod slow_links;
 #[path = "cluster/snapshots.rs"]
 mod snapshots;
 #[path = "cluster/succession.rs"]

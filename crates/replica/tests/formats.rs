@@ -383,6 +383,7 @@ fn some_frames() -> Vec<Bytes> {
             clock_ms: 4,
         }),
         PeerMessage::Service(ServiceMessage::KeysRead { hashes: vec![1, 2] }),
+        PeerMessage::Service(ServiceMessage::InTransit),
         PeerMessage::Service(ServiceMessage::Clients { message: bytes("subscriptions") }),
         PeerMessage::Service(ServiceMessage::ServerReport { json: bytes("{}") }),
         PeerMessage::Service(ServiceMessage::FetchSnapshot { last: position, offset: 5 }),

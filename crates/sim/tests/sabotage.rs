@@ -73,6 +73,13 @@ fn a_server_that_is_silent_during_a_long_write_is_found() {
 }
 
 #[test]
+fn a_server_that_ignores_bytes_on_a_slow_link_is_found() {
+    for bug in ["arriving-bytes-ignored", "timeout-in-transit", "resend-in-transit"] {
+        is_found(bug, 1, 5);
+    }
+}
+
+#[test]
 fn an_old_timestamp_after_a_leader_change_is_found() {
     is_found("old-clock", 1, 10);
 }

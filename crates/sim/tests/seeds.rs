@@ -49,6 +49,20 @@ fn passes_with(seeds: impl IntoIterator<Item = u64>, change: impl Fn(&mut Option
     }
 }
 
+/// No election begins, and each large write succeeds and crosses each link once.
+#[test]
+fn large_writes_on_slow_links_cause_no_election() {
+    passes_with(1..=4, |options| {
+        *options = options.without_faults();
+        options.slow_down_links(&mut Prng::new(options.faults_last));
+    });
+}
+
+#[test]
+fn large_writes_on_slow_links_are_safe_during_faults() {
+    passes_with(1..=3, |options| options.slow_down_links(&mut Prng::new(options.faults_last)));
+}
+
 /// A Clerk has two deletions of one key in progress when its session expires, and sends both again in a new
 /// session. The history once gave both new names to the first deletion, so the second one seemed never to
 /// have run. (Seed 20188; here with a single key and clocks that jump by hours.)

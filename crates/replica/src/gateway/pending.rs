@@ -27,6 +27,7 @@ pub(crate) struct WaitingRead {
     pub(crate) tag: u64,
     pub(crate) caller: Caller,
     pub(crate) command: Command,
+    /// On the clock of [`Gateway::request_clock_ms`](super::Gateway::request_clock_ms).
     pub(crate) arrived_ms: u64,
     /// An earlier write of the same connection that was already sent and had no reply when the read came. The
     /// read is answered after that write.

@@ -89,7 +89,7 @@ impl Group {
     /// Makes the request wait for a read index, like a read that is not attached to a write.
     fn confirm_backup(&mut self, (connection, tag): (ConnectionId, u64)) {
         sabotage!(confirm_backup(&mut self.backups, (connection, tag)));
-        let arrived_ms = self.uptime_ms;
+        let arrived_ms = self.gateway.request_clock_ms();
         let command = Command::of(&[b"dbsize"]).expect("a valid command");
         let caller = Caller::default();
         self.reads.push(WaitingRead { connection, tag, caller, command, arrived_ms, after: None });

@@ -74,7 +74,7 @@ impl IndexRequests {
 
 impl Group {
     pub(crate) fn queue_read(&mut self, to: (ConnectionId, u64), caller: Caller, command: Command) {
-        let ((connection, tag), arrived_ms) = (to, self.uptime_ms);
+        let ((connection, tag), arrived_ms) = (to, self.gateway.request_clock_ms());
         let mut read = WaitingRead { connection, tag, caller, command, arrived_ms, after: None };
         let order = self.connections.entry(connection).or_default();
         // A read is normally attached to the connection's last write if that write is unsent. But it must not

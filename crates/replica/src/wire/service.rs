@@ -11,6 +11,7 @@
 //! | 40 | check report | position (16), digest (8), 1 = please answer (1) |
 //! | 41 | question about a quarantined write | index (8), ordinal (4) |
 //! | 42 | answer about a quarantined write | index (8), ordinal (4), then 0 = promised and the index of the members (8), 1 = has run and the position of a snapshot (16), 2 = skipped, 3 = unknown |
+//! | 43 | in transit | none |
 //! | 44 | disk room | 1 = full (1), free bytes (8), reserve in bytes (8), length of the directory's name (4), the name |
 //! | 45 | keys read | hashes (8 each), up to the end |
 //! | 46 | server report | JSON, up to the end |
@@ -32,6 +33,7 @@ const SNAPSHOT_CHUNK: u8 = 36;
 const CHECK_REPORT: u8 = 40;
 const ASK_HELD: u8 = 41;
 const HELD: u8 = 42;
+const IN_TRANSIT: u8 = 43;
 const DISK_ROOM: u8 = 44;
 const KEYS_READ: u8 = 45;
 const SERVER_REPORT: u8 = 46;
@@ -114,6 +116,9 @@ pub enum ServiceMessage {
         /// What the sender knows about the write.
         answer: HeldAnswer,
     },
+    /// The sender is receiving a large message from the recipient. A leader also sends this if it needs a
+    /// link that such a message occupies.
+    InTransit,
     /// The free space on the sender's disk, repeated every second while there is too little.
     DiskRoom(DiskRoom),
     /// The sender's clients have read keys with these hashes: a sample for the choice of keys to evict.
@@ -220,6 +225,7 @@ impl ServiceMessage {
                     HeldAnswer::Unknown => out.put_u8(UNKNOWN),
                 }
             }
+            Self::InTransit => out.put_u8(IN_TRANSIT),
             Self::DiskRoom(DiskRoom { is_short, free_bytes, reserve_bytes, folder }) => {
                 out.put_u8(DISK_ROOM);
                 out.put_u8(u8::from(*is_short));
@@ -254,6 +260,7 @@ impl ServiceMessage {
             | Self::FetchSnapshot { .. }
             | Self::AskHeld { .. }
             | Self::Held { .. }
+            | Self::InTransit
             | Self::CheckReport { .. } => 0,
         }
     }
@@ -277,6 +284,7 @@ impl ServiceMessage {
                 let rest = reader.rest();
                 Self::SnapshotChunk { last, offset, total, bytes: reader.take(rest)? }
             }
+            IN_TRANSIT => Self::InTransit,
             DISK_ROOM => {
                 let is_short = parse_flag(reader)?;
                 let (free_bytes, reserve_bytes, folder) = parse_room(reader)?;

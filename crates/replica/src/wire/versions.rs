@@ -5,7 +5,7 @@ use quorate_raft::{Body, Message};
 use super::PeerMessage;
 
 /// The newest version that this code supports. Two servers use the highest version that both support.
-pub const PROTOCOL_VERSION: u16 = 8;
+pub const PROTOCOL_VERSION: u16 = 9;
 /// The oldest version that this code supports.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;
 
@@ -15,7 +15,9 @@ const _: () = assert!(PROTOCOL_VERSION_MIN <= PROTOCOL_VERSION);
 /// of servers. There was no version 6.
 pub(crate) const VERSION_WITH_CLIENTS: u16 = 7;
 /// The first version with questions about quarantined writes.
-pub(crate) const VERSION_WITH_HELD_WRITES: u16 = 8;
+pub const VERSION_WITH_HELD_WRITES: u16 = 8;
+/// The first version in which a server reports that a large message is on its way.
+pub(crate) const VERSION_WITH_TRANSIT: u16 = 9;
 
 /// Leaves out what a server with this protocol version does not understand.
 pub(crate) fn fit(message: &mut PeerMessage, version: impl FnOnce() -> Option<u16>) {

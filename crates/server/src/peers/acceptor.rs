@@ -26,7 +26,7 @@ use super::Peers;
 use super::callers::{Call, Purpose};
 use super::check::Direction;
 use super::dialler::{GREETING_TIMEOUT, prepare};
-use super::frames::{Frames, Messages};
+use super::frames::{Frames, Received};
 use super::greeting::{Greeting, NoGreeting};
 use crate::figures::counters::Counters;
 use crate::tls::peers::unproven;
@@ -222,30 +222,33 @@ async fn receive(
     has_sent: &Cell<bool>,
 ) -> Result<(), String> {
     if !peers.thread.is_started() {
-        while let Some(messages) = frames.next().await? {
-            hand_on(peers, messages, has_sent).await;
+        while let Some(received) = frames.next().await? {
+            hand_on(peers, received, has_sent).await;
         }
         return Ok(());
     }
     let (to_loop, mut from_thread) = mpsc::channel(TURNS_AHEAD_MAX);
     let read = peers.thread.run(async move {
-        while let Some(messages) = frames.next().await? {
+        while let Some(received) = frames.next().await? {
             // If the receiver is gone, this task is about to be aborted.
-            let _ = to_loop.send(messages).await;
+            let _ = to_loop.send(received).await;
         }
         Ok(())
     });
     let take = async {
-        while let Some(messages) = from_thread.recv().await {
-            hand_on(peers, messages, has_sent).await;
+        while let Some(received) = from_thread.recv().await {
+            hand_on(peers, received, has_sent).await;
         }
     };
     tokio::join!(read, take).0
 }
 
 /// Gives messages to the main loop. Waits first if the main loop is behind.
-async fn hand_on(peers: &Peers, messages: Messages, has_sent: &Cell<bool>) {
+async fn hand_on(peers: &Peers, Received { messages, arriving }: Received, has_sent: &Cell<bool>) {
     has_sent.set(true);
+    if let Some(arriving) = arriving {
+        peers.inbox.event(arriving);
+    }
     for (envelope, bytes) in messages {
         poll_fn(|context| {
             if peers.inbox.takes_peers() {

@@ -3,9 +3,11 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_raft::NodeId;
+use quorate_replica::replica::{ARRIVING_EVERY_MS, Event};
 use quorate_replica::wire::{self, PEER_FRAME_BYTES_MAX, PeerEnvelope};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -16,8 +18,16 @@ const READ_BYTES_PER_TURN: usize = 256 << 10;
 /// The size of the length prefix before each frame.
 const PREFIX_BYTES: usize = size_of::<u32>();
 
-/// The messages of one poll, each with its length in bytes. Empty if only a part of a frame has arrived.
-pub(super) type Messages = Vec<(PeerEnvelope, usize)>;
+/// Messages, each with its length in bytes.
+type Messages = Vec<(PeerEnvelope, usize)>;
+
+/// The result of one poll.
+pub(super) struct Received {
+    /// Empty if only a part of a frame has arrived.
+    pub(super) messages: Messages,
+    /// An [`Event::Arriving`], if one is due.
+    pub(super) arriving: Option<Event>,
+}
 
 /// The receiving side of a connection from another server.
 pub(super) struct Frames<S> {
@@ -27,17 +37,27 @@ pub(super) struct Frames<S> {
     to: NodeId,
     /// Bytes read since this task last yielded.
     read_bytes: usize,
+    /// `None` if the last poll has ended between two frames.
+    incomplete: Option<Incomplete>,
+}
+
+/// The times of a connection whose polls all end inside a frame.
+struct Incomplete {
+    /// When the first bytes of the current frame arrived.
+    frame_begun: Instant,
+    /// When the first of these polls ended, or when the last [`Event::Arriving`] was due.
+    reported: Instant,
 }
 
 impl<S: AsyncRead + Unpin> Frames<S> {
     /// `buffer` has the bytes that came with the greeting.
     pub(super) fn new(stream: S, buffer: BytesMut, from: NodeId, to: NodeId) -> Self {
-        Self { stream, buffer, from, to, read_bytes: 0 }
+        Self { stream, buffer, from, to, read_bytes: 0, incomplete: None }
     }
 
     /// Waits until something arrives. `None` at the end of the connection. An error describes what the other
     /// side did wrong.
-    pub(super) async fn next(&mut self) -> Result<Option<Messages>, String> {
+    pub(super) async fn next(&mut self) -> Result<Option<Received>, String> {
         if self.read_bytes >= READ_BYTES_PER_TURN {
             self.read_bytes = 0;
             tokio::task::yield_now().await;
@@ -45,7 +65,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         poll_fn(|context| self.poll(context)).await
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Messages>, String>> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Received>, String>> {
         let (mut messages, before) = (Messages::new(), self.read_bytes);
         loop {
             let missing = self.decode(&mut messages)?;
@@ -64,7 +84,27 @@ impl<S: AsyncRead + Unpin> Frames<S> {
                 Poll::Pending => return Poll::Pending,
             }
         }
-        Poll::Ready(Ok(Some(messages)))
+        let arriving = self.arriving(!messages.is_empty());
+        Poll::Ready(Ok(Some(Received { messages, arriving })))
+    }
+
+    /// The report that bytes arrive, if it is due. Called after a poll in which bytes have arrived.
+    fn arriving(&mut self, has_ended_frame: bool) -> Option<Event> {
+        if self.buffer.is_empty() {
+            self.incomplete = None;
+            return None;
+        }
+        let now = Instant::now();
+        let incomplete = self.incomplete.get_or_insert(Incomplete { frame_begun: now, reported: now });
+        if has_ended_frame {
+            incomplete.frame_begun = now;
+        }
+        if now - incomplete.reported < Duration::from_millis(ARRIVING_EVERY_MS) {
+            return None;
+        }
+        incomplete.reported = now;
+        let message_ms = u64::try_from((now - incomplete.frame_begun).as_millis()).unwrap_or(u64::MAX);
+        Some(Event::Arriving { from: self.from, message_ms })
     }
 
     /// Takes all whole frames out of the buffer. Returns how many bytes the next frame still needs.
@@ -99,5 +139,30 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             messages.push((envelope, length));
         }
         Ok(PREFIX_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::runtime::LocalRuntime;
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_frame_that_takes_long_are_reported() {
+        LocalRuntime::new().unwrap().block_on(async {
+            let [from, to] = [1, 2].map(|id| NodeId::new(id).unwrap());
+            let (mut sender, receiver) = tokio::io::duplex(64);
+            let mut frames = Frames::new(receiver, BytesMut::new(), from, to);
+            sender.write_u32_le(1_000).await.unwrap();
+            assert!(frames.next().await.unwrap().unwrap().arriving.is_none());
+            let long_ago = Instant::now() - Duration::from_secs(1);
+            *frames.incomplete.as_mut().unwrap() = Incomplete { frame_begun: long_ago, reported: long_ago };
+            sender.write_u8(0).await.unwrap();
+            let arriving = frames.next().await.unwrap().unwrap().arriving;
+            assert!(matches!(arriving, Some(Event::Arriving { message_ms: 1_000.., .. })), "{arriving:?}");
+            assert!(frames.incomplete.unwrap().reported > long_ago, "the next report is due later");
+        });
     }
 }

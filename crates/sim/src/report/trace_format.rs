@@ -47,6 +47,7 @@ impl fmt::Display for PeerText<'_> {
             PeerMessage::Service(ServiceMessage::ServerReport { json }) => {
                 write!(f, "a server report of {} bytes", json.len())
             }
+            PeerMessage::Service(ServiceMessage::InTransit) => f.write_str("in transit"),
             PeerMessage::Service(ServiceMessage::KeysRead { hashes }) => {
                 write!(f, "{} keys were read", hashes.len())
             }

@@ -30,6 +30,10 @@ pub struct Flags {
     /// The servers have a socket thread, whose reports need up to this time to reach the main loop.
     #[serde(with = "duration::or_off", default)]
     pub socket_thread_delay: Option<Micros>,
+    /// Until the faults end, each link between servers has this speed, and a client sends writes that occupy
+    /// a link for seconds.
+    #[serde(default)]
+    pub link_bytes_per_second: Option<u64>,
     /// The probability that a message of the first server contains an impossible value.
     #[serde(default)]
     pub impossible_values: f64,

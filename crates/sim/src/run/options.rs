@@ -372,6 +372,13 @@ impl Options {
         self
     }
 
+    /// Makes the links slow, and adds large writes. The other clients leave the links mostly idle.
+    pub fn slow_down_links(&mut self, prng: &mut Prng) {
+        self.faults.flags.link_bytes_per_second = Some(prng.between(200_000, 400_000));
+        self.workload.padding_max = self.workload.padding_max.min(32);
+        self.workload.think_max = self.workload.think_max.max(100 * MS);
+    }
+
     fn run_out_of_memory(&mut self, prng: &mut Prng) {
         self.faults.flags.restarts_for_snapshots = prng.chance(0.05);
         if prng.chance(0.05) && self.faults.flags.memory_bytes_max.is_none() {

@@ -429,6 +429,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         "a server sends no keepalives during a long write, so it loses its leadership",
         costly_writes::very_long_scripts,
     ),
+    named(
+        "arriving-bytes-ignored",
+        "the bytes of a large entry on a slow link are no keepalive, so an election begins",
+        costly_writes::slow_links,
+    ),
+    named("timeout-in-transit", "a write times out while its bytes arrive", costly_writes::slow_links),
+    named("resend-in-transit", "a write is sent again while its bytes arrive", costly_writes::slow_links),
     named("resent-without-watch", "a resent transaction ignores its WATCH", conditions::transactions),
     named(
         "write-without-permission",

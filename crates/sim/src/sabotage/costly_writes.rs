@@ -82,3 +82,10 @@ pub(super) fn poison_on_disk(options: &mut Options, prng: &mut Prng) {
     (options.spares, options.faults.change) = (2, Some(3 * SECOND));
     (options.host.log_bytes_max, options.host.log_memory_bytes) = (NO_SNAPSHOTS, 0);
 }
+
+/// Large writes on slow links, without another reason for an election.
+pub(super) fn slow_links(options: &mut Options, prng: &mut Prng) {
+    *options = options.without_faults();
+    options.nodes = options.nodes.clamp(3, 5);
+    options.slow_down_links(prng);
+}

@@ -9,7 +9,7 @@ use quorate_replica::command::Reply;
 use quorate_replica::disk_queue::DiskQueue;
 use quorate_replica::replica::{DiskWrite, Event, Now, Replica, Request};
 use quorate_replica::transfer::snapshot_worker::SnapshotWorker;
-use quorate_replica::wire::PROTOCOL_VERSION;
+use quorate_replica::wire::{PROTOCOL_VERSION, VERSION_WITH_HELD_WRITES};
 use quorate_storage::{FolderLock, Identity, Incarnation, KnownBoots, ProcessRecord, SimDisk, Wal};
 
 use crate::checks::ledger::HostLedger;
@@ -207,7 +207,7 @@ impl Host {
             address: Box::default(),
             client_address: Box::default(),
             program: format!("0.{}.0", self.level_max).into(),
-            protocol: PROTOCOL_VERSION - u16::from(self.has_old_program),
+            protocol: if self.has_old_program { VERSION_WITH_HELD_WRITES - 1 } else { PROTOCOL_VERSION },
             level_min: LEVEL_MIN,
             level_max: self.level_max,
         }

@@ -7,7 +7,7 @@
 //! | `schedule`, `prng` | the virtual clock with its event queue, and the random numbers |
 //! | `host`, `shell` | the state of a server, and the loop that runs its replica |
 //! | `disk`, `snapshots` | a server's log writes and snapshot work |
-//! | `network`, `links` | messages and connections between servers |
+//! | `network`, `links`, `slow_links` | messages and connections between servers |
 //! | `client_links`, `client_side`, `socket_thread` | connections of clients, and a server's frontend |
 //! | `faults`, `damage`, `bad_memory`, `corruption` | crashes, partitions, lost data and wrong values |
 //! | `long_write`, `poison` | writes that take long, or that crash servers |
@@ -32,6 +32,7 @@ pub mod prng;
 pub mod schedule;
 pub mod shell;
 mod shutdown;
+mod slow_links;
 pub mod snapshots;
 mod socket_thread;
 pub(crate) mod subscribers;
@@ -62,6 +63,7 @@ use crate::world::operator::Operator;
 use crate::world::poison::Poison;
 use crate::world::prng::Prng;
 use crate::world::schedule::{MS, Micros, Schedule};
+use crate::world::slow_links::{LARGE_WRITE_EVERY, SlowLinks};
 use crate::world::socket_thread::Report;
 
 pub type ClientIndex = usize;
@@ -88,6 +90,14 @@ pub enum SimEvent {
     },
     /// A message between servers arrives.
     Arrival(Flight),
+    /// A part of a message arrives over a slow link.
+    Arriving {
+        from: HostIndex,
+        to: HostIndex,
+        message_ms: u64,
+    },
+    /// A client may begin a large write.
+    LargeWrite,
     /// A server notices that its link to a peer works.
     LinkUp {
         host: HostIndex,
@@ -215,6 +225,7 @@ pub struct World {
     pub(crate) phase: Phase,
     pub(crate) hosts: Vec<Host>,
     pub(crate) network: Network,
+    slow_links: SlowLinks,
     pub(crate) client_links: ClientLinks,
     pub(crate) clients: Vec<Client>,
     pub(crate) workload: Workload,
@@ -288,6 +299,7 @@ impl World {
             phase: Phase::Faulty,
             hosts,
             network,
+            slow_links: SlowLinks::default(),
             client_links: ClientLinks::default(),
             clients,
             workload,
@@ -320,6 +332,9 @@ impl World {
         for client in 0..world.clients.len() {
             let delay = world.random.client_links.between(0, 1_000 * MS);
             world.schedule.after(delay, SimEvent::ClientWakes { client });
+        }
+        if world.options.faults.flags.link_bytes_per_second.is_some() {
+            world.schedule.after(LARGE_WRITE_EVERY, SimEvent::LargeWrite);
         }
         world.schedule_faults();
         world
@@ -362,6 +377,8 @@ impl World {
             SimEvent::Start { host } => self.start(host)?,
             SimEvent::Process { host, life, what } => self.dispatch_in_process(host, life, what)?,
             SimEvent::Arrival(flight) => self.arrival(&flight)?,
+            SimEvent::Arriving { from, to, message_ms } => self.bytes_arrive(from, to, message_ms),
+            SimEvent::LargeWrite => self.write_large(),
             SimEvent::LinkUp { host, peer } => self.link_up(host, peer),
             SimEvent::LinkDown { host, peer, life } if self.hosts[peer].life == life => {
                 self.link_down(host, peer);

@@ -30,6 +30,7 @@ use crate::run::options::{HostOptions, SLOW_WAKE_MAX};
 use crate::world::client_links::Received;
 use crate::world::host::{FolderCopy, Host, Process, host_of, node_id};
 use crate::world::network::{Flight, HostIndex};
+use crate::world::slow_links::LARGE_WRITER;
 use crate::world::{ProcessEvent, SimEvent, World};
 
 /// The most requests in one step. Further requests wait for the next step, in which the replica may have no
@@ -273,7 +274,7 @@ impl World {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         process.ticks += 1;
         for (connection, accepted) in &process.accepted {
-            answered::check(host, process.ticks, *connection, accepted)?;
+            answered::check(host, process.ticks, (*connection, accepted), &self.options.faults.flags)?;
         }
         let ticks = process.ticks;
         self.give(host, Event::Tick);
@@ -518,7 +519,8 @@ impl World {
             let mut bytes = BytesMut::new();
             wire::encode(&envelope, &mut bytes);
             self.counts.messages += 1;
-            let flights = self.network.send(self.schedule.now(), host, to, &bytes.freeze());
+            let sent_at = self.transmit(host, to, bytes.len());
+            let flights = self.network.send(sent_at, host, to, &bytes.freeze());
             let text = PeerText(&envelope.message);
             if self.trace.has_all() || self.trace.is_on() && flights.len() != 1 && !text.is_routine() {
                 let fate = match flights.len() {
@@ -546,6 +548,9 @@ impl World {
         self.step_clients(host, Input::Published(&published))?;
         self.step_clients(host, Input::Changed(changed.as_deref(), &answers))?;
         for Answer { connection, tag, reply } in answers {
+            if connection == LARGE_WRITER {
+                self.large_write_answered(&reply)?;
+            }
             self.count_error(&reply);
             let Some(process) = self.hosts[host].process.as_mut() else { return Ok(()) };
             if process.client_side.clients.get(connection).is_some() {
