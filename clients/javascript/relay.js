@@ -17,7 +17,7 @@ const { ClientTransaction, ConnectionState, ReplyMode, Watch } = require("./stat
 const SESSION_TTL_MS = 600_000;
 /**
  * After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
- * replies. The server stores at most 16 MiB of replies.
+ * replies. The server stores at most 64 MiB of replies.
  */
 const KEPT_ANSWERS_MAX = 1_000;
 /**

@@ -100,7 +100,7 @@ use state::{ClientTransaction, ConnectionState, ReplyMode, Watch};
 /// lost.
 pub const SESSION_TTL_MS: u64 = 600_000;
 /// After this many commands, the relay sends `SESSION USE` again, so that the server can forget their stored
-/// replies. The server stores at most 16 MiB of replies.
+/// replies. The server stores at most 64 MiB of replies.
 pub const KEPT_ANSWERS_MAX: u64 = 1_000;
 /// If this many healthy servers close the connection instead of answering a command, the command is the
 /// cause, and the client is disconnected.

@@ -18,8 +18,8 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 /// read.
 const WAITING_MAX: usize = 8_192;
 /// The most bytes of one client's commands that may wait for an answer. The writes of all clients share one
-/// queue, so a client that sends megabytes in advance delays all other clients. Two commands of the maximum
-/// size fit, so that the next command is ready when the first is answered.
+/// queue, so a client that sends megabytes in advance delays all other clients. A single larger command is
+/// allowed.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The connection state of one client.

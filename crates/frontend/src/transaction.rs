@@ -7,16 +7,20 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use quorate_keyspace::{self as keyspace, Reply as Data, WatchedKey};
 use quorate_replica::command::{Operation, Reply, Seq, SessionId};
+use quorate_replica::config::WRITE_BYTES_MAX;
 use quorate_replica::machine::entry::LoggedWrite;
+use quorate_resp::CommandLimits;
 
 use crate::Key;
 
-/// The most bytes of all commands of one transaction. The log cannot store a larger transaction.
-pub const TRANSACTION_BYTES_MAX: usize = 10 << 20;
+/// The most bytes of all commands of one transaction. A command with the largest value fits.
+pub const TRANSACTION_BYTES_MAX: usize = CommandLimits::DEFAULT.command_bytes_max as usize;
 /// Memory of a queued command besides its arguments.
 const QUEUED_BYTES: usize = 96;
 /// The most memory of all keys of `WATCH`. The keys become part of the transaction in the log.
 const WATCHED_BYTES_MAX: usize = 1 << 20;
+
+const _: () = assert!(TRANSACTION_BYTES_MAX < WRITE_BYTES_MAX);
 
 /// Identifies a command by its session and sequence number, so that it runs exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -124,6 +124,15 @@ pub fn dump_for(dialect: Dialect, value: Record<'_>, seed: u64) -> Vec<u8> {
     out
 }
 
+/// The payload of `DUMP` for a string.
+pub fn of_string(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len() + 32);
+    out.push(STRING);
+    put_text(&mut out, text);
+    seal(&mut out, VERSIONS[0]);
+    out
+}
+
 /// Converts a payload of [`dump()`] to another dialect. `None` if the payload is equal in all dialects.
 pub fn converted(payload: &[u8], dialect: Dialect) -> Option<Vec<u8>> {
     if !matches!(payload.first(), Some(&(STREAM | EXPIRING_HASH))) {

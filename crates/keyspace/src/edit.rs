@@ -23,12 +23,14 @@ use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::history::Mark;
 use crate::keyspace::Keyspace;
+use crate::long_strings::LEVEL_OF_LARGE_VALUES;
 use crate::news::{Events, Message, Route};
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::scripts::Scripts;
 use crate::slot::{Slot, is_copied};
 use crate::spec::{CommandResult, Spec};
+use crate::value::large::CHUNK_BYTES;
 use crate::value::{Meta, Value};
 use crate::view::{Context, LEVEL_OF_DATA_BUDGETS, View};
 pub(crate) use collections::ITEM_WORK;
@@ -82,6 +84,9 @@ const CHUNK_LIST_PART: usize = 1_024;
 const MESSAGE_BYTES: usize = 96;
 /// The largest offset at which a write is not charged for the zeros that fill a gap before the offset.
 const SMALL_GAP: usize = 256;
+/// The zeros that fill a gap share their memory until they change. So a long gap is charged only this
+/// fraction (1/n) of its bytes.
+const LONG_GAP_PART: usize = 4;
 /// A command is *sealed* at its first change if its charges and its estimated work are still within these
 /// limits. A sealed command runs to its end without a budget. Any other command gets undo records instead.
 const SEALED_NS_MAX: u64 = 200_000;
@@ -235,9 +240,23 @@ impl<'a> Edit<'a> {
             // Zeros that fill a gap count as if they had been sent.
             let length = self.string(key)?.map_or(0, Record::len);
             let gap = offset.saturating_sub(length);
-            paid(charge_to_read(gap) && charge_bytes(gap))?;
+            self.charge_gap(gap)?;
         }
         self.change(key, |slot, version| slot.write(offset, bytes, version))
+    }
+
+    /// Charges for the zeros that extend a string. A long gap must also fit below the memory limit, which a
+    /// command of a few bytes could otherwise exceed by the size of the largest string.
+    fn charge_gap(&self, gap: usize) -> Result<(), CommandError> {
+        if !self.context.is_long(gap) {
+            return paid(charge_to_read(gap) && charge_bytes(gap));
+        }
+        let limits = self.context.limits;
+        let used = self.view().state()?.used_by(self.context) + limits.other_bytes + gap as u64;
+        if limits.memory_bytes_max != 0 && used > limits.memory_bytes_max {
+            return Err(CommandError::OutOfMemory { used, limit: limits.memory_bytes_max });
+        }
+        paid(charge_to_read(gap) && charge_bytes(gap / LONG_GAP_PART))
     }
 
     /// Sets a key to the value of the key `from`. `deadline_ms` is 0 if the key never expires.
@@ -384,12 +403,37 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// Fails if the data and this reply together need more than `bytes_max`, see [`Keyspace::write_within`].
+    /// The reply with a string that the command is about to change. The reply shares the bytes, which costs
+    /// nothing, so the command may get no undo records. It must then fail before the change.
+    pub(crate) fn old_string(&self, key: &[u8]) -> CommandResult {
+        self.checked_old(self.string(key)?)
+    }
+
+    /// Like [`Edit::old_string`], for a string that the command has already found.
+    pub(crate) fn checked_old(&self, old: Option<Record<'_>>) -> CommandResult {
+        let reply = old.map_or(Reply::Nil, |old| Reply::Value(old.value()));
+        if self.undo.is_none() { self.check_reply(reply) } else { Ok(reply) }
+    }
+
+    /// Fails if a session cannot store this reply, and the command can still end without a change. A command
+    /// that copies a large reply has undo records, see [`Edit::prepare`].
+    fn check_reply(&self, reply: Reply) -> CommandResult {
+        let is_too_large = self.context.reply_bytes_max.is_some_and(|max| reply.value_bytes() as u64 > max);
+        if is_too_large && (self.undo.is_some() || !self.has_changed) {
+            return Err(ErrorText::ReplyTooLarge.into());
+        }
+        Ok(reply)
+    }
+
+    /// Fails if the reply is too large to store, or if the data and this reply together need more than
+    /// `bytes_max`, see [`Keyspace::write_within`].
     pub(crate) fn check_stored(&self, reply: Reply, bytes_max: Option<u64>) -> CommandResult {
+        let reply = self.check_reply(reply)?;
         let Some(bytes_max) = bytes_max else { return Ok(reply) };
         let (state, limits) = (self.view().state()?, self.context.limits);
-        // A reply that is larger than the largest value is not stored.
-        let stored = Some(reply.value_bytes() as u64).filter(|bytes| *bytes <= limits.value_bytes_max);
+        // At lower format levels, a reply that is larger than the largest value is not stored.
+        let stored_max = self.context.reply_bytes_max.unwrap_or(limits.value_bytes_max);
+        let stored = Some(reply.value_bytes() as u64).filter(|bytes| *bytes <= stored_max);
         let used = state.used_by(self.context) + stored.unwrap_or(0);
         if used <= bytes_max {
             return Ok(reply);
@@ -411,6 +455,15 @@ impl<'a> Edit<'a> {
     /// Fails if a value may not have this size.
     pub(crate) fn check_value(&self, bytes: usize) -> Result<(), CommandError> {
         check_bytes(bytes, self.context.limits.value_bytes_max)
+    }
+
+    /// Fails if `RESTORE` may not create a string of this size. Redis compresses its payloads, so a command
+    /// can carry a string that is longer than a value.
+    pub(crate) fn check_restored(&self, bytes: usize) -> Result<(), CommandError> {
+        match self.context.has_level(LEVEL_OF_LARGE_VALUES) {
+            true => self.check_string(bytes),
+            false => self.check_value(bytes),
+        }
     }
 
     /// Fails if a string that is changed in place may not have this size.
@@ -443,6 +496,11 @@ impl<'a> Edit<'a> {
         let (true, Some(state)) = (self.is_transaction, &self.state) else { return Ok(()) };
         self.context.charge(CHANGE_WORK)?;
         match state.find(self.database, key) {
+            // The first change copies the list of chunks, and every change may copy one chunk.
+            Some(old) if self.context.is_long(old.len()) => {
+                let list = if is_changed(old, state) { 0 } else { old.len() / CHUNK_LIST_PART };
+                paid(charge_for(CHUNK_BYTES as u64 / 4, list) && charge_bytes(list + CHUNK_BYTES))
+            }
             Some(old) if !is_changed(old, state) => self.context.charge_bytes(old.len()),
             _ => Ok(()),
         }

@@ -261,6 +261,7 @@ error_texts! {
     231 Imported "READONLY a move between this cluster and another server keeps this database closed: see `quorate import SOURCE --status`"
     232 CrossSlot "CROSSSLOT Keys in request don't hash to the same slot; nothing was changed. Give them the same {tag}, or keep them in one of the databases 1 to 15"
     240 ScriptSeesOneGroup "CROSSSLOT a script runs in one group, so KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB or FLUSHALL would miss the keys of the others; nothing was changed. Send that command outside of the script. Except for FLUSHALL, you can also give the script a key with the {tag} of its keys, or keep them in one of the databases 1 to 15"
+    235 ReplyTooLarge "ERR the reply would have more than 31 MiB, which a session cannot store for a retry; nothing was changed. Ask for fewer elements, or read the value with a separate command"
     230 Skipped "ERR not executed: this command has ended or blocked the servers that tried to run it, so all of them skip it"
     146 SetIdBelowDeleted "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
     145 NumberOfFields "ERR Number of fields must be a positive integer"

@@ -398,7 +398,7 @@ impl Keyspace {
                 let is_undone = call.spec.is_undone() || bytes_max.is_some();
                 let mut edit = Edit::new(Some(self), context, is_undone);
                 let mut result = run(&mut edit, call);
-                if bytes_max.is_some() {
+                if bytes_max.is_some() || context.reply_bytes_max.is_some() {
                     result = result.and_then(|reply| edit.check_stored(reply, bytes_max));
                 }
                 edit.end(result.is_ok());

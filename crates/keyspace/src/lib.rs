@@ -32,6 +32,7 @@
 //! | `edit` | The interface for writing, with undo |
 //! | `reply`, `error` | Replies and errors, and their stored encoding |
 //! | `data_budget`, `costs` | The budget of a command, and what access to data costs |
+//! | `long_strings` | The limits of values and strings, and the costs of strings that are too long to copy |
 //! | `sizes` | The formulas of accounted memory |
 //! | `database`, `key_table`, `page` | A database, its hash tables, and their buckets |
 //! | `record`, `slot`, `value` | A key that is read, a key that is changed, and a value outside of a page |
@@ -71,6 +72,7 @@ mod hyperloglog;
 mod key_table;
 pub mod keyspace;
 pub mod load;
+pub mod long_strings;
 pub mod news;
 mod page;
 mod patterns;

@@ -24,6 +24,7 @@ use crate::data_budget::{DataBudget, charge_bytes, charge_ns, is_exceeded};
 use crate::database::{Database, Hashed, is_expired};
 use crate::error::{CommandError, ErrorText};
 use crate::keyspace::Keyspace;
+use crate::long_strings::LEVEL_OF_LARGE_VALUES;
 use crate::record::Record;
 use crate::reply::Reply;
 use crate::slots::Touched;
@@ -44,10 +45,6 @@ pub struct Limits {
     pub other_bytes: u64,
 }
 
-/// A string that commands such as `SETBIT` and `APPEND` change in place can grow to this many times
-/// [`Limits::value_bytes_max`]. A single command could not carry so large a value.
-pub const STRING_VALUES: u64 = 2;
-
 /// A special value of the memory limit: a disk that the group needs is full, so nothing may add data, not
 /// even inside scripts. It is used only at format levels whose log can contain scripts.
 pub const FULL_DISK: u64 = u64::MAX;
@@ -60,9 +57,9 @@ pub const WORK_NS: u64 = 100;
 /// A limit for work that no estimate of a command can reach.
 const ANY_WORK: u64 = u64::MAX / 2;
 /// The number of bytes that count as one unit of work.
-const BYTES_PER_WORK: usize = 100;
+pub(crate) const BYTES_PER_WORK: usize = 100;
 /// The most bytes that one command or transaction may read or copy by its own estimate.
-const ESTIMATED_BYTES_MAX: usize = WORK_MAX as usize * BYTES_PER_WORK;
+pub(crate) const ESTIMATED_BYTES_MAX: usize = WORK_MAX as usize * BYTES_PER_WORK;
 /// The estimated work of removing one expired field, if many are removed together.
 pub(crate) const EXPIRED_WORK: u64 = 2;
 
@@ -95,6 +92,8 @@ pub struct Context {
     estimated_bytes: Cell<usize>,
     data_budget: DataBudget,
     pub(crate) touched: Touched,
+    /// A write with a larger reply is refused, see [`Context::storing`].
+    pub(crate) reply_bytes_max: Option<u64>,
     /// `None` if a script may do everything.
     permissions: Option<Arc<dyn Permissions>>,
 }
@@ -129,6 +128,7 @@ impl Context {
             estimated_bytes: Cell::new(0),
             data_budget: DataBudget::of_read(),
             touched: Touched::default(),
+            reply_bytes_max: None,
             permissions: None,
         }
     }
@@ -148,6 +148,14 @@ impl Context {
     #[must_use]
     pub fn importing(mut self, is_import: bool) -> Self {
         self.touched.is_import = is_import;
+        self
+    }
+
+    /// Sets the most bytes of the reply, if a session stores it for retries. From [`LEVEL_OF_LARGE_VALUES`]
+    /// on, a write with a larger reply fails and changes nothing. Call this after [`Context::at_level`].
+    #[must_use]
+    pub fn storing(mut self, reply_bytes_max: Option<u64>) -> Self {
+        self.reply_bytes_max = reply_bytes_max.filter(|_| self.has_level(LEVEL_OF_LARGE_VALUES));
         self
     }
 
@@ -297,12 +305,6 @@ impl Context {
         self.charge(estimate)
     }
 
-    /// The most bytes of a string that is changed in place.
-    pub(crate) fn string_bytes_max(&self) -> u64 {
-        let values = if self.has_level(LEVEL_OF_REAL_WORK) { STRING_VALUES } else { 1 };
-        self.limits.value_bytes_max.saturating_mul(values)
-    }
-
     /// Adds to the estimate of work, before the work is done.
     ///
     /// A command with a high estimate gets undo records. The estimate itself stops only two kinds of
@@ -335,7 +337,7 @@ impl Context {
 }
 
 /// Charges for the values in an array. They are shared with their keys, but each client gets a copy. A single
-/// value needs no charge, because it is never too large.
+/// value needs no charge, because it is sent piece by piece.
 fn charge_for_copies(items: &[Reply]) -> bool {
     charge_bytes(items.iter().map(Reply::shared_bytes).sum())
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use quorate_client::pipeline::Pipeline;
+use quorate_keyspace::dump;
+use quorate_keyspace::long_strings::STRING_BYTES_MAX;
 use quorate_resp::Frame;
 
 use crate::Target;
 use crate::keys::{self, Content, Name, Pieces, Scan, error_in, words};
 
-/// The most bytes of one encoded reply. No `DUMP` returns more.
-const REPLY_BYTES_MAX: usize = 512 << 20;
+/// The most bytes of one encoded reply. The longest string fits, and no `DUMP` returns more.
+const REPLY_BYTES_MAX: usize = STRING_BYTES_MAX as usize + (1 << 10);
 /// The most bytes of values to read at once, unless a single value is larger.
 const VALUES_BYTES: u64 = 8 << 20;
 
@@ -80,7 +82,26 @@ impl Cluster {
     /// Reads the values and expiry times of these keys.
     pub(crate) async fn read(&self, names: &[Name]) -> anyhow::Result<Vec<Content>> {
         let questions = keys::read(names);
-        keys::values(&questions, self.send(&questions).await?)
+        let mut values = keys::values(&questions, self.send(&questions).await?)?;
+        for (name, value) in names.iter().zip(&mut values).filter(|(_, value)| value.is_err()) {
+            if let Some(string) = self.read_string(name).await? {
+                *value = string;
+            }
+        }
+        Ok(values)
+    }
+
+    /// Reads a string that is too long for `DUMP`, which has to copy it. `None` if the key has another type.
+    async fn read_string(&self, name: &Name) -> anyhow::Result<Option<Content>> {
+        let questions = keys::about([name], &["GET", "PEXPIRETIME"]);
+        let mut answers = keys::answers(&questions, self.send(&questions).await?)?;
+        if error_in(&answers).is_some() {
+            return Ok(None);
+        }
+        if let Some(Frame::Bulk(text)) = answers.first_mut() {
+            *text = dump::of_string(text).into();
+        }
+        Ok(Some(keys::value(&answers, 0)))
     }
 
     /// Builds a large value under its temporary name. If the cluster refuses a piece, deletes the partial

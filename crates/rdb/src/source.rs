@@ -3,14 +3,15 @@
 use std::io::{ErrorKind, Read};
 
 use quorate_keyspace::dump::checksum_after;
+use quorate_keyspace::long_strings::STRING_BYTES_MAX;
 
 use crate::RdbError;
 
 /// The most bytes to read from the file at once.
 const READ_BYTES: usize = 256 << 10;
 /// The most bytes of a value that is kept. A larger value is read and dropped, because Quorate cannot store
-/// it.
-pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
+/// it. The longest string fits with its type and length.
+pub(crate) const VALUE_BYTES_MAX: u64 = STRING_BYTES_MAX + (1 << 10);
 
 /// The code that stands in place of a string's length if the string is compressed with LZF.
 const COMPRESSED: u8 = 3;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_keyspace::Placement;
 use quorate_keyspace::history::HISTORY_BYTES_MAX;
+use quorate_keyspace::long_strings::VALUE_BYTES_MAX;
 use quorate_keyspace::view::WORK_MAX;
 use quorate_raft::{ENTRY_OVERHEAD_BYTES, NodeId};
 use quorate_storage::{Incarnation, Past, QuarantinedWrites};
@@ -117,14 +118,21 @@ pub const QUICK_READ_WORK_MAX: u64 = 20_000;
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 << 10;
 /// Default for [`Config::snapshot_bytes_per_second`].
 pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
-/// The most bytes of one proposal: enough for one write of [`WRITE_BYTES_MAX`].
-const ENTRY_BYTES_MAX: usize = 12 << 20;
+/// The most bytes of one proposal: enough for the items of one message from a gateway, and evictions.
+const ENTRY_BYTES_MAX: usize = (32 << 20) - (64 << 10);
 /// The most bytes of one encoded write: the largest command of a client, and some reserve.
-pub const WRITE_BYTES_MAX: usize = 10 << 20;
+pub const WRITE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (512 << 10);
+/// The most bytes of one encoded write below
+/// [`LEVEL_OF_LARGE_VALUES`](quorate_keyspace::long_strings::LEVEL_OF_LARGE_VALUES). A leader of an older
+/// version drops a larger write, and the later writes of its gateway would wait forever.
+pub(crate) const OLD_WRITE_BYTES_MAX: usize = 10 << 20;
+/// The most bytes of the items in one message from a gateway: the largest write, with its user and the head
+/// of its bundle.
+pub(crate) const ITEMS_BYTES_MAX: usize = WRITE_BYTES_MAX + (256 << 10);
 
-const _: () = assert!(WRITE_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);
+const _: () = assert!(ITEMS_BYTES_MAX + BUNDLE_BYTES_MAX < ENTRY_BYTES_MAX);
 const _: () = assert!(ENTRY_BYTES_MAX + ENTRY_OVERHEAD_BYTES < quorate_storage::ENTRY_BYTES_MAX);
-const _: () = assert!(2 * ENTRY_BYTES_MAX < crate::wire::PEER_FRAME_BYTES_MAX);
+const _: () = assert!(ENTRY_BYTES_MAX + (32 << 10) < crate::wire::PEER_FRAME_BYTES_MAX);
 
 /// Checks that the placement in a server's settings (`wanted`) equals the placement in its state (`found`).
 /// Otherwise a server that was restored from the wrong backup would answer for keys that it does not have.

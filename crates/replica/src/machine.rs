@@ -96,7 +96,7 @@ pub struct Machine {
     /// The keyspace also holds the replicated time.
     pub(crate) keyspace: Keyspace,
     sessions: Sessions,
-    /// `None` until the founding entry is applied.
+    /// The limits of the founding entry; `None` until that entry is applied.
     pub(crate) limits: Option<StateLimits>,
     /// `None` while the members are the founding ones.
     membership: Option<Arc<Membership>>,
@@ -181,9 +181,9 @@ impl Machine {
         self.level >= LEVEL_OF_MIGRATIONS
     }
 
-    /// The limits of the state. `None` before the founding entry.
-    pub fn limits(&self) -> Option<&StateLimits> {
-        self.limits.as_ref()
+    /// The limits that apply at the current format level. `None` before the founding entry.
+    pub fn limits(&self) -> Option<StateLimits> {
+        self.limits.map(|limits| limits.at_level(self.level))
     }
 
     /// The members at the last applied entry; `None` while they are the founding ones.
@@ -309,8 +309,7 @@ impl Machine {
 
     /// The limits for commands that change nothing.
     pub(crate) fn read_limits(&self) -> Limits {
-        let StateLimits { key_bytes_max, value_bytes_max, .. } = self.limits.unwrap_or_default();
-        Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 }
+        self.limits().unwrap_or_default().of_commands()
     }
 
     /// Applies the next entry. Returns the digest of the new state if the entry asks the servers to compare
@@ -372,7 +371,7 @@ impl Machine {
         self.begin_changes(batch.next_key.index);
         self.advance(stamp_ms, items);
         // The founding entry, which sets the limits, always comes before the first batch.
-        let Some(mut limits) = self.limits else { return };
+        let Some(mut limits) = self.limits() else { return };
         if self.continues_sessions() {
             limits.session_window = u64::MAX;
         }
@@ -491,8 +490,9 @@ impl Machine {
                         Err(error) => return (error, false),
                     }
                     batch.is_import = machine.is_import(session) || machine.writes_for_run(session);
+                    batch.reply_bytes_max = Some(limits.reply_bytes_max());
                     let reply = machine.run(batch, caller, command, limits);
-                    (batch.room, batch.is_import) = (None, false);
+                    (batch.room, batch.reply_bytes_max, batch.is_import) = (None, None, false);
                     let is_recorded = machine.is_recorded(session, command, &reply);
                     (reply, is_recorded)
                 };
@@ -553,14 +553,11 @@ impl Machine {
         limits: &StateLimits,
     ) -> quorate_keyspace::Reply {
         sabotage!(run(self, batch, caller, command, limits));
-        let limits = Limits {
-            key_bytes_max: limits.key_bytes_max,
-            value_bytes_max: limits.value_bytes_max,
-            memory_bytes_max: batch.memory_bytes_max,
-            other_bytes: self.session_bytes(),
-        };
+        let (memory_bytes_max, other_bytes) = (batch.memory_bytes_max, self.session_bytes());
+        let limits = Limits { memory_bytes_max, other_bytes, ..limits.of_commands() };
         let context = Context::new(limits, self.now_ms(), batch.next_seed())
             .at_level(self.level)
+            .storing(batch.reply_bytes_max)
             .importing(batch.is_import)
             .permitted(self.script_permissions(caller, command));
         let reply = self.keyspace.write_within(command, &context, batch.room);

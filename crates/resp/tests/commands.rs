@@ -253,7 +253,7 @@ fn a_refused_command_is_not_buffered() {
         buffer.extend_from_slice(&chunk);
     }
     buffer.extend_from_slice(b"\r\nPING\r\n");
-    let refusal = TooLarge::Bytes { bytes: 104_857_600 + 27, command_bytes_max: 9 << 20 };
+    let refusal = TooLarge::Bytes { bytes: 104_857_600 + 27, command_bytes_max: 31_719_424 };
     assert_eq!(decoder.decode(&mut buffer), Ok(Some(Incoming::TooLarge(refusal))));
     let Ok(Some(Incoming::Command(command))) = decoder.decode(&mut buffer) else { panic!("a command") };
     assert_eq!(command.name(), &Bytes::from_static(b"PING"));

@@ -7,7 +7,7 @@ use crate::settings::Change;
 
 /// The most bytes of held commands. Beyond this limit, the transaction goes to any group, which refuses a
 /// transaction of this size.
-const HELD_BYTES_MAX: usize = 32 << 20;
+const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// How far a transaction has come.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ from .request import Command, Role, Settings
 # and nothing is lost.
 SESSION_TTL_MS = 600_000
 # After this many commands, the relay sends `SESSION USE` again, so that the server can forget their
-# stored replies. The server stores at most 16 MiB of replies.
+# stored replies. The server stores at most 64 MiB of replies.
 KEPT_ANSWERS_MAX = 1_000
 
 

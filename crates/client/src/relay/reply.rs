@@ -207,7 +207,7 @@ impl RawReplies {
 
 /// The longest line of a reply. Errors are short, and bulk strings are read by their length.
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// The largest length of a string or an array in a reply. A server sends at most 256 MiB.
+/// The largest length of a string or an array in a reply. A string has at most 512 MiB.
 const LENGTH_MAX: usize = 1 << 29;
 
 /// The server has sent bytes that are not in the Redis protocol.

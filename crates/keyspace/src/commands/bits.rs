@@ -126,7 +126,7 @@ fn bitcount(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     }
     let in_bits = counts_bits(unit)?;
     let bits = bits(value.len(), in_bits, |length| range(start, last, length));
-    view.context.charge_bytes(bits.len() / 8)?;
+    view.context.charge_scan(bits.len() / 8)?;
     let whole = bits.start.div_ceil(8)..bits.end / 8;
     if whole.start >= whole.end {
         return Ok(Reply::Integer(
@@ -176,7 +176,7 @@ fn bitpos(view: &View<'_>, args: &Args<'_>) -> CommandResult {
     let in_bits = counts_bits(unit)?;
     let last = last.map(|last| integer(last)).transpose()?;
     let bits = bits(value.len(), in_bits, |length| clamped_range(start, last.unwrap_or(-1), length));
-    view.context.charge_bytes(bits.len() / 8)?;
+    view.context.charge_scan(bits.len() / 8)?;
     if bits.is_empty() {
         return Ok(Reply::Integer(-1));
     }

@@ -231,13 +231,30 @@ fn xreadgroup(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
                 let is_confirmed = !options.needs_no_confirmation;
                 deliver(edit, key, [group, consumer], (options.count, &mut room), is_confirmed)?
             }
-            Some(after) => Some(deliver_again(edit, key, [group, consumer], after, options.count)?),
+            Some(after) => {
+                Some(deliver_again(edit, key, [group, consumer], after, (options.count, &mut room))?)
+            }
         };
         if let Some(delivered) = delivered {
             found.extend([Reply::bytes(key), Reply::Array(delivered)]);
         }
     }
     Ok(if found.is_empty() { Reply::NilArray } else { Reply::Keyed(found) })
+}
+
+impl Room {
+    /// Drops entries from the end, so that a session can store the reply, but keeps at least one. Otherwise,
+    /// a consumer with a backlog would be refused again and again. Returns the number of dropped entries.
+    fn fit_for_session(&mut self, context: &Context, found: &mut Vec<Reply>) -> usize {
+        let Some(bytes_max) = context.reply_bytes_max else { return 0 };
+        // The other half is for the overhead of the reply, and for the first entries of further streams.
+        let fits = |entry: &&Reply| {
+            self.stored_bytes += entry.value_bytes() as u64;
+            self.stored_bytes <= bytes_max / 2
+        };
+        let kept = found.iter().take_while(fits).count().max(1).min(found.len());
+        found.drain(kept..).count()
+    }
 }
 
 /// Delivers entries that the group has not received yet. `None` if there are none.
@@ -251,9 +268,10 @@ fn deliver(
     let view = edit.view();
     let Some((stream, mut group)) = find_group(&view, key, group_name)? else { return Ok(None) };
     let start = group.last.next().map_or(stream.len(), |next| stream.place_from(next));
-    let places = room.take(stream, start..stream.len().min(start.saturating_add(count)));
+    let mut places = room.take(stream, start..stream.len().min(start.saturating_add(count)));
     admit_delivery(edit, stream, name, places.len())?;
-    let found = entries(edit.context, stream, places.clone())?;
+    let mut found = entries(edit.context, stream, places.clone())?;
+    places.end -= room.fit_for_session(edit.context, &mut found);
     edit.context.charge(places.len() as u64 * ITEM_WORK)?;
     let is_new = stream.consumer(&group, name).is_none();
     announce(edit, key, is_new)?;
@@ -284,7 +302,7 @@ fn deliver_again(
     key: &[u8],
     [group_name, name]: [&[u8]; 2],
     after: Id,
-    count: usize,
+    (count, room): (usize, &mut Room),
 ) -> Result<Vec<Reply>, CommandError> {
     let view = edit.view();
     let Some((stream, mut group)) = find_group(&view, key, group_name)? else { return Ok(Vec::new()) };
@@ -307,6 +325,7 @@ fn deliver_again(
             None => vec![missing(*id)],
         });
     }
+    own.truncate(own.len() - room.fit_for_session(edit.context, &mut found));
     let is_new = stream.consumer(&group, name).is_none();
     announce(edit, key, is_new)?;
     let now_ms = edit.now_ms();

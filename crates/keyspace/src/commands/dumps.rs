@@ -103,7 +103,7 @@ fn load(edit: &Edit<'_>, payload: &[u8]) -> Result<Value, CommandError> {
     })?;
     Ok(match content {
         Content::String(bytes) => {
-            edit.check_value(bytes.len())?;
+            edit.check_restored(bytes.len())?;
             Value::copy_from(&bytes)
         }
         Content::Collection(collection) => {

@@ -40,7 +40,7 @@ fn find<'a>(view: &View<'a>, key: &[u8]) -> Result<Option<Record<'a>>, CommandEr
 
 fn registers(view: &View<'_>, value: Record<'_>) -> Result<Registers, CommandError> {
     view.context.charge(REGISTERS_WORK)?;
-    Registers::parse(&value.to_bytes()).ok_or(ErrorText::DamagedHyperLogLog.into())
+    Registers::parse(&view.context.whole(value)?).ok_or(ErrorText::DamagedHyperLogLog.into())
 }
 
 fn merged(view: &View<'_>, keys: &Args<'_>) -> Result<Registers, CommandError> {

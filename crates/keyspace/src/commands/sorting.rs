@@ -169,7 +169,7 @@ fn resolve<'a>(
     view.context.charge(ITEM_WORK)?;
     let Some(value) = view.get(&key)? else { return Ok(None) };
     let found = match (field, value.kind()) {
-        (None, None) => Some(value.to_bytes()),
+        (None, None) => Some(view.context.whole(value)?),
         (Some(field), Some(Kind::Hash)) => {
             view.hash(&key)?.and_then(|hash| hash.value(field).map(|value| Cow::Owned(value.to_vec())))
         }

@@ -141,11 +141,13 @@ const BYTES_AT_ONCE: usize = 32 << 20;
 pub(super) struct Room {
     entries: usize,
     bytes: usize,
+    /// The size of the entries in the reply so far, if a session stores the reply.
+    pub(super) stored_bytes: u64,
 }
 
 impl Room {
     pub(super) fn new() -> Self {
-        Self { entries: ENTRIES_AT_ONCE, bytes: BYTES_AT_ONCE }
+        Self { entries: ENTRIES_AT_ONCE, bytes: BYTES_AT_ONCE, stored_bytes: 0 }
     }
 
     /// Shortens these places to the entries that the command may still read, but keeps at least one entry.

@@ -231,7 +231,7 @@ fn set(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
         Condition::IfEqual(wanted) => old.is_some_and(|old| old.is(wanted)),
     };
     let reply = match (returns_old, is_met) {
-        (true, _) => value(old),
+        (true, _) => edit.checked_old(old)?,
         (false, true) => Reply::Ok,
         (false, false) => Reply::Nil,
     };
@@ -317,13 +317,13 @@ fn msetex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn getset(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let old = value(edit.string(args[0])?);
+    let old = edit.old_string(args[0])?;
     edit.set(args[0], args[1], Deadline::Never)?;
     Ok(old)
 }
 
 fn getdel(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
-    let old = value(edit.string(args[0])?);
+    let old = edit.old_string(args[0])?;
     edit.remove(args[0])?;
     Ok(old)
 }
@@ -337,7 +337,7 @@ fn getex(edit: &mut Edit<'_>, args: &Args<'_>) -> CommandResult {
             return syntax();
         }
     }
-    let found = value(edit.string(args[0])?);
+    let found = edit.old_string(args[0])?;
     if found == Reply::Nil {
         return Ok(found);
     }

@@ -5,6 +5,7 @@ use super::{EXPIRING_HASH, FOOTER_BYTES, HASH, LIST, SET, SORTED_SET, STREAM, ST
 use crate::collection::{COLLECTION_BYTES_MAX, Collection, DEADLINE_MS_MAX, Kind};
 use crate::costs::{TEXT_NS, charge_for};
 use crate::data_budget::charge_bytes;
+use crate::long_strings::STRING_BYTES_MAX;
 
 /// The newest payload version that is completely supported, that of Redis 7.4. Newer versions keep its types
 /// and add further types.
@@ -175,18 +176,29 @@ fn score(text: &[u8]) -> Option<f64> {
 /// # Errors
 /// If the payload is malformed.
 pub(crate) fn load(payload: &[u8], seed: u64, is_corrected: bool) -> Result<Content, Fault> {
+    let (bytes, version) = checked(payload, is_corrected)?;
+    let fault = if version > VERSION_MAX { Fault::Version(version) } else { Fault::Content };
+    content(bytes, seed, &Format { version, is_corrected }).ok_or(fault)
+}
+
+/// Decodes the payload of a string, which may expand to more than `RESTORE` accepts. `None` if the payload is
+/// malformed, or has another type.
+pub(super) fn long_string(payload: &[u8]) -> Option<Vec<u8>> {
+    payload.first().filter(|kind| **kind == STRING)?;
+    let (bytes, _) = checked(payload, true).ok()?;
+    let mut reader = Reader { room: STRING_BYTES_MAX as usize, ..Reader::new(bytes.get(1..)?) };
+    reader.text().filter(|_| reader.left() == 0)
+}
+
+/// Checks the footer of a payload. Returns the bytes before the footer, and the version.
+fn checked(payload: &[u8], is_corrected: bool) -> Result<(&[u8], u16), Fault> {
     let end = payload.len().checked_sub(FOOTER_BYTES).ok_or(Fault::Footer)?;
     let mut footer = Reader::new(&payload[end..]);
     let (version, sum) = (footer.array().map_or(u16::MAX, u16::from_le_bytes), footer.u64());
     // Redis writes 0 if checksums are turned off.
     let is_valid = (version <= VERSION_MAX || is_corrected)
         && sum.is_some_and(|sum| sum == 0 || sum == checksum(&payload[..end + 2]));
-    if !is_valid {
-        return Err(Fault::Footer);
-    }
-    let format = Format { version, is_corrected };
-    let fault = if version > VERSION_MAX { Fault::Version(version) } else { Fault::Content };
-    content(&payload[..end], seed, &format).ok_or(fault)
+    if is_valid { Ok((&payload[..end], version)) } else { Err(Fault::Footer) }
 }
 
 /// How to read a payload.

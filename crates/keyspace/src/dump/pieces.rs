@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::load::{Content, load};
+use super::load::{Content, load, long_string};
 use crate::collection::{Collection, Id, Kind};
 
 /// The most elements in one command. Far more would keep the servers busy for too long.
@@ -18,15 +18,16 @@ type Words = Vec<Vec<u8>>;
 /// The commands that create a key from a payload of `DUMP`. Each command has at most about `bytes_max` bytes,
 /// unless a single element is larger. `None` if the payload is malformed.
 pub fn commands(key: &[u8], payload: &[u8], bytes_max: usize) -> Option<Vec<Words>> {
-    let collection = match load(payload, 0, true).ok()? {
-        Content::String(text) => {
-            let (first, rest) = text.split_at(text.len().min(STRING_PIECE_BYTES));
-            let command = |name: &[u8], piece: &[u8]| vec![name.to_vec(), key.to_vec(), piece.to_vec()];
-            let rest = rest.chunks(STRING_PIECE_BYTES).map(|piece| command(b"APPEND", piece));
-            return Some([command(b"SET", first)].into_iter().chain(rest).collect());
-        }
-        Content::Collection(collection) => collection,
-    };
+    let collection =
+        match long_string(payload).map(Content::String).or_else(|| load(payload, 0, true).ok())? {
+            Content::String(text) => {
+                let (first, rest) = text.split_at(text.len().min(STRING_PIECE_BYTES));
+                let command = |name: &[u8], piece: &[u8]| vec![name.to_vec(), key.to_vec(), piece.to_vec()];
+                let rest = rest.chunks(STRING_PIECE_BYTES).map(|piece| command(b"APPEND", piece));
+                return Some([command(b"SET", first)].into_iter().chain(rest).collect());
+            }
+            Content::Collection(collection) => collection,
+        };
     let mut pieces = Pieces { key, bytes_max, commands: vec![vec![b"DEL".to_vec(), key.to_vec()]] };
     let all = 0..collection.len();
     match collection.kind() {

@@ -7,8 +7,10 @@ use anyhow::{Context as _, anyhow, bail};
 use quorate_basis::clock::now_ms;
 use quorate_basis::progress::Progress;
 use quorate_basis::wording::{Bytes, plural};
-use quorate_keyspace::view::{Context, Limits, STRING_VALUES};
+use quorate_keyspace::long_strings::string_bytes_max;
+use quorate_keyspace::view::Context;
 use quorate_keyspace::{Command, DATABASES, Keyspace, Reply};
+use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::machine::entry::StateLimits;
 use quorate_resp::Frame;
 
@@ -194,13 +196,15 @@ fn settings_file(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Looks at the type and size of every key.
 fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let mut found = Found::default();
+    let level = it.cluster.as_ref().and_then(|cluster| cluster.number("quorate_level").try_into().ok());
+    let limits = StateLimits::default().at_level(level.unwrap_or(LEVEL_MAX));
     let mut progress = Progress::new("looking at the keys".to_owned(), &complain);
     let all = (0..DATABASES as u8).map(|database| sizes(&it.info, database).0).sum();
     for database in (0..DATABASES as u8).filter(|database| sizes(&it.info, *database).0 > 0) {
         let mut scan = Scan::new(database);
         while let Some(question) = scan.question() {
             let names = scan.names(it.old.ask_all(&question)?)?;
-            look_at(&mut it.old, &names, &mut found)?;
+            look_at(&mut it.old, &names, &limits, &mut found)?;
             progress.at(found.keys, all);
         }
     }
@@ -212,9 +216,13 @@ fn keys(it: &mut Examination<'_>) -> anyhow::Result<String> {
     }
 }
 
-fn look_at(old: &mut Questions, names: &[Name], found: &mut Found) -> anyhow::Result<()> {
-    let limits = StateLimits::default();
-    let string_bytes_max = limits.value_bytes_max * STRING_VALUES;
+fn look_at(
+    old: &mut Questions,
+    names: &[Name],
+    limits: &StateLimits,
+    found: &mut Found,
+) -> anyhow::Result<()> {
+    let string_bytes_max = string_bytes_max(limits.value_bytes_max);
     let questions = keys::about(names, &["TYPE", "MEMORY USAGE"]);
     let answers = keys::answers(&questions, old.ask_all(&questions)?)?;
     for ((_, name), answers) in names.iter().zip(answers.chunks(2)) {
@@ -282,9 +290,7 @@ fn commands(it: &mut Examination<'_>) -> anyhow::Result<String> {
 /// Checks that Quorate can load all function libraries of the source.
 fn functions(it: &mut Examination<'_>) -> anyhow::Result<String> {
     let libraries = it.old.libraries()?;
-    let limits = StateLimits::default();
-    let (key_bytes_max, value_bytes_max) = (limits.key_bytes_max, limits.value_bytes_max);
-    let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
+    let limits = StateLimits::default().of_commands();
     let mut keyspace = Keyspace::new(0);
     for (name, code) in &libraries {
         let command = Command::of(&[b"FUNCTION", b"LOAD", code]).map_err(|error| anyhow!("{error}"))?;

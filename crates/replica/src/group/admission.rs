@@ -10,7 +10,7 @@ use quorate_keyspace::Command;
 use quorate_keyspace::view::{FULL_DISK, LEVEL_OF_RELEASE};
 
 use super::Group;
-use crate::config::{BUNDLE_BYTES_MAX, WRITE_BYTES_MAX};
+use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::entry::{
     self, Bundle, BundleHead, Item, LoggedWrite, REFUSED_PLAIN_BYTES_MAX, UserWrite,
@@ -23,7 +23,7 @@ const WRITE_BYTES_MIN: usize = 1 + 1 + 1 + 2 + 4 + 4 + 4;
 const REFUSED_BATCH_BYTES_MAX: usize =
     BUNDLE_BYTES_MAX / WRITE_BYTES_MIN * REFUSED_PLAIN_BYTES_MAX + BUNDLE_BYTES_MAX;
 
-const _: () = assert!(REFUSED_BATCH_BYTES_MAX < WRITE_BYTES_MAX + BUNDLE_BYTES_MAX);
+const _: () = assert!(REFUSED_BATCH_BYTES_MAX < ITEMS_BYTES_MAX);
 
 fn may_add_data(write: &LoggedWrite) -> bool {
     write.command().is_some_and(Command::grows)
@@ -60,7 +60,7 @@ impl Group {
         let laid_out: Vec<Bytes> = admitted.iter().map(lay_out).collect();
         let laid_out = Bytes::from(laid_out.concat());
         // A gateway never sends enough writes at once to reach this size.
-        (laid_out.len() <= WRITE_BYTES_MAX + BUNDLE_BYTES_MAX).then_some(laid_out)
+        (laid_out.len() <= ITEMS_BYTES_MAX).then_some(laid_out)
     }
 
     fn admit_bundle(&self, mut bundle: Bundle, shortage: &DiskShortage, has_refused: &mut bool) -> Bundle {

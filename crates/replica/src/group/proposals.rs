@@ -8,7 +8,7 @@ use quorate_raft::{Input, NodeId, Refusal};
 
 use super::{Group, admission};
 use crate::command::Seq;
-use crate::config::{BUNDLE_BYTES_MAX, WRITE_BYTES_MAX};
+use crate::config::{BUNDLE_BYTES_MAX, ITEMS_BYTES_MAX};
 use crate::event::Outbox;
 use crate::machine::disk_shortage::DiskShortage;
 use crate::machine::entry::{self, Bundle, Item, LoggedWrite, UserWrite};
@@ -95,8 +95,8 @@ impl Group {
     /// server sends them again.
     pub(super) fn receive_forward(&mut self, from: NodeId, items: Bytes) {
         self.note_leader();
-        let is_small_enough = items.len() <= WRITE_BYTES_MAX + BUNDLE_BYTES_MAX
-            && self.proposals.staged_bytes + items.len() <= STAGED_BYTES_MAX;
+        let is_small_enough =
+            items.len() <= ITEMS_BYTES_MAX && self.proposals.staged_bytes + items.len() <= STAGED_BYTES_MAX;
         if !self.is_leader() || !is_small_enough {
             return;
         }

@@ -1,13 +1,13 @@
 //! Checks the writes of clients, and converts them to their form in the log.
 
-use quorate_keyspace::{Command, CommandError, Context, Keyspace, Limits};
-
+use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
+use quorate_keyspace::{Command, CommandError, Context, Keyspace, Reply as Data};
 use quorate_storage::ClusterId;
 
 use super::Group;
 use crate::cluster::versions::{LEVEL_OF_COPIED_USERS, LEVEL_OF_EXTENDED_SESSIONS};
 use crate::command::{Reply, ReplyError};
-use crate::config::WRITE_BYTES_MAX;
+use crate::config::{OLD_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 use crate::event::ConnectionId;
 use crate::gateway::pending::WaitingRead;
 use crate::machine::entry::{LoggedWrite, StateLimits};
@@ -42,7 +42,7 @@ impl Group {
                 *is_counted &= self.extends_sessions();
                 Ok(())
             }
-            LoggedWrite::OpenSession { ttl_ms } => check_ttl(*ttl_ms, self.limits()).map_err(Reply::Error),
+            LoggedWrite::OpenSession { ttl_ms } => check_ttl(*ttl_ms, &self.limits()).map_err(Reply::Error),
             LoggedWrite::ExtendSession { .. } if !self.extends_sessions() => Err(Reply::NIL),
             LoggedWrite::JoinImport { .. } | LoggedWrite::EndImport { .. } if !self.extends_sessions() => {
                 let is_new = self.machine.limits().is_none();
@@ -98,8 +98,8 @@ impl Group {
     }
 
     /// The limits of the cluster; before they are known, the limits that this server would propose.
-    pub(super) fn limits(&self) -> &StateLimits {
-        self.machine.limits().unwrap_or(&self.founding.entry.limits)
+    pub(super) fn limits(&self) -> StateLimits {
+        self.machine.limits().unwrap_or(self.founding.entry.limits)
     }
 
     /// Refuses a command with wrong arguments, or one that is too large, before it reaches the log. The
@@ -113,15 +113,32 @@ impl Group {
             }));
         }
         if let Command::Single(call) = command {
-            let StateLimits { key_bytes_max, value_bytes_max, .. } = *self.limits();
-            let limits = Limits { key_bytes_max, value_bytes_max, memory_bytes_max: 0, other_bytes: 0 };
-            Keyspace::check(call, &Context::new(limits, self.clock.stamp_ms, 0))?;
+            let context = Context::new(self.limits().of_commands(), self.clock.stamp_ms, 0);
+            Keyspace::check(call, &context).map_err(|error| self.refusal(command, error))?;
         }
+        let limit = if self.has_large_values() { WRITE_BYTES_MAX } else { OLD_WRITE_BYTES_MAX };
         let bytes = command.bytes();
-        if bytes > WRITE_BYTES_MAX {
-            let (bytes, limit) = (bytes as u64, WRITE_BYTES_MAX as u64);
-            return Err(CommandError::ValueTooLarge { bytes, limit }.into());
+        if bytes > limit {
+            let (bytes, limit) = (bytes as u64, limit as u64);
+            return Err(self.refusal(command, CommandError::ValueTooLarge { bytes, limit }));
         }
         Ok(())
+    }
+
+    fn has_large_values(&self) -> bool {
+        self.machine.limits().is_some() && self.machine.level() >= LEVEL_OF_LARGE_VALUES
+    }
+
+    /// The reply for this error. If a higher format level would allow the value, the reply names the remedy.
+    fn refusal(&self, command: &Command, error: CommandError) -> Reply {
+        let fits_later =
+            matches!(error, CommandError::ValueTooLarge { bytes, .. } if bytes <= VALUE_BYTES_MAX);
+        if !fits_later || self.has_large_values() {
+            error.into()
+        } else if let (None, Some(call)) = (self.machine.limits(), command.calls().first()) {
+            Reply::Error(ReplyError::NeedsUpgrade { command: call.spec.name, is_new: true })
+        } else {
+            Data::other_error(format!("{error} until `quorate upgrade finish`")).into()
+        }
     }
 }

@@ -14,6 +14,8 @@ pub(crate) struct Batch {
     pub(crate) memory_bytes_max: u64,
     /// The memory that the current command may add, from [`super::Machine::room_for_reply`].
     pub(super) room: Option<u64>,
+    /// The most bytes of the reply of the current command, if a session stores that reply.
+    pub(super) reply_bytes_max: Option<u64>,
     /// The write belongs to an import.
     pub(super) is_import: bool,
     /// The number of commands of this entry that have run.
@@ -25,7 +27,15 @@ pub(crate) struct Batch {
 impl Batch {
     pub(super) fn new(index: Index, memory_bytes_max: u64) -> Self {
         let next_key = SessionKey { index: index.0, ordinal: 0 };
-        Self { next_key, memory_bytes_max, room: None, is_import: false, commands: 0, writes: 0 }
+        Self {
+            next_key,
+            memory_bytes_max,
+            room: None,
+            reply_bytes_max: None,
+            is_import: false,
+            commands: 0,
+            writes: 0,
+        }
     }
 
     #[cfg(feature = "sabotage")]

@@ -104,6 +104,7 @@ mod tests {
     use crate::machine::Batch;
     use crate::machine::entry::{LoggedWrite, UserWrite};
     use crate::machine::users::Caller;
+    use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
     use quorate_keyspace::view::LEVEL_OF_DATA_BUDGETS;
     use quorate_keyspace::{Call, Transaction, commands};
     use quorate_raft::Index;
@@ -125,7 +126,7 @@ mod tests {
         fn new(level: u16) -> Self {
             let mut machine = Machine::new(ClusterId::new(7).unwrap());
             machine.level = level;
-            let limits = StateLimits { session_window: u64::MAX, ..StateLimits::default() };
+            let limits = StateLimits { session_window: u64::MAX, ..StateLimits::default().at_level(level) };
             let mut log = Self { machine, index: 0, limits };
             log.plain(&[b"set", b"big", &vec![b'x'; BIG_BYTES]]);
             log
@@ -294,6 +295,21 @@ mod tests {
         assert_eq!(log.run(next.refused(shortage)), refused);
         assert_eq!(log.run(next), Reply::Error(ReplyError::RefusedBefore));
         assert_eq!(counted(&mut log, session, 6, &add), Reply::integer(3));
+    }
+
+    /// Otherwise, a retry of the `BLPOP` would lose its element.
+    #[test]
+    fn the_largest_element_is_stored_with_its_key() {
+        let mut log = Log::new(LEVEL_OF_LARGE_VALUES);
+        log.plain(&[b"rpush", b"queue", &vec![b'y'; VALUE_BYTES_MAX as usize]]);
+        let session = log.open();
+        let first = log.once(session, 1, &command("blpop queue 0"));
+        assert!(first.value_bytes() as u64 > VALUE_BYTES_MAX);
+        assert!(log.once(session, 1, &command("blpop queue 0")) == first);
+        log.plain(&[b"setrange", b"big", b"32505856", b"x"]);
+        let refused = Reply::Data(Data::Error(ErrorText::ReplyTooLarge.into()));
+        assert!(log.acknowledging(session, (2, 1), &command("getdel big")) == refused);
+        assert_eq!(log.plain(&[b"strlen", b"big"]), Reply::integer(32_505_857));
     }
 
     #[test]

@@ -205,7 +205,7 @@ impl Sessions {
             return Admission::Refused(ReplyError::WindowFull { limit: limits.session_window });
         }
         let kept = client.replies.bytes() - client.replies.bytes_upto(floor);
-        if (kept + REPLY_OVERHEAD_BYTES).saturating_add(limits.value_bytes_max)
+        if (kept + REPLY_OVERHEAD_BYTES).saturating_add(limits.reply_bytes_max())
             > limits.session_reply_bytes_max
         {
             return Admission::Refused(ReplyError::RepliesFull { limit: limits.session_reply_bytes_max });
@@ -213,8 +213,8 @@ impl Sessions {
         Admission::Fresh
     }
 
-    /// Stores the reply of a command that was admitted as fresh and has run, unless it is larger than the
-    /// largest value. Forgets the replies that the client has acknowledged.
+    /// Stores the reply of a command that was admitted as fresh and has run, unless it is larger than
+    /// [`StateLimits::reply_bytes_max`]. Forgets the replies that the client has acknowledged.
     pub(crate) fn record_client(
         &mut self,
         key: SessionKey,
@@ -240,7 +240,7 @@ impl Sessions {
             self.small_reply_bytes -= recorded.small_bytes();
             self.digest = self.digest.wrapping_sub(reply_digest(key, seq, &recorded));
         }
-        let is_too_large = reply.value_bytes() as u64 > limits.value_bytes_max;
+        let is_too_large = reply.value_bytes() as u64 > limits.reply_bytes_max();
         let reply =
             if is_too_large { Reply::Error(ErrorText::ReplyNotStored.into()) } else { reply.stored() };
         let recorded = Recorded { checksum, reply };

@@ -2,6 +2,7 @@
 //! older binary.
 
 use quorate_keyspace::LEVEL_OF_REAL_MEMORY;
+use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
 use quorate_replica::cluster::members::{ChangeStage, MembersAsk, MembersCall, MembersReply, Neighbour};
 use quorate_replica::cluster::versions::Greeted;
 
@@ -87,6 +88,7 @@ fn configure(level_max: u16) -> fn(&mut Config) {
     match level_max {
         1 => |config| config.level_max = 1,
         2 => |config| config.level_max = 2,
+        LEVEL_OF_LARGE_VALUES => |config| config.level_max = LEVEL_OF_LARGE_VALUES,
         10 => |config| (config.level_max, config.memory_bytes_max) = (10, 1 << 20),
         _ => |config| (config.level_max, config.memory_bytes_max) = (LEVEL_OF_REAL_MEMORY, 1 << 20),
     }
@@ -165,4 +167,26 @@ fn the_level_rises_when_the_operator_finishes_the_upgrade() {
 #[should_panic(expected = "this binary supports at most 1: start the version that the other servers run")]
 fn afterwards_the_older_program_stops() {
     Fleet::found(2).install(3, 1);
+}
+
+/// An older version could not follow a cluster that has accepted a larger value.
+#[test]
+fn larger_values_are_accepted_only_after_the_upgrade_is_finished() {
+    let mut fleet = Fleet::found(LEVEL_OF_LARGE_VALUES - 1);
+    (1..=3).for_each(|node| fleet.install(node, LEVEL_OF_LARGE_VALUES));
+    let follower = (1..=3).map(id).find(|node| *node != fleet.cluster.leader()).unwrap();
+    let value = vec![b'x'; VALUE_BYTES_MAX as usize + 1];
+    let largest = plain(set("k", &value[1..]));
+    let far_bit = plain(Command::of(&[b"setbit", b"bits", b"134217728", b"1"]).unwrap());
+    let Reply::Data(Data::OtherError(text)) = fleet.cluster.call(follower, largest.clone()) else {
+        panic!("it was accepted")
+    };
+    assert!(text.ends_with(b"the limit is 8388608 until `quorate upgrade finish`"));
+    assert!(matches!(fleet.cluster.call(follower, far_bit.clone()), Reply::Data(Data::Error(_))));
+    fleet.accepts(ChangeStage::Begun);
+    assert_eq!(fleet.cluster.call(follower, largest), Reply::OK);
+    assert_eq!(fleet.cluster.call(follower, far_bit), Reply::integer(0));
+    assert!(matches!(fleet.cluster.call(follower, plain(set("k", &value))), Reply::Data(Data::Error(_))));
+    fleet.cluster.run(10);
+    assert_eq!(fleet.cluster.digests().len(), 1);
 }

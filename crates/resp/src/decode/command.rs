@@ -31,7 +31,8 @@ impl CommandLimits {
         protocol_arguments_max: (1 << 31) - 1,
         protocol_bulk_bytes_max: 512 << 20,
         arguments_max: 1 << 20,
-        command_bytes_max: 9 << 20,
+        // The largest value, with room for its key and options.
+        command_bytes_max: (30 << 20) + (256 << 10),
     };
 }
 

@@ -67,7 +67,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "`XREAD`, `XREADGROUP`",
-        "Without `COUNT`, a reply has at most 50,000 entries and about 32 MiB. The next command returns the rest.",
+        "Without `COUNT`, a reply has at most 50,000 entries and about 32 MiB. In a session, `XREADGROUP` returns at most about 15 MiB. The next command returns the rest.",
     ),
 ];
 

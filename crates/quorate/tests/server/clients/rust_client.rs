@@ -152,3 +152,18 @@ fn errors_say_what_to_do() {
         assert_eq!(db.get::<_, String>("a").unwrap(), "text");
     }
 }
+
+#[test]
+fn the_largest_value_and_a_long_transaction_pass() {
+    let cluster = Cluster::start(1);
+    let mut db = blocking::Redis::connect([format!("127.0.0.1:{}", cluster.plans[0].port)]).unwrap();
+    let value = vec![b'x'; 30 << 20];
+    let _: () = db.set("value", &value).unwrap();
+    assert!(db.get_del::<_, Vec<u8>>("value").unwrap() == value);
+    let mut transaction = redis::pipe();
+    for number in 0..100_000 {
+        transaction.set(number, number);
+    }
+    transaction.atomic().exec(&mut db).unwrap();
+    assert_eq!(redis::cmd("DBSIZE").query(&mut db), Ok(100_000));
+}

@@ -1,4 +1,4 @@
-//! Values of the maximum size at full load do not delay other clients. These tests count elections and
+//! Values of 8 MiB at full load do not delay other clients. These tests count elections and
 //! commands instead of time, because other tests run on the same machine.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,7 +8,6 @@ use quorate_resp::{Frame, encode_command};
 
 use crate::support::{Client, Cluster, ok};
 
-/// The maximum size of a value.
 const VALUE_BYTES: usize = 8 << 20;
 /// Values on each connection, all sent at once.
 const VALUES: usize = 10;
@@ -69,7 +68,7 @@ fn write_small(port: u16, number: usize, done: &AtomicUsize) -> usize {
 }
 
 #[test]
-fn the_largest_values_at_full_load_delay_no_other_client() {
+fn large_values_at_full_load_delay_no_other_client() {
     // On a busy machine this may take long, which is no error.
     let cluster = Cluster::start_with(3, &["--request-timeout", "60s", "--election-hold", "60s"]);
     let before = term(&cluster);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_keyspace::Placement;
 use quorate_keyspace::collection::LOADED_BYTES_MAX;
 use quorate_keyspace::load::DatabaseHead;
-use quorate_keyspace::view::STRING_VALUES;
+use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
 use quorate_raft::NodeId;
 
@@ -146,7 +146,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn key_and_value(&mut self, limits: &StateLimits) -> Result<KeyRecord<'a>, Stop> {
         let (database, kind, meta) = self.key_head()?;
         let key = self.bytes(limits.key_bytes_max, KEY_TOO_LARGE)?;
-        let string_bytes_max = limits.value_bytes_max.saturating_mul(STRING_VALUES);
+        let string_bytes_max = string_bytes_max(limits.value_bytes_max);
         let bytes_max = if kind.is_some() { LOADED_BYTES_MAX } else { string_bytes_max };
         let value = self.bytes(bytes_max, VALUE_TOO_LARGE)?;
         Ok(KeyRecord { database, kind, meta, key, value })
@@ -247,7 +247,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn recorded(&mut self, limits: &StateLimits) -> Result<Recorded, Stop> {
         let checksum = u32::from_le_bytes(self.array()?);
         let bytes =
-            self.bytes(limits.value_bytes_max.saturating_add(REPLY_HEADS_BYTES_MAX), REPLY_TOO_LARGE)?;
+            self.bytes(limits.reply_bytes_max().saturating_add(REPLY_HEADS_BYTES_MAX), REPLY_TOO_LARGE)?;
         let reply = Reply::decode(bytes).ok_or(Stop::Wrong("a reply has an unknown form"))?;
         Ok(Recorded { checksum, reply })
     }

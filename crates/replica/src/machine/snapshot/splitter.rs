@@ -224,7 +224,7 @@ impl Splitter {
     /// The limits of the state. A state without limits has no records, so no record is checked against the
     /// default.
     fn limits(&self) -> StateLimits {
-        self.head.as_ref().and_then(|head| head.limits).unwrap_or_default()
+        self.head.as_ref().and_then(|head| Some(head.limits?.at_level(head.level))).unwrap_or_default()
     }
 
     #[cfg(test)]
