@@ -3,13 +3,15 @@
 use std::io::{ErrorKind, Read};
 
 use quorate_keyspace::dump::checksum_after;
+use quorate_keyspace::long_strings::STRING_BYTES_MAX;
 
 use crate::RdbError;
 
 /// The most bytes to read from the file at once.
 const READ_BYTES: usize = 256 << 10;
-/// The most bytes of a string, or of one part of a collection. A larger one is read and dropped.
-pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
+/// The most bytes of a string, or of one part of a collection. A larger one is read and dropped. The longest
+/// string that Quorate stores fits, with its type and length.
+pub(crate) const VALUE_BYTES_MAX: u64 = STRING_BYTES_MAX + (1 << 10);
 
 /// The code that stands in place of a string's length if the string is compressed with LZF.
 const COMPRESSED: u8 = 3;

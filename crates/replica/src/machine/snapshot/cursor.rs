@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_keyspace::Placement;
 use quorate_keyspace::load::DatabaseHead;
-use quorate_keyspace::view::STRING_VALUES;
+use quorate_keyspace::long_strings::string_bytes_max;
 use quorate_keyspace::{DATABASES, KEY_TABLES, Kind, Meta, Reply};
 use quorate_raft::NodeId;
 
@@ -155,7 +155,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn before_value(&mut self, limits: &StateLimits) -> Result<KeyHead<'a>, Stop> {
         let (database, kind, meta) = self.key_head()?;
         let key = self.bytes(limits.key_bytes_max, KEY_TOO_LARGE)?;
-        let string_bytes_max = limits.value_bytes_max.saturating_mul(STRING_VALUES);
+        let string_bytes_max = string_bytes_max(limits.value_bytes_max);
         let length = Some(self.number()?).filter(|length| kind.is_some() || *length <= string_bytes_max);
         let value_bytes = length.and_then(|length| usize::try_from(length).ok());
         Ok(KeyHead {
@@ -270,7 +270,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn recorded(&mut self, limits: &StateLimits) -> Result<Recorded, Stop> {
         let checksum = u32::from_le_bytes(self.array()?);
         let bytes =
-            self.bytes(limits.value_bytes_max.saturating_add(REPLY_HEADS_BYTES_MAX), REPLY_TOO_LARGE)?;
+            self.bytes(limits.reply_bytes_max().saturating_add(REPLY_HEADS_BYTES_MAX), REPLY_TOO_LARGE)?;
         let reply = Reply::decode(bytes).ok_or(Stop::Wrong("a reply has an unknown form"))?;
         Ok(Recorded { checksum, reply })
     }
