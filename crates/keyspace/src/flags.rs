@@ -20,7 +20,7 @@ impl Flags {
     /// The timeout of this blocking command is its first argument instead of the last.
     pub const TIMEOUT_FIRST: Self = Self(1 << 5);
     /// Running the command twice is harmless, so it needs no sequence number in a session. A proxy inserts
-    /// such a command between the consecutive commands of its client, where no sequence number is free.
+    /// such a command between two commands of its client, whose sequence numbers leave no gap.
     pub const UNNUMBERED: Self = Self(1 << 31);
     /// The command runs a script or a function.
     pub const RUNS_SCRIPT: Self = Self(1 << 6);

@@ -117,7 +117,7 @@ pub struct Status {
 pub struct LogDamage {
     /// The name of the file, if it is known.
     pub file: Option<String>,
-    /// What is wrong.
+    /// A description of the damage.
     pub why: String,
 }
 

@@ -202,11 +202,10 @@ impl Cluster {
         server.notices.extend(actions.notices);
         let mut log_reads = Vec::new();
         for job in actions.snapshot_jobs {
-            match job {
-                SnapshotJob::ReadLog { load, archiver } => {
-                    log_reads.push(SnapshotNews::LogRead { load, archiver, entries: server.read_log(&load) });
-                }
-                job => server.jobs.push_back(job),
+            if let SnapshotJob::ReadLog { load, archiver } = job {
+                log_reads.push(SnapshotNews::LogRead { load, archiver, entries: server.read_log(&load) });
+            } else {
+                server.jobs.push_back(job);
             }
         }
         self.network.extend(actions.send);
@@ -236,18 +235,22 @@ impl Cluster {
             self.known_boots.insert(node, starts);
             self.step(node, Event::BootsStored);
         }
-        if let Some(Compaction { snapshot, through }) = actions.compact {
-            // Earlier writes come first, as on a real disk.
-            while self.sync(node) {}
-            let server = self.servers.get_mut(&node).unwrap();
-            assert!(quorate_storage::snapshot::list(&server.files).unwrap().contains(&snapshot));
-            server.log.snapshot = snapshot;
-            server.log.entries.retain(|entry| {
-                let leaves = entry.position.index <= through;
-                server.log.base = if leaves { entry.position } else { server.log.base };
-                !leaves
-            });
+        if let Some(compaction) = actions.compact {
+            self.compact(node, compaction);
         }
+    }
+
+    fn compact(&mut self, node: NodeId, Compaction { snapshot, through }: Compaction) {
+        // Earlier writes come first, as on a real disk.
+        while self.sync(node) {}
+        let server = self.servers.get_mut(&node).unwrap();
+        assert!(quorate_storage::snapshot::list(&server.files).unwrap().contains(&snapshot));
+        server.log.snapshot = snapshot;
+        server.log.entries.retain(|entry| {
+            let leaves = entry.position.index <= through;
+            server.log.base = if leaves { entry.position } else { server.log.base };
+            !leaves
+        });
     }
 
     fn sync(&mut self, node: NodeId) -> bool {

@@ -200,15 +200,11 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     let mut reads = ReadThread::start().context("the thread for long reads")?;
     let (replica, first) = Replica::new(replica_config, identity, starts, restored, machine, now());
     server.replica.serve(replica, running_write);
-    tokio::task::spawn_local(watch::memory::run(Rc::clone(&server)));
-    tokio::task::spawn_local(owner_socket::accept(Rc::clone(&server)));
     if let Some(password) = admin_password {
         tokio::task::spawn_local(acl::create_admin(Rc::clone(&server), password));
     }
     let peers = peers.listen(listener::BACKLOG).with_context(|| flag("peer-listen", config.peer_listen()))?;
-    tokio::task::spawn_local(peers::accept(Rc::clone(&server.peers), peers));
-    tokio::task::spawn_local(keep_certificates_current(Rc::clone(&server)));
-    server.peers.dial();
+    start_tasks(&server, peers);
     let mut replica_loop = ReplicaLoop::new(&server, &mut disk, &mut snapshots, &mut reads);
     let ended = tokio::select! {
         ended = replica_loop.run(first) => Some(ended),
@@ -234,6 +230,15 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     // The state is not dropped, because the operating system frees the memory of millions of keys faster.
     std::mem::forget(Rc::clone(&server));
     Ok(ended)
+}
+
+/// Starts the tasks that need a running replica, and connects to the other servers.
+fn start_tasks(server: &Rc<Server>, peers: TcpListener) {
+    tokio::task::spawn_local(watch::memory::run(Rc::clone(server)));
+    tokio::task::spawn_local(owner_socket::accept(Rc::clone(server)));
+    tokio::task::spawn_local(peers::accept(Rc::clone(&server.peers), peers));
+    tokio::task::spawn_local(keep_certificates_current(Rc::clone(server)));
+    server.peers.dial();
 }
 
 fn start_socket_threads(server: &Server) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Where the entries of the log are in its files: a sparse table from indexes to offsets.
+//! A sparse table from the indexes of log entries to their offsets in the segments.
 //!
 //! The log only appends, so a replaced entry stays in its segment with a valid checksum. The table leads only
 //! to the entries that count: a write that replaces entries removes their marks, and gets a mark itself.

@@ -1,6 +1,8 @@
-//! Copies the current value of single keys from the source. This repairs keys that an earlier import left
-//! unfinished, and keys whose changes cannot run in the cluster. Such a key is then *ahead* of the stream: it
-//! already contains changes that the import has not reached yet.
+//! Copies the current values of single keys from the source, instead of replaying their changes. This repairs
+//! keys that an interrupted import left unfinished, and keys whose changes cannot run in the cluster.
+//!
+//! The source is further along than the import's position in the replication stream. So a copied key is
+//! *ahead*: it already contains changes that the import has yet to read, and must not apply a second time.
 
 use std::collections::VecDeque;
 
@@ -22,8 +24,8 @@ const KEYS_MAX: usize = 100;
 /// The most names, including duplicates, that are collected before their keys are read.
 const NAMES_MAX: usize = 10_000;
 
-/// For each key in a swapped database, adds the same key name in all swapped databases, because the key may
-/// have been in any of those databases. `swapped` has one bit for each database.
+/// Extends `names` after `SWAPDB`, which may have moved a key to any other swapped database: a name in one
+/// swapped database is added for all of them. `swapped` has one bit for each database.
 fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
     let others: Vec<Name> = names
         .iter()
@@ -37,16 +39,17 @@ fn add_swapped(names: &mut Vec<Name>, swapped: u16) {
 type Stores = (Name, Vec<Bytes>);
 
 impl Follower<'_> {
-    /// Repairs what an interrupted import may have left: copies all keys again that may already contain a
-    /// later change. Returns false if that is impossible, so that a full copy is needed.
+    /// Continues an interrupted import. That import may have copied keys ahead of its position, so every key
+    /// that changes in this part of the stream is copied again. Returns false if a full copy is needed.
     pub(super) fn resume(&mut self) -> anyhow::Result<bool> {
         self.read_until(self.record.to.max(self.record.ahead), VecDeque::new(), self.record.ahead)
     }
 
-    /// Copies all keys that change up to `end`, instead of running their commands. `units` are commands and
-    /// transactions that were already taken from the stream. Some keys, whose names are unknown, may already
-    /// contain changes up to the position `ahead`. Returns false if databases were swapped up to that
-    /// position.
+    /// Reads the stream up to the position `end`, and copies the keys that its commands change instead of
+    /// running the commands. It begins with `units`, which the caller has already taken from the stream.
+    ///
+    /// Returns false if it finds a `SWAPDB` at or before the position `ahead`. Keys of unknown name may be
+    /// ahead up to there, and a swap would move them to a wrong database.
     pub(super) fn read_until(
         &mut self,
         end: u64,
@@ -68,7 +71,7 @@ impl Follower<'_> {
             swapped |= touched.swapped;
             names.extend(touched.names);
             if unit.end > self.record.to && touched.concerns_all && self.run_without_keys(&unit)? {
-                // That command may have removed the later changes of the keys that are ahead.
+                // A command such as `FLUSHDB` has also deleted the keys that were ahead of it.
                 names.extend(self.ahead.keys().cloned());
             }
             if unit.end >= end || names.len() >= NAMES_MAX && unit.end >= self.record.to {
@@ -79,8 +82,8 @@ impl Follower<'_> {
         Ok(true)
     }
 
-    /// Runs the commands that name no keys, such as `FLUSHDB`. Returns whether there were any. If this
-    /// process ends right afterwards, the next import copies all other keys of the unit again.
+    /// Runs those commands of a unit that name no keys, such as `FLUSHDB`. Returns whether there were any.
+    /// A crash right afterwards is safe: the next import copies the keys of the other commands again.
     fn run_without_keys(&mut self, unit: &Unit) -> anyhow::Result<bool> {
         let has_no_keys = |(database, words): &&(u8, Vec<Bytes>)| {
             names_of(*database, words).is_some_and(|names| names.is_empty())
@@ -96,8 +99,8 @@ impl Follower<'_> {
         }
     }
 
-    /// Copies the current values of these keys. `end` is the position up to which the cluster has all other
-    /// changes, with the database that is selected at that position.
+    /// Copies the current values of these keys, and then records that the import has reached `end`: a
+    /// position in the stream, and the database that the stream has selected there.
     pub(super) fn read_again(&mut self, mut names: Vec<Name>, end: (u64, u8)) -> anyhow::Result<()> {
         names.retain(|name| !self.writer.is_record(name));
         names.sort_unstable();
@@ -150,7 +153,7 @@ impl Follower<'_> {
         if self.events.is_some() { vec![found.offset; found.keys.len()] } else { found.offsets.clone() }
     }
 
-    /// Stores keys whose values contain no changes after the position `offset`.
+    /// Writes copied keys to the cluster. They were read when the source was at the position `offset`.
     fn store(&mut self, mut keys: Vec<Stores>, offset: u64) -> anyhow::Result<()> {
         if keys.is_empty() {
             return Ok(());

@@ -36,7 +36,7 @@ pub fn one(out: &mut impl Write, name: &str, from: u64, seeds: u64) -> io::Resul
 pub fn all(out: &mut impl Write, from: u64, seeds: u64) -> io::Result<bool> {
     let mut are_found = true;
     writeln!(out, "| switch | seeds needed | found by |\n|---|---|---|")?;
-    for sabotage in SABOTAGES {
+    for sabotage in SABOTAGES.iter() {
         match sabotage.hunt(from, seeds) {
             Some(found) => writeln!(out, "| `{}` | {} | {} |", sabotage.name, found.tried, found.by().0)?,
             None => {
