@@ -7,10 +7,10 @@ fn applications_notice_nothing_of_the_groups() {
     let seeds: Vec<Vec<u64>> = (1..=200)
         .map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}\nseed {seed}")))
         .collect();
-    for scene in 0..seeds[0].len() {
+    for scenario in 0..seeds[0].len() {
         assert!(
-            seeds.iter().map(|writes| writes[scene]).sum::<u64>() > 2_000,
-            "scene {scene} gets nothing done"
+            seeds.iter().map(|writes| writes[scenario]).sum::<u64>() > 2_000,
+            "scenario {scenario} gets nothing done"
         );
     }
 }

@@ -1,16 +1,16 @@
-//! Simulates a sharded cluster, with its proxies, routers and client libraries. Each seed runs five *scenes*,
-//! which are separate simulations:
+//! Simulates a sharded cluster, with its proxies, routers and client libraries. Each seed runs five
+//! *scenarios*, which are separate simulations:
 //!
 //! | module | what happens | real code | modelled |
 //! |---|---|---|---|
 //! | `outages` | servers and proxies are killed and frozen, sometimes for longer than every time limit | groups of three replicas, `Clients`, routers, relays, time limits | sockets, health checks, the table of commands |
-//! | `scene` | applications use two proxies, while groups crash and return | routers, the keyspaces of the groups | the servers with their relays |
+//! | `scenario` | applications use two proxies, while groups crash and return | routers, the keyspaces of the groups | the servers with their relays |
 //! | `packages` | a client library uses sessions, while groups and proxies crash | the library's relay, routers, state machines | how a server numbers commands |
 //! | `restores` | backups are restored beside running groups | the decisions of servers and proxies | everything else |
 //! | `import` | another cluster is migrated into two groups | the order of steps, state machines | the copying of data |
 //!
-//! Only `outages` has real groups. In the other scenes, a group is one server that never loses data, so these
-//! scenes try many more orders of events in the same time.
+//! Only `outages` has real groups. In the other scenarios, a group is one server that never loses data, so
+//! these scenarios try many more orders of events in the same time.
 
 mod application;
 mod group;
@@ -18,22 +18,22 @@ mod import;
 mod outages;
 mod packages;
 mod restores;
-mod scene;
+mod scenario;
 
 use bytes::BytesMut;
 use quorate_resp::{CommandDecoder, CommandLimits, Incoming};
 
 use crate::sabotage::SEEDS;
 
-/// A scene is a function that simulates one seed. It returns the number of writes that have run, or the
+/// A scenario is a function that simulates one seed. It returns the number of writes that have run, or the
 /// violated property.
-type Scene = fn(u64) -> Result<u64, String>;
+type Scenario = fn(u64) -> Result<u64, String>;
 
-const ROUTING: Scene = |seed| scene::Scene::new(seed).run();
-const SCENES: [Scene; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
+const ROUTING: Scenario = |seed| scenario::Scenario::new(seed).run();
+const SCENARIOS: [Scenario; 5] = [outages::run, ROUTING, packages::run, restores::run, import::run];
 
-/// The deliberate bugs that these runs must find, what they cause, and the scene that finds them.
-pub const BUGS: [(&str, &str, Scene); 41] = [
+/// The deliberate bugs that these runs must find, what they cause, and the scenario that finds them.
+pub const BUGS: [(&str, &str, Scenario); 41] = [
     ("subscription-kinds-mixed", "SUBSCRIBE and SUNSUBSCRIBE hang the connection", outages::run),
     ("silence-is-no-failure", "a time limit never ends while servers are frozen", outages::run),
     ("proxy-waits-for-frozen-servers", "--wait never ends while servers are frozen", outages::run),
@@ -81,27 +81,27 @@ pub const BUGS: [(&str, &str, Scene); 41] = [
     ),
 ];
 
-/// Runs one seed. Returns the number of writes that have run in each scene.
+/// Runs one seed. Returns the number of writes that have run in each scenario.
 ///
 /// # Errors
 /// The violated property.
 pub fn run(seed: u64) -> Result<Vec<u64>, String> {
-    SCENES.iter().map(|scene| scene(seed)).collect()
+    SCENARIOS.iter().map(|scenario| scenario(seed)).collect()
 }
 
-/// The trace of the scene `outages` for this seed: what its processes send each other.
+/// The trace of the scenario `outages` for this seed: what its processes send each other.
 pub fn trace(seed: u64) -> String {
     outages::trace(seed)
 }
 
 /// Tries seeds until a seed fails with the deliberate bug and passes without it.
 pub fn hunt(bug: &'static str, from: u64) -> Option<u64> {
-    let (_, _, scene) = BUGS.iter().find(|(name, ..)| *name == bug)?;
+    let (_, _, scenario) = BUGS.iter().find(|(name, ..)| *name == bug)?;
     (from..from + SEEDS).find(|seed| {
         quorate_raft::sabotage::turn_on(Some(bug));
-        let with = scene(*seed);
+        let with = scenario(*seed);
         quorate_raft::sabotage::turn_on(None);
-        with.is_err() && scene(*seed).is_ok()
+        with.is_err() && scenario(*seed).is_ok()
     })
 }
 

@@ -62,7 +62,7 @@ fn proxies() -> Vec<Process> {
     (0..PROXIES).map(Process::Proxy).collect()
 }
 
-struct Scene {
+struct Scenario {
     settings: Settings,
     network: Network,
     record: Record,
@@ -74,19 +74,19 @@ struct Scene {
 }
 
 pub(super) fn run(seed: u64) -> Result<u64, String> {
-    Scene::new(seed, false).run()
+    Scenario::new(seed, false).run()
 }
 
 /// Everything that the processes send each other during this seed, except health checks and messages between
 /// servers.
 pub(super) fn trace(seed: u64) -> String {
-    let mut scene = Scene::new(seed, true);
+    let mut scenario = Scenario::new(seed, true);
     // Only the trace matters here. To learn whether the seed fails, the caller runs it without a trace.
-    let _ = scene.run();
-    scene.network.trace.unwrap_or_default()
+    let _ = scenario.run();
+    scenario.network.trace.unwrap_or_default()
 }
 
-impl Scene {
+impl Scenario {
     fn new(seed: u64, is_traced: bool) -> Self {
         let mut prng = Prng::new(seed);
         let settings = Settings {

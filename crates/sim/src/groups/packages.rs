@@ -54,7 +54,7 @@ struct Application {
     refused: BTreeSet<u64>,
 }
 
-struct Scene {
+struct Scenario {
     prng: Prng,
     now_ms: u64,
     events: u64,
@@ -89,7 +89,7 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
     let (is_rough, groups) = (prng.chance(0.5), [(); 2].map(|()| Group::new(BEGIN_MS)));
     let gives_up = is_rough && prng.chance(0.5);
     let changes_passwords = gives_up && prng.chance(0.5);
-    let mut scene = Scene {
+    let mut scenario = Scenario {
         prng,
         now_ms: BEGIN_MS,
         events: 0,
@@ -101,16 +101,16 @@ pub(super) fn run(seed: u64) -> Result<u64, String> {
         gives_up,
         changes_passwords,
     };
-    while scene.events < FAULTY_EVENTS || !scene.application.expected.is_empty() {
-        if scene.events > LAST_EVENTS_MAX {
+    while scenario.events < FAULTY_EVENTS || !scenario.application.expected.is_empty() {
+        if scenario.events > LAST_EVENTS_MAX {
             return Err("an answer never comes".to_owned());
         }
-        scene.step()?;
+        scenario.step()?;
     }
-    Ok(scene.application.written.len() as u64)
+    Ok(scenario.application.written.len() as u64)
 }
 
-impl Scene {
+impl Scenario {
     fn step(&mut self) -> Result<(), String> {
         self.events += 1;
         self.now_ms += self.prng.below(EVENT_MS_MAX);

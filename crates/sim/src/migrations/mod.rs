@@ -13,7 +13,7 @@
 mod applications;
 pub(crate) mod cluster;
 mod runs;
-mod scene;
+mod scenario;
 mod shared;
 mod source;
 
@@ -83,7 +83,7 @@ pub struct Summary {
 /// # Errors
 /// If a property does not hold.
 pub fn run(seed: u64) -> Result<Summary, Violation> {
-    scene::Scene::new(seed).run()
+    scenario::Scenario::new(seed).run()
 }
 
 /// Runs one seed with two sources.
@@ -91,7 +91,7 @@ pub fn run(seed: u64) -> Result<Summary, Violation> {
 /// # Errors
 /// If a property does not hold.
 pub fn run_shared(seed: u64) -> Result<Summary, Violation> {
-    shared::Scene::new(seed).run()
+    shared::Scenario::new(seed).run()
 }
 
 /// Tries seeds until one fails with the bug and passes without it.

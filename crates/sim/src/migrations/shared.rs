@@ -92,7 +92,7 @@ fn rules_of(version: u32) -> Vec<Bytes> {
     vec!["reset".into(), format!("~{version}").into()]
 }
 
-pub(super) struct Scene {
+pub(super) struct Scenario {
     prng: Prng,
     event: u64,
     sides: Sides,
@@ -109,7 +109,7 @@ pub(super) struct Scene {
     summary: Summary,
 }
 
-impl Scene {
+impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         let wanted = [(); 2].map(|()| 1 + prng.below((1 << DATABASES) - 1));

@@ -93,7 +93,7 @@ impl Uplink {
             Answer::Refused(text) => line(b"-", &text),
             Answer::Unknown => line(b"-", b"INDOUBT the command may have run, or may still run"),
             Answer::Unsent => line(b"-", UNSENT.as_bytes()),
-            Answer::Forget => unreachable!("no application of this scene caches keys"),
+            Answer::Forget => unreachable!("no application of this scenario caches keys"),
         };
         self.out.client.drain(..).map(encoded).collect()
     }

@@ -1,4 +1,4 @@
-//! A *scene* is one seed of a simulated migration: the order of events, the faults and the checks.
+//! A *scenario* is one seed of a simulated migration: the order of events, the faults and the checks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -36,7 +36,7 @@ enum Event {
     Answered(usize, Result<Answer, Failure>),
 }
 
-pub(super) struct Scene {
+pub(super) struct Scenario {
     prng: Prng,
     now_ms: u64,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
@@ -59,11 +59,11 @@ pub(super) struct Scene {
     summary: Summary,
 }
 
-impl Scene {
+impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         let can_refuse = prng.chance(0.7);
-        let mut scene = Self {
+        let mut scenario = Self {
             prng,
             now_ms: BEGIN_MS,
             queue: BinaryHeap::new(),
@@ -83,9 +83,9 @@ impl Scene {
             summary: Summary::default(),
         };
         for event in [Event::Applications, Event::Replication, Event::Operator] {
-            scene.after(1, event);
+            scenario.after(1, event);
         }
-        scene
+        scenario
     }
 
     fn after(&mut self, delay_ms: u64, event: Event) {

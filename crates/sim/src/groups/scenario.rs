@@ -1,4 +1,4 @@
-//! The scene that tests routing: applications use two proxies, while groups crash and return. Chooses the
+//! The scenario that tests routing: applications use two proxies, while groups crash and return. Chooses the
 //! next event, and checks what the groups do.
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const PROXIES: usize = 2;
 const FAULTY_EVENTS: u64 = 6_000;
 const LAST_EVENTS_MAX: u64 = 100_000;
 
-pub(super) struct Scene {
+pub(super) struct Scenario {
     prng: Prng,
     groups: Vec<Group>,
     /// The available groups, as far as each proxy knows.
@@ -28,7 +28,7 @@ pub(super) struct Scene {
     writes: u64,
 }
 
-impl Scene {
+impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         let count = prng.between(2, 4) as u8;
