@@ -28,7 +28,7 @@ const Role = {
   REPLY_SKIP: "reply skip",
   RESET: "reset",
   QUIT: "quit",
-  /** Servers have crashed during the command, so it is not retried. It may have run. */
+  /** The command is suspected of crashing servers, so it is not retried. It may have run. */
   STOPPED: "stopped",
   STOPPED_EXEC: "stopped exec",
   /** The relay answers without a server, with the command's `answer`. */

@@ -32,7 +32,7 @@ class TimeLimit {
     this.prospect = Prospect.TRYING;
   }
 
-  /** Restarts the limit, because a command has got its answer or no command is waiting. */
+  /** Restarts the limit, because a command has received its answer or no command is waiting. */
   restart() {
     this.failingSince = undefined;
   }

@@ -26,7 +26,7 @@ def send(server: Server, group: int, commands: list[bytes]) -> str | None:
 
 
 def fill(servers: dict[int, Server], size: int) -> dict[int, int]:
-    """Writes to all groups in turn, until each of them refuses. Returns the number of keys that each group has got."""
+    """Writes to all groups in turn, until each of them refuses. Returns the number of keys that each group has received."""
     counts, is_open = dict.fromkeys(servers, 0), dict.fromkeys(servers, True)
     step = max(KEYS_PER_STEP * VALUE_BYTES[0] // size, 1)
     while any(is_open.values()):

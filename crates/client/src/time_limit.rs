@@ -55,7 +55,7 @@ impl TimeLimit {
         self.limit_ms = limit_ms;
     }
 
-    /// Restarts the limit, because a command has got its answer or no command is waiting.
+    /// Restarts the limit, because a command has received its answer or no command is waiting.
     pub fn restart(&mut self) {
         self.failing_since_ms = None;
     }

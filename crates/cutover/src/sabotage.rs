@@ -1,4 +1,5 @@
-//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work.
+//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work. A *run* is
+//! one execution of `quorate import`.
 
 use quorate_raft::sabotage::{correctly, is_on};
 

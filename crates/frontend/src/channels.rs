@@ -554,7 +554,7 @@ struct Delivery<'a> {
     clients: &'a mut ById,
     messages_left: usize,
     bytes_left: usize,
-    /// The clients that have got messages. The socket of each is written once, at the end.
+    /// The clients that have received messages. The socket of each is written once, at the end.
     told: BTreeSet<ConnectionId>,
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Notices<'a> {
     /// The memory that messages may still use in this step, see
     /// [`Clients::limit_messages`](crate::Clients::limit_messages).
     bytes_left: usize,
-    /// The clients that have got a message.
+    /// The clients that have received a message.
     pub(crate) told: BTreeSet<ConnectionId>,
     pub(crate) out: &'a mut Output,
 }

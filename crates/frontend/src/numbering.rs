@@ -46,7 +46,7 @@ impl Numbering {
         self.next <= self.repeated
     }
 
-    /// Advances to the next number, because a command has got its place in the queue of answers.
+    /// Advances to the next number, because a command has taken its place in the queue of answers.
     pub(crate) fn count(&mut self) {
         self.next.0 += 1;
     }

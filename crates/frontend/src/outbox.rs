@@ -225,7 +225,7 @@ impl Outbox {
         self.memory_bytes_max() - answers.chain(messages).sum::<usize>()
     }
 
-    /// Whether the client has got every answer.
+    /// Whether the client has received every answer.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty() && self.messages.is_empty()
     }

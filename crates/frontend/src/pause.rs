@@ -57,8 +57,8 @@ impl Pause {
         }
         for request in out.requests.split_off(from) {
             if self.holds(&request) {
-                // The script may change nothing, and may then run during the pause. Only the keyspace can
-                // tell, so an `Input::Look` is requested.
+                // A read-only script may run during the pause. Only the keyspace knows whether a script is
+                // read-only, so ask the caller to pass the keyspace in (`Input::Look`).
                 out.looks |= !self.is_for_reads && runs_script(&request);
                 self.clients.insert(request.connection);
                 self.waiting.push(request);

@@ -291,7 +291,7 @@ impl Waiting {
                 return None;
             }
             Stage::TakesLast if is_nothing => return self.give_up(number, reply, out),
-            // The key has got another type in the meantime.
+            // The key has changed its type in the meantime.
             Stage::TakesLast if is_over && is_wrong_type && !waiter.block.keys.is_empty() => {
                 self.remove(number);
                 return Some(Reply::Data(Data::NilArray));

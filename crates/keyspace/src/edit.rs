@@ -409,8 +409,8 @@ impl<'a> Edit<'a> {
         Ok(())
     }
 
-    /// The reply with a string that the command is about to change. The reply shares the bytes, which costs
-    /// nothing, so the command may get no undo records. It must then fail before the change.
+    /// The old value of a string as a reply, for commands such as `GETDEL`. Fails if a session cannot store
+    /// that reply. Call this before changing the key, because such a cheap command cannot be undone.
     pub(crate) fn old_string(&self, key: &[u8]) -> CommandResult {
         self.checked_old(self.string(key)?)
     }

@@ -1,7 +1,7 @@
-//! Finds out which of the clients that wait on change feeds are concerned by a given change.
+//! Finds the clients that wait on a change feed for a given change.
 //!
 //! A *follower* in this file is a blocked `XREAD` on a [`Feed`](crate::feed::Feed), not a Raft follower. The
-//! work for a change depends only on the number of followers that it concerns.
+//! work for a change depends only on the number of followers that wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -102,8 +102,8 @@ impl Followers {
         }
     }
 
-    /// Returns the commands that have got something to read since the last call. Each command comes with the
-    /// id up to which no change concerned it.
+    /// Returns the blocked commands for which a change has arrived since the last call. Each command comes
+    /// with the id after which its changes begin.
     ///
     /// A command is also returned, with the lowest possible id, if the server's history of changes will soon
     /// forget the id that its client knows. The client then needs a newer id.

@@ -33,7 +33,7 @@ const LAST: u64 = u32::MAX as u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change<'a> {
     pub(crate) place: Place,
-    /// The version that the key has got, see [`Keyspace::version`](crate::Keyspace::version).
+    /// The version that the key has received, see [`Keyspace::version`](crate::Keyspace::version).
     pub(crate) version: u64,
     /// The number of the database.
     pub database: u8,

@@ -1,4 +1,5 @@
-//! Compares a text with many patterns at once.
+//! Compares a text with many patterns at once. Each comparison answers one *question*: whether the text
+//! matches a pattern of a given subset, such as the key patterns that allow a user to read.
 
 use crate::glob::One;
 
@@ -23,8 +24,7 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    /// The number of *questions*. A question is a subset of the patterns, such as those that allow reading. A
-    /// pattern can belong to several questions.
+    /// The number of questions. A pattern can belong to several questions.
     pub const QUESTIONS: usize = 8;
 
     /// Compiles patterns. Each pattern comes with a bit for each question to which it belongs.

@@ -280,7 +280,7 @@ impl Leader {
         let progress = self.heard(node, from);
         progress.echo(round);
         // A follower without the latest entries may know a different replicated time. `received` is checked
-        // too, because the follower may have got these entries only after it sent this answer.
+        // too, because the follower may have received these entries only after it sent this answer.
         let has_latest = progress.match_index() >= term_start && received >= term_start;
         if has_latest {
             progress.note_clock(clock, (node.steady, node.ticks));

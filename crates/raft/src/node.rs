@@ -1,4 +1,7 @@
 //! One node: [`Node::step`] takes an input and returns the effects that the caller must carry out.
+//!
+//! Two positions delimit the log: the *start* precedes its first entry, and the *base* precedes its first
+//! entry in memory. The entries between them are only on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -463,7 +466,7 @@ impl Node {
         self.state.log.entry(index).or_else(|| self.state.read_ahead.entry(index))
     }
 
-    /// The entries after `after` and after the base, in order.
+    /// The entries in memory whose index is above `after`, in order.
     pub fn entries_after(&self, after: Index) -> impl Iterator<Item = &Entry> {
         self.state.log.between(after, self.state.log.last().index)
     }
@@ -473,7 +476,7 @@ impl Node {
         self.state.log.bytes()
     }
 
-    /// Ticks since the start, the unit of [`Progress::heard_tick`].
+    /// Ticks since the node was created, the unit of [`Progress::heard_tick`].
     pub fn ticks(&self) -> u64 {
         self.state.ticks
     }

@@ -1,5 +1,6 @@
 //! What a node knows about its log without the entries: their terms, and roughly their sizes. An outline is
-//! small, so it stays in memory even if the log has many gigabytes.
+//! small, so it stays in memory even if the log has many gigabytes. It consists of *marks*: a sample of the
+//! positions in the log, each with the size of the log up to there.
 
 use std::collections::VecDeque;
 

@@ -32,10 +32,10 @@ pub struct Config {
     pub address: Box<str>,
     /// The address for clients, which suggested commands contain; empty if unknown.
     pub client_address: Box<str>,
-    /// A random number for this process start: the new incarnation, if the directory has to start again as a
-    /// new member.
+    /// A random number that becomes the incarnation of the data directory, if this process has to
+    /// reinitialize the directory.
     pub fresh_incarnation: Incarnation,
-    /// The nonce of this process start. Identifies the gateway and its reads.
+    /// A random number that identifies this process, and so its gateway and its reads.
     pub start: u64,
     /// The seed of the election timeouts, and of the key hashes of a cluster that this server founds.
     pub seed: u64,
@@ -45,8 +45,8 @@ pub struct Config {
     pub request_timeout_ms: u64,
     /// Timeouts and limits of Raft.
     pub raft: quorate_raft::Limits,
-    /// Bytes of committed entries after which an apply slice ends. An expensive command counts as more than
-    /// its size: it also counts as the bytes of as many small commands as would take the same time.
+    /// Bytes of committed entries after which an apply slice ends. The work of an expensive command is
+    /// converted into additional bytes.
     pub apply_bytes_max: u64,
     /// The limits in the founding entry, if this server proposes it.
     pub founding_limits: StateLimits,

@@ -50,7 +50,7 @@ impl<'a> ScriptUse<'a> {
     }
 }
 
-/// Texts of scripts, the oldest first, each with the groups that have got it.
+/// Texts of scripts, the oldest first, each with the groups that have received it.
 #[derive(Debug, Default)]
 struct ScriptList {
     scripts: VecDeque<(Bytes, GroupSet)>,
@@ -116,7 +116,7 @@ impl SentScripts {
         Some((kept, found().flat_map(|(_, groups)| groups.iter()).collect()))
     }
 
-    /// The scripts that this group has not got on this connection.
+    /// The scripts that this group has not received on this connection.
     pub(crate) fn missing_in(&self, group: u8) -> Vec<Bytes> {
         sabotage!(missing_scripts());
         let missing = self.own.scripts.iter().filter(|(_, groups)| !groups.contains(group));

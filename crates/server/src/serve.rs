@@ -75,7 +75,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
             error!("this server stops: {reason}");
             ExitCode::from(EXIT_REFUSED)
         }
-        Ok(Some(Ended::BeginsAnew)) => replace_process("with its new data folder"),
+        Ok(Some(Ended::MustReinitialize)) => replace_process("with its new data folder"),
         Ok(Some(Ended::LacksRoom)) => replace_process(
             "to load a snapshot from another server: it has no memory for the old and the new data together",
         ),
@@ -269,7 +269,8 @@ fn accept_clients(server: &Rc<Server>, ports: Vec<(PortKind, TcpListener)>) -> J
     accepting
 }
 
-/// Begins the record of this process, and starts the threads that watch the running write.
+/// Starts to record which write this process is applying, so that a crash can be traced to that write. Also
+/// starts the threads that act if a write takes long: the watchdog, and the sender of keepalives.
 fn watched(
     server: &Server,
     config: Config,

@@ -33,8 +33,8 @@ impl ClientSocket {
         }
     }
 
-    /// Sends as much as possible. The task of this socket does the rest. If the client's pace has changed,
-    /// and the [`Receiver`] will not be told of that change, returns the new pace.
+    /// Sends as much as possible. The task of this socket does the rest. Returns the new [`Pace`] at which
+    /// the client reads its answers, if that has changed and the [`Receiver`] gets no call about it.
     #[inline]
     #[must_use]
     pub fn flush(&self) -> Option<Pace> {

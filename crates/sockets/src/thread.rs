@@ -24,8 +24,8 @@ use crate::sockets::{Counts, Sockets};
 use crate::stream::{ClientStream, is_gone};
 use crate::worker;
 
-/// The main loop waits if the thread's backlog of answers and messages is too large. The loop asks for a
-/// confirmation after each `UNTAKEN_BYTES`, and waits while more than one is pending.
+/// Limits the backlog of a socket thread. After this many bytes of answers and messages, the main loop asks
+/// the thread to confirm that it has processed them. The loop waits while two confirmations are missing.
 const UNTAKEN_BYTES: usize = 8 << 20;
 
 /// The main loop's handle of a socket thread.

@@ -21,7 +21,7 @@ const FILE: SmallFile = SmallFile { name: REINIT_FILE, kind: b"QRTIDENT" };
 /// the other servers stay. The result is durable on return.
 ///
 /// # Panics
-/// If the new identity belongs to a cluster: the server must not have voted with it.
+/// If the new identity already names a cluster. It must be unused, so that no vote was ever cast under it.
 pub fn request(disk: &dyn Disk, identity: &Identity) -> Result<(), DiskError> {
     assert!(identity.founding.is_empty(), "a new directory belongs to no cluster");
     FILE.store(disk, &identity::encode(identity))

@@ -25,6 +25,7 @@ const RETIRED: &[(&str, &str)] = &[
     (r"\bailments?\b", "degraded server"),
     (r"\b(is|are|was|were|or|nor) doubled\b", "duplicated"),
     (r"\banew\b", "again"),
+    (r"\b(has|have) got\b", "has received"),
     (r"\bfor ever\b", "forever"),
     (r"\b(nobody|somebody|whoever|whomever)\b", "the name of the thing"),
     (r"\b(is to be had|(is|are) no matter|aloud|so many|(says|tells) so)\b", "plain words"),

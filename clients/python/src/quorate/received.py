@@ -198,7 +198,7 @@ def _on_reply(relay: RelayState, reply: bytes, count: int, error: bytes | None) 
 
 
 def _conclude(relay: RelayState, role: Role, is_failed: bool, is_nil: bool) -> None:
-    """Updates the transaction and the watched keys after a command has got its reply."""
+    """Updates the transaction and the watched keys after a command has received its reply."""
     if role is not Role.ORDINARY:
         if role is Role.MULTI:
             relay.is_queueing |= not is_failed

@@ -35,7 +35,7 @@ class TimeLimit:
         self._prospect = Prospect.TRYING
 
     def restart(self) -> None:
-        """Restarts the limit, because a command has got its answer or no command is waiting."""
+        """Restarts the limit, because a command has received its answer or no command is waiting."""
         self._failing_since = None
 
     def connected(self, now: float) -> None:

@@ -48,8 +48,8 @@ pub(super) fn finish(
             subscribes = true;
             Content::Encoded(channels.begin(id, client.protocol, kind, &names))
         }
-        // `OK` answers the discard that replaces a transaction whose keys were watched on another connection.
-        // That transaction has not run, so the client gets nil.
+        // If the keys were watched on another connection, the server has discarded the transaction instead of
+        // running it, and the reply is `OK`. The client gets nil, as for a changed key.
         Then::Exec(_) if reply == Reply::OK => Content::Reply(Reply::Data(Data::NilArray)),
         // For `Count` and `Exec`: the reply is an error, or the transaction has not run.
         Then::Send | Then::Take | Then::Count(_) | Then::Exec(_) | Then::Subscribe(..) => {

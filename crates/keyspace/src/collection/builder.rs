@@ -1,5 +1,9 @@
 //! Builds a collection from its bytes in a snapshot. The bytes can arrive in pieces of any length, so loading
 //! needs no second copy of a large collection.
+//!
+//! The bytes are a sequence of *pairs*, each a key and a value, which fill up to two B+ trees. The *first
+//! tree* holds the items. The *second tree* holds the TTLs of a hash's fields, or the state and the consumer
+//! groups of a stream.
 
 use super::streams::Id;
 use super::{Collection, HASH_BYTES, Kind, SCORE_BYTES, digest_of, lists, whole_digest};

@@ -9,9 +9,11 @@
 //! | digest | 8 |
 //! | items | |
 //!
-//! The items are the pairs of the collection. Fields are stored without their hashes, which follow from the
-//! seed of the cluster. A set or sorted set with few members stores them as [`compact`](super::compact)
-//! texts, also without hashes. Each member of a sorted set is preceded by its score.
+//! An opened collection keeps its items in a B+ tree, as pairs of byte strings. Some also have a *second
+//! tree*, for example to find the score of a member. The items of a block are those pairs. Fields are stored
+//! without their hashes, which follow from the seed of the cluster. A set or sorted set with few members
+//! stores them as [`compact`](super::compact) texts, also without hashes. Each member of a sorted set is
+//! preceded by its score.
 //!
 //! **The limits and the encoding are part of the log format.** The length of a block is accounted memory,
 //! which decides whether a write is refused, and opening a block has a cost. Change them only for a new

@@ -30,7 +30,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     ),
     group(255, "xgroup|setid", -5, set_id)
         .event("xgroup-setid")
-        .about("key group id | $ [ENTRIESREAD entries-read]", "Sets the last entry that a group has got."),
+        .about("key group id | $ [ENTRIESREAD entries-read]", "Sets the last entry that a group has received."),
     group(256, "xgroup|destroy", 4, destroy)
         .event("xgroup-destroy")
         .about("key group", "Removes a group with its consumers."),

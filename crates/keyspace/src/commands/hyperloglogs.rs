@@ -25,7 +25,7 @@ pub(super) static COMMANDS: &[Spec] = &[
     counts(Spec::write(282, "pfmerge", -2, Keys::ALL, pfmerge))
         .grows()
         .access(|_| [Access::BOTH, Access::READ])
-        .about("destkey [sourcekey [sourcekey ...]]", "Adds everything that other keys have got."),
+        .about("destkey [sourcekey [sourcekey ...]]", "Adds the elements that other keys have counted."),
 ];
 
 /// The estimated work (`Context::charge`) of reading all registers of a `HyperLogLog`.

@@ -47,9 +47,9 @@ impl Scope<'_> {
     }
 }
 
-/// Whether an argument is a pattern that begins with the script's key. Many scripts get a pattern such as
-/// `cache:*`, or its beginning, as their key. Without a hash tag, the matching keys are in all slots, so such
-/// a key does not choose a slot.
+/// Whether an argument is a pattern that begins with the script's key. Applications often pass a pattern such
+/// as `cache:*`, or a prefix such as `cache:`, in place of a key. Unless it has a hash tag, such a pattern
+/// matches keys in all slots, so it does not limit the script to one slot.
 fn is_pattern_from(key: &[u8], argument: &[u8]) -> bool {
     argument.starts_with(key) && argument.contains(&b'*') && tag_of(key).is_none()
 }

@@ -152,8 +152,8 @@ struct Reader {
     depth: usize,
 }
 
-/// Unpacks values. `limit` is the maximum number of values to unpack, and the position of the argument that
-/// holds the start offset.
+/// Unpacks values. `limit` is a pair: the most values to unpack, and which argument holds the offset to start
+/// at.
 fn unpack(machine: &mut Machine, arguments: Arguments, limit: Option<(i64, usize)>) -> Result<usize> {
     let text = machine.text_argument(arguments, 1)?;
     let length = machine.strings.length(text);

@@ -130,8 +130,8 @@ impl<'a> Follower<'a> {
             let offset = found.offset;
             return Ok((found, offset));
         };
-        // The values may contain later changes too. The earlier position ensures that such keys are read once
-        // more.
+        // A key may have changed while it was read. With the position from before the read, that change still
+        // counts as new, so the key is copied again.
         found.offset = before;
         Ok((found, events.arrived()?))
     }

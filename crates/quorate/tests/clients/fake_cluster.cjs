@@ -66,7 +66,7 @@ class Cluster {
     }
   }
 
-  /** The server that has got this command, which still waits. */
+  /** The server that has received this command, which still waits. */
   serverOf(command) {
     return this.servers.find(({ received }) => received.includes(command));
   }

@@ -30,7 +30,7 @@ async function until(condition) {
   for (const end = Date.now() + 10_000; !condition(); await wait(5)) assert.ok(Date.now() < end, String(condition));
 }
 
-/** Waits until a server has got this command, and lets it hang. */
+/** Waits until a server has received this command, and lets it hang. */
 async function hang(cluster, command) {
   await until(() => cluster.serverOf(command));
   cluster.serverOf(command).isHanging = true;

@@ -345,7 +345,7 @@ def other_ways_to_a_client(cluster):
 
 
 def a_saved_session(cluster):
-    """A program that has got no answer sends the command again."""
+    """A program that has received no answer sends the command again."""
     steps = Redis(cluster.addresses, retry_for=0.5).continued()
     saved = steps.state()
     assert steps.incr("n") == 1

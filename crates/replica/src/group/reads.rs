@@ -33,8 +33,8 @@ const READ_DELAY_MAX_MS: u64 = 1_000;
 struct DelayedRead {
     token: ReadToken,
     arrived_ms: u64,
-    /// The replicated time when the request arrived. If the leader did not know the time then, the first time
-    /// that it learned afterwards.
+    /// The replicated time when the request arrived. A new leader may not know the time yet, and then fills
+    /// this in as soon as it does.
     clock_ms: Option<u64>,
 }
 

@@ -323,7 +323,7 @@ impl Replica {
         };
         let cluster = self.identity.cluster().expect("a member belongs to a cluster");
         self.outbox.cluster = Some(cluster);
-        // A restored backup is a snapshot of the old cluster until it is replaced below.
+        // A state that was restored from a backup still carries the id of the backup's cluster.
         let is_restored = machine.as_ref().is_some_and(|machine| machine.cluster() != cluster);
         let machine = match machine {
             Some(machine) if is_restored => Some(Box::new(machine.into_new_cluster(cluster))),
@@ -367,8 +367,8 @@ impl Replica {
         if founding.members().len() > 1 {
             return founding.without(own);
         }
-        // This id was the only founder. A membership needs a voter, so a server that does not exist has the
-        // vote until the log arrives.
+        // No founder is left, because the only one had this server's id. A membership needs at least one
+        // voter, so an unused id stands in until the log arrives.
         Membership::simple([NodeId::new(u64::MAX).expect("not zero")].into())
     }
 

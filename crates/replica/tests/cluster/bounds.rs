@@ -40,7 +40,7 @@ fn leaderless() -> Cluster {
     cluster
 }
 
-/// Each request up to `count` has got exactly this answer.
+/// Each request up to `count` has received exactly this answer.
 #[track_caller]
 fn check_answers(cluster: &mut Cluster, node: NodeId, count: usize, reply: &Reply) {
     let answers = cluster.take_answers(node);

@@ -141,8 +141,8 @@ fn memory(server: &Server, status: &Status, text: &mut String) {
     let expected = used + status.log_memory_bytes + server.process.resident_at_start;
     line(text, "mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / expected.max(1) as f64));
     line(text, "mem_clients_normal", client_bytes);
-    // The memory of the Raft log does not count towards eviction: `--log-max` limits the log, and deleting
-    // keys does not shrink it.
+    // The memory of the Raft log does not count towards eviction, because deleting keys does not shrink the
+    // log.
     line(text, "mem_not_counted_for_evict", status.log_memory_bytes);
     line(text, "quorate_memory_keys_overhead", memory.overhead_bytes);
     line(text, "quorate_memory_sessions", memory.session_bytes);

@@ -64,7 +64,7 @@ pub(crate) enum Done {
     BootsStored,
     HeldStored,
     /// The data directory is marked for reinitialization.
-    BeginsAnew,
+    MustReinitialize,
     /// The free space.
     Looked(DiskSpace),
     /// The disk failed; the text says how. Writes that were not reported as persisted may be lost.
@@ -256,7 +256,7 @@ impl Writer {
         store(&mut self.identity, report, Done::IdentityStored, |identity| identity::store(disk, identity))?;
         store(&mut self.boots, report, Done::BootsStored, |boots| boots.store(disk))?;
         store(&mut self.held, report, Done::HeldStored, |held| held.store(disk))?;
-        store(&mut self.reinit, report, Done::BeginsAnew, |identity| reinit::request(disk, identity))?;
+        store(&mut self.reinit, report, Done::MustReinitialize, |identity| reinit::request(disk, identity))?;
         self.queue.compact(&mut self.wal)?;
         if self.queue.no_room().is_some() != held_before.is_some() {
             // The disk has become full, or has room again: report the free space at the next check.

@@ -27,7 +27,7 @@ pub(crate) enum Ended {
     /// The disk failed; the text says how.
     DiskFailed(String),
     /// The data directory was marked for reinitialization: the process must start again.
-    BeginsAnew,
+    MustReinitialize,
     /// A snapshot does not fit into memory beside the state: the process must start again.
     LacksRoom,
     /// This server cannot continue; the text says why.
@@ -123,7 +123,7 @@ impl<'a> ReplicaLoop<'a> {
                     self.events.push(Event::Persisted(write));
                 }
                 Done::IdentityStored => self.events.push(Event::IdentityStored),
-                Done::BeginsAnew => return Poll::Ready(Some(Ended::BeginsAnew)),
+                Done::MustReinitialize => return Poll::Ready(Some(Ended::BeginsAnew)),
                 Done::BootsStored => self.events.push(Event::BootsStored),
                 Done::HeldStored => self.events.push(Event::HeldStored),
                 Done::Looked(space) => self.events.push(Event::DiskSpace(space)),

@@ -34,8 +34,8 @@ use crate::tls::peers::unproven;
 /// The most connections that have not sent a greeting yet. Above this number, the oldest is closed. A server
 /// sends its greeting at once, so it is never the oldest for long.
 const UNIDENTIFIED_MAX: usize = 64;
-/// The most batches of messages that the link thread may read ahead of the main loop. A batch comes from one
-/// poll, so its size is limited.
+/// The most batches of messages that the thread for peer connections may read ahead of the main loop. A batch
+/// comes from one poll, so its size is limited.
 const TURNS_AHEAD_MAX: usize = 16;
 /// The pause after accepting has failed, usually because there are no file descriptors or no memory left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -7,8 +7,8 @@ use crate::server::Server;
 
 /// An archive of this age is late. A working archive receives something new at least once a minute.
 const AGE_MS_MAX: u64 = 3 * 60_000;
-/// An archive that the replicated state does not record counts as ended on purpose if its archiver has sent
-/// no request for this long (a day).
+/// Some archives are known only from the requests of their archiver, and not from the replicated state. After
+/// this long (a day) without a request, such an archive counts as ended on purpose.
 const SILENCE_MS_MAX: u64 = 24 * 3_600_000;
 
 pub(super) fn archive_late(server: &Server, status: &Status) -> Option<Problem> {

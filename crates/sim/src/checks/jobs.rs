@@ -99,7 +99,7 @@ impl Jobs {
         }
         left.extend(undelivered(&read));
         if let Some(job) = self.taken.keys().find(|job| left.contains(*job)) {
-            let details = format!("a client has got {}, but it is still there", job.escape_ascii());
+            let details = format!("a client has received {}, but it is still there", job.escape_ascii());
             return violation("one client for each element", details);
         }
         let lost = self.pushed.iter().filter(|job| !left.contains(*job) && !self.taken.contains_key(*job));

@@ -4,6 +4,9 @@
 //!
 //! The archiver (`Archivist` in the code) also tells the server with each request how much it has stored (a
 //! *report*). Now and then it stops, and the operator tells the cluster to forget the archive.
+//!
+//! A *round* is an ordinary write that follows a report on the same connection. Once that write is
+//! acknowledged, the report must be in the log.
 
 mod reports;
 
@@ -174,7 +177,7 @@ impl Archivist {
             return violation("archive", format!("a piece of the log is {values:?}"));
         };
         if word == "gone" {
-            // The servers may no longer have the next entries in memory. A real archive needs a snapshot
+            // The servers may have deleted the next entries. A real archive needs a snapshot
             // then.
             if last.index > self.last.index {
                 let Some(chain) = world.invariants.committed.chain_at(last.index) else {

@@ -265,8 +265,8 @@ impl Relayed {
 
     pub(crate) fn lost(&mut self, world: &World, connection: u64) {
         self.other.lost(connection);
-        // Half of the lost connections are reported as crashes, even if the server is healthy. So the relay
-        // also stops commands that have run, or are still on their way.
+        // Half of the lost connections are reported as crashes, even if the server is healthy. This tests
+        // that the relay may give up a suspected command, even one that has run or is still on its way.
         let is_crash = connection.is_multiple_of(2);
         let answers = if is_crash { self.line.crashed(connection) } else { self.line.lost(connection) };
         self.check_later(world, answers);

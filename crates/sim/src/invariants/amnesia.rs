@@ -77,9 +77,9 @@ pub fn check(hosts: &[Host], host: HostIndex, counted: &[Counted]) -> Result<(),
         let has_forgotten = amnesia.is_some_and(|amnesia| {
             amnesia.nonces.contains(&start.nonce) && (*incarnation == amnesia.incarnation || !is_named)
         });
-        // Older copies that start together do not know of each other's later boots (process starts), so they
-        // may count each other's replies. That is harmless: they are fewer than half of every membership that
-        // can take effect (`members_tolerate`), and servers that remember do not help them.
+        // Two servers that both run on older copies cannot detect each other, so they may count each other's
+        // replies. That is harmless: such servers never form a majority (`members_tolerate`), and all other
+        // servers ignore them.
         let (who, what) = match (forgets, has_forgotten) {
             (false, true) => ("amnesiac helps", "which has forgotten what it promised"),
             (true, false) => ("amnesiac is helped", "and has itself forgotten what it promised"),

@@ -55,9 +55,8 @@ impl Committed {
             };
             self.chains.push(chain);
         }
-        // A majority of a membership commits that membership's own entry, and the entries up to the next
-        // membership. (The next membership may already be in the log, because a leader appends it in the step
-        // in which the previous membership is committed.)
+        // An entry that changes the members needs a majority of the new members. Each such entry is checked
+        // by itself, because the leader may have appended the next change in the same step.
         let fresh = log.memberships().iter().filter(|(index, _)| *index > before && *index <= view.commit);
         for (index, membership) in fresh {
             self.check_decided(view, *index, &[membership], ledger, members)?;

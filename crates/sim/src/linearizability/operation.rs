@@ -77,7 +77,7 @@ impl Effect {
         }
     }
 
-    /// The state that this operation produces if it is the first write of a value; `None` for a read.
+    /// The state after this operation, if the key did not exist before; `None` for a read.
     pub(super) fn begins(&self, values: &Values) -> Option<State> {
         match self {
             Self::Put { value, .. } => Some(*value),

@@ -22,7 +22,7 @@ pub(super) enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Place(Placed),
-    /// Place this open operation, although no value that is seen soon needs it.
+    /// Place this open operation, although it is not hinted.
     Unhinted(usize),
     /// Look for open operations. Most histories need none, so this comes last.
     LookForOpen,
@@ -48,7 +48,7 @@ pub(super) struct Search {
     /// Open operations with a rank, in the order of their ranks.
     ranked: Vec<usize>,
     lookahead: Lookahead,
-    /// Turn back as soon as a later reply becomes impossible.
+    /// Backtrack as soon as a later reply becomes impossible.
     pub(super) does_look_ahead: bool,
     /// The completed operations that have no place yet, in the order of their calls.
     left: Ring,
@@ -263,8 +263,9 @@ impl Search {
                 unhinted.push(at);
             }
         }
-        // If no reply shows the resulting value, an append of the same length whose bytes occur in no reply
-        // serves as well. The append whose bytes do occur is then saved for another place in the order.
+        // If no reply shows the value after an append, only the length of its suffix matters. So skip the
+        // append if a `Class::Lengthen` of that length is a candidate: both lead to the same state, and a
+        // later reply may still need the bytes of the append.
         unhinted.retain(|at| match &self.open[*at].class {
             Class::Append { suffix } => {
                 let after = self.values.appended(self.state, suffix);

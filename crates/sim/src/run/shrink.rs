@@ -19,9 +19,9 @@ pub const ATTEMPTS: u64 = 300;
 
 /// How many runs, each with another `Options::variation`, are tried for one change of the options. A changed
 /// run draws different events, so the first variation may pass by accident. A change that removes servers
-/// gets `COURSES_MANY` runs, because it makes the run much smaller.
-const COURSES_MANY: u64 = 8;
-const COURSES: u64 = 3;
+/// gets `VARIATIONS_MANY` runs, because it makes the run much smaller.
+const VARIATIONS_MANY: u64 = 8;
+const VARIATIONS: u64 = 3;
 
 /// The most times that the same change is tried.
 const TRIES: u32 = 2;
@@ -124,23 +124,23 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
     fn pass(&mut self) -> Result<bool, Refused> {
         let mut any = false;
         for part in PARTS {
-            any |= self.step(part, &Value::from("off"), COURSES)?;
+            any |= self.step(part, &Value::from("off"), VARIATIONS)?;
         }
         any |= self.shorter()?;
         let nodes = self.best.options.nodes;
         for nodes in [1, 3, 5].into_iter().filter(|fewer| *fewer < nodes) {
-            if self.step("nodes", &Value::from(nodes), COURSES_MANY)? {
+            if self.step("nodes", &Value::from(nodes), VARIATIONS_MANY)? {
                 any = true;
                 break;
             }
         }
         for path in wrong(&self.best.options) {
-            any |= self.step(&path, &Value::from("off"), COURSES)?;
+            any |= self.step(&path, &Value::from("off"), VARIATIONS)?;
         }
         any |= self.fewer_operations()?;
         for (path, _) in leaves(&self.best.options) {
             for value in smaller(&path, &self.best.options) {
-                if self.step(&path, &value, COURSES)? {
+                if self.step(&path, &value, VARIATIONS)? {
                     any = true;
                     break;
                 }
@@ -154,7 +154,9 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
         for (times, of) in [(1, 8), (1, 4), (1, 2), (3, 4)] {
             loop {
                 let last = self.best.options.faults_last / of * times / (100 * MS) * (100 * MS);
-                if last == 0 || !self.step("faults_last", &Value::from(duration::written(last)), COURSES)? {
+                if last == 0
+                    || !self.step("faults_last", &Value::from(duration::written(last)), VARIATIONS)?
+                {
                     break;
                 }
                 any = true;
@@ -170,7 +172,7 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
                 let called = self.best.operations as u64;
                 let most = self.best.options.workload.operations_max.unwrap_or(called).min(called);
                 let fewer = most * times / of;
-                if fewer == 0 || !self.step("workload.operations_max", &Value::from(fewer), COURSES)? {
+                if fewer == 0 || !self.step("workload.operations_max", &Value::from(fewer), VARIATIONS)? {
                     break;
                 }
                 any = true;
@@ -180,7 +182,7 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
     }
 
     /// Tries one change in a few variations. Keeps the change if the same invariant still fails.
-    fn step(&mut self, path: &str, value: &Value, courses: u64) -> Result<bool, Refused> {
+    fn step(&mut self, path: &str, value: &Value, variations: u64) -> Result<bool, Refused> {
         let change = Override::new(path, value);
         let mut options = self.best.options.clone();
         let is_change = apply(std::slice::from_ref(&change), &mut options).is_ok();
@@ -190,11 +192,11 @@ impl<P: FnMut(&Progress<'_>)> Shrinker<P> {
         }
         *failed += 1;
         let variation = options.variation;
-        for course in 0..courses {
+        for attempt in 0..variations {
             if self.used >= self.attempts {
                 return Ok(false);
             }
-            options.variation = if course == 0 { variation } else { self.used };
+            options.variation = if attempt == 0 { variation } else { self.used };
             if let Some(shrunk) = self.attempt(&options)? {
                 self.best = shrunk;
                 self.tell(&change.to_string());

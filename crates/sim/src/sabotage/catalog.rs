@@ -360,7 +360,7 @@ const PROTOCOLS: &[Sabotage] = &[
     ),
     named(
         "group-position-lost",
-        "a consumer group forgets which entries it has got, as after a failover of Redis",
+        "a consumer group forgets which entries it has received, as after a failover of Redis",
         conditions::regulars,
     ),
     named(

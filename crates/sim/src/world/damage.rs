@@ -154,7 +154,7 @@ impl World {
     /// Flips one bit in data that is known to be synced: in the log, a complete snapshot or the identity.
     /// (Damage to the very last write of a log looks like a torn write; the storage documentation states this
     /// limit.)
-    pub(crate) fn turn_a_bit(&mut self, host: HostIndex) {
+    pub(crate) fn flip_bit(&mut self, host: HostIndex) {
         if !self.may_be_lost(host) {
             return;
         }

@@ -168,7 +168,7 @@ impl World {
             Fault::FreeDisk { host, time } => self.free_disk(host, time),
             Fault::Rot => {
                 let leader = self.leading().filter(|_| self.options.faults.flags.rot_hits_leader);
-                self.turn_a_bit(leader.unwrap_or(host));
+                self.flip_bit(leader.unwrap_or(host));
             }
             Fault::ConnectionCut => self.cut_connection(),
             Fault::ClientDeath => self.kill_client(),

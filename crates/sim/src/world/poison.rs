@@ -1,7 +1,6 @@
-//! Simulates writes that crash or block the servers that run them, as a command with a bug does. The process
-//! crashes at the same point as a real process would, and leaves the same record behind. That `ProcessRecord`
-//! tells the next process which write was running. Some writes crash the process so quickly that the record
-//! has only what was stored before they ran.
+//! Simulates writes that crash or block the servers that run them, as a command with a bug does. Like a real
+//! process, a simulated process leaves a `ProcessRecord` behind, which tells the next process which write was
+//! running. Some crashes come so quickly that the record does not name the write yet.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -70,7 +69,7 @@ pub(crate) fn without_poison(entry: &Entry) -> Option<Entry> {
     Some(Entry { position: entry.position, payload: Payload::Data(entry::without(payload, [place])) })
 }
 
-/// Notes the first poison write that the process runs, which is the write in which it crashes.
+/// Notes the first poison write that the process runs. The process crashes in that write.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     poison: Option<Poison>,
@@ -195,10 +194,10 @@ impl World {
         Ok(())
     }
 
-    /// The operator upgrades a server of an older version, and decides to skip a write if the servers cannot
-    /// decide that. The servers cannot decide if one of them does not return, or does not know which writes
-    /// its earlier process has made visible. Skipping is safe here if the write crashes every server. The
-    /// operator tells one server, which tells the others.
+    /// Acts as the operator when the servers cannot agree to skip a poison write, because one of them is
+    /// gone, has an older version, or cannot tell whether it has run the write. The operator upgrades the
+    /// older server. If the write crashes every server, skipping it is safe, so the operator also sends
+    /// `quorate skip` to one server.
     pub(crate) fn decide_to_skip(&mut self, host: HostIndex) {
         if self.phase != Phase::Faulty && self.hosts[host].has_old_program {
             self.mark(Some(host), format!("n{} is upgraded", host + 1));

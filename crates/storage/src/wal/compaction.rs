@@ -133,7 +133,8 @@ impl Wal {
         }
         self.reader.places().forget_before(self.older.front().map_or(self.segment, |oldest| oldest.number));
         if self.older.is_empty() && self.segment > 1 && self.written > 0 {
-            // A missing first segment proves that this header was synced.
+            // Segments are deleted only after the header of the current segment is synced. So recovery can
+            // conclude from the deletion that this header was durable.
             self.claimed = self.claimed.max(LogOffset::new(self.segment, HEADER_RECORD_BYTES as u64));
         }
         Ok(())

@@ -101,7 +101,7 @@ fn the_wait_ends_with_its_time() {
         assert_eq!(client.call(&words(command)), Frame::Null, "{command}");
         assert!(begun.elapsed() >= Duration::from_millis(200), "{command}");
     }
-    // What a consumer has got before needs no waiting, even if it is nothing.
+    // What a consumer has received before needs no waiting, even if it is nothing.
     let history = client.call(&words("XREADGROUP GROUP g c BLOCK 0 STREAMS s 0"));
     assert_eq!(values(Some(history)), Vec::<String>::new());
     // Inside a transaction, nothing waits.

@@ -104,7 +104,7 @@ fn random_pipelines_give_the_same_bytes_with_and_without_threads() {
     let without = answers(&server_with("0", &folder), 1_000);
     let with = answers(&server_with("2", &folder), 2_000_000);
     for (number, (without, with)) in without.iter().zip(with).enumerate() {
-        assert!(without.len() > COMMANDS, "client {number} has got only {} bytes", without.len());
+        assert!(without.len() > COMMANDS, "client {number} has received only {} bytes", without.len());
         let first = without.iter().zip(&with).position(|(one, other)| one != other);
         assert!(
             *without == with,

@@ -422,7 +422,7 @@ fn large_values_are_compared_in_parts() {
     }
 }
 
-/// The comparison finds what no replica has got.
+/// The comparison finds what no replica has received.
 #[test]
 fn a_difference_in_a_large_value_is_found() {
     let (redis, cluster) = (Redis::start_as("repl-diskless-sync-delay 0\n"), Cluster::start(1));

@@ -246,9 +246,8 @@ impl Application {
         let Some(request) = self.unanswered.front().filter(|_| now > self.first_since + FAILOVER) else {
             return Ok(());
         };
-        // The timeout of a blocking command restarts if the command is retried. The failure of any group can
-        // cause a retry: a proxy that gives up its idle connection to that group disconnects the client
-        // library.
+        // A retry restarts the timeout of a blocking command. Even the failure of an unrelated group can
+        // cause a retry, because the proxy then disconnects client libraries that have used that group.
         let (timeout, since) = if let Expected::Timeout(timeout) = request.expected {
             (timeout, self.first_since.max(record.last_change(self.everything()) + self.time_limit))
         } else {

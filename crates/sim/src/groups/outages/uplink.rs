@@ -13,8 +13,8 @@ use crate::world::schedule::{MS, Micros, SECOND};
 /// The pause between attempts doubles from `PAUSE_MIN` to `PAUSE_MAX`.
 const PAUSE_MIN: Micros = 20 * MS;
 const PAUSE_MAX: Micros = 500 * MS;
-/// If a server crashes within this time after the connection began, even a blocking command that was retried
-/// on the connection can be the cause.
+/// The relay suspects its unanswered commands of crashing a server. A blocking command is suspected only if
+/// the crash comes within this time after the connection began.
 const CRASHED_SOON: Micros = SECOND;
 
 pub(super) struct Uplink {

@@ -1,7 +1,8 @@
 //! Simulates one run, request by request, while two sources migrate into the same cluster. Each run copies
 //! users, as with `--users`.
 //!
-//! A *run* is one execution of `quorate import` or `quorate export`.
+//! A *run* is one execution of `quorate import` or `quorate export`. An *act* is what the state machine of a
+//! run asks for next, such as closing the source. Time is counted in events of the simulation.
 
 use std::collections::VecDeque;
 
