@@ -109,7 +109,7 @@ def tables(results):
         for name in systems:
             figures = [results.median("table", f, test=t, system=name) for t in shown for f in ("p50_ms", "p99_ms")]
             rows.append([NAMES[name], *map(short, figures)])
-        yield Table("Latency in milliseconds", "Under full load from this number of clients.", rows, "latency.svg")
+        yield Table("Latency in milliseconds", "Each client sends commands as fast as it can. p50 is the median, and p99 the 99th percentile.", rows, "latency.svg")
 
         if "baseline" in systems:
             rows = [["", *tests]]
