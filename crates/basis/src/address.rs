@@ -71,7 +71,7 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, BadAddress> {
         let (host, port) = text.trim().rsplit_once(':').ok_or(BadAddress::NoHostAndPort)?;
         let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        // In an IPv6 address without brackets, the last group of digits would be taken for the port.
+        // In an IPv6 address without brackets, the last group of digits would be mistaken for the port.
         if bracketed.is_none() && host.contains(':') {
             return Err(BadAddress::NoHostAndPort);
         }

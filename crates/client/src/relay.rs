@@ -315,7 +315,7 @@ impl Relay {
     /// Takes the session from the relay. Returns the session and its highest sequence number if another relay
     /// can continue it: every command has its answer, no keys are watched, and the client has not logged in.
     pub fn leave_session(&mut self) -> Option<(Bytes, u64)> {
-        // In `AwaitingMessages`, a message for the subscriber would be taken for a reply.
+        // In `AwaitingMessages`, a message for the subscriber would be mistaken for a reply.
         let is_clean = self.state == ConnectionState::AwaitingReplies
             && self.commands.is_empty()
             && self.watch == Watch::None

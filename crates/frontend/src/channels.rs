@@ -521,7 +521,7 @@ impl Channels {
     }
 }
 
-/// A client, and the pattern because of which it gets a message.
+/// A client that gets a message, and the matching pattern if the client has subscribed by pattern.
 type Receiver = (ConnectionId, Option<Bytes>);
 
 /// Consecutive messages with the same receivers. Each receiver gets them in one piece.

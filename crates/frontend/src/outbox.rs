@@ -37,7 +37,7 @@ pub struct Outbox {
     first_tag: u64,
     /// The number of slots without an answer.
     waiting: usize,
-    /// The number of slots without an answer whose commands go through the log.
+    /// The number of unanswered slots whose commands go through the log.
     writes: usize,
     /// The bytes of the commands of all slots without an answer.
     waiting_bytes: usize,
@@ -142,13 +142,13 @@ impl Outbox {
         matches!(slot, Some(Slot { content: Content::Expected(expected), .. }) if expected.is_write())
     }
 
-    /// The tag of the first command without an answer that goes through the log.
+    /// The tag of the first unanswered command that goes through the log.
     pub(crate) fn first_write(&self) -> Option<u64> {
         let end = if self.writes > 0 { self.next_tag() } else { 0 };
         (self.first_tag..end).find(|tag| self.awaits_write(*tag))
     }
 
-    /// The number of commands without an answer that open a session.
+    /// The number of unanswered commands that open a session.
     pub(crate) fn awaited_sessions(&self) -> usize {
         let opens = |slot: &&Slot| {
             matches!(&slot.content, Content::Expected(Expected { then: Then::OpenSession, .. }))

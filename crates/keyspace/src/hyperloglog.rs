@@ -2,8 +2,8 @@
 //! and 16,384 registers.
 //!
 //! The head has `HYLL`, the encoding, and 11 more bytes, in which Redis caches the estimate. Quorate caches
-//! no estimate, because a read may change nothing. The dense encoding has 6 bits for each register. The
-//! sparse encoding has runs of equal registers. The first bits of a run give its form:
+//! no estimate, because a read must not change the value. The dense encoding has 6 bits for each register.
+//! The sparse encoding has runs of equal registers. The first bits of a run give its form:
 //!
 //! | bits | run |
 //! |---|---|

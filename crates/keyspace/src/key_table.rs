@@ -36,7 +36,7 @@ pub(crate) struct KeyTable {
     pub(crate) removed: u64,
 }
 
-/// Cloning increments the reference count of each page, and each increment waits for memory. Reading all
+/// Cloning increments the reference count of each page, and each increment causes a cache miss. Reading all
 /// pages first is faster, because the processor fetches several at once. Writers wait for this clone while a
 /// snapshot is taken.
 impl Clone for KeyTable {

@@ -226,13 +226,13 @@ impl<'a> Records<'a> {
         (Held::Shared(&outside[0]).block().ok().expect("a long key is a block"), outside.get(1))
     }
 
-    /// The bytes of a record, without reading their memory.
+    /// The bytes of a record. Only the index is read, so the record causes no cache miss.
     #[inline]
     pub(crate) fn bytes_of(self, place: Place) -> &'a [u8] {
         &self.records[place.at..place.next(self.index[place.number]).at]
     }
 
-    /// The parts of a record that lie outside, without reading their memory.
+    /// The parts of a record that lie outside. They are not read, so they cause no cache miss.
     #[inline]
     pub(crate) fn outside_of(self, place: Place) -> &'a [Body] {
         &self.outside[place.outside..place.next(self.index[place.number]).outside]
@@ -378,8 +378,8 @@ impl Page {
         self.0 = ThinArc::from_header_and_slice(Head { keys, outside }, &bytes);
     }
 
-    /// Takes the long keys and values for a page that replaces this page. Cloning them would wait for the
-    /// memory of each value.
+    /// Takes the long keys and values for a page that replaces this page. Cloning them would cause a cache
+    /// miss for each value.
     fn take_outside(&mut self) -> Box<[Body]> {
         if self.0.header.header.outside.is_empty() || ThinArc::strong_count(&self.0) > 1 {
             return self.0.header.header.outside.clone();
@@ -402,8 +402,8 @@ impl Page {
         self.change(|page| page.slice_mut()[at..][..head_bytes].copy_from_slice(&head[..head_bytes]));
     }
 
-    /// Changes a string in chunks, or a collection that is not packed into one block. `None` if the value is
-    /// neither.
+    /// Changes a string that is stored in chunks, or a collection that is not packed into one block. `None`
+    /// if the value is neither.
     pub(crate) fn change_more<R>(&mut self, place: Place, change: impl FnOnce(&mut More) -> R) -> Option<R> {
         let end = place.next(self.records().index[place.number]);
         self.change(|page| match page.header_mut().outside[place.outside..end.outside].last_mut()? {

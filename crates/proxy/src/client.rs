@@ -269,8 +269,8 @@ impl Client {
         self.is_down = !choice.is_well;
     }
 
-    /// Tells the time limit that the server is healthy, if this connection has lasted long enough for the
-    /// server to pass a health check.
+    /// Records in the client's `TimeLimit` that the server is healthy, if this connection has lasted long
+    /// enough for the server to pass a health check.
     fn credit_link(&mut self) {
         if !self.is_down && self.link.as_ref().is_some_and(|link| link.since.elapsed() > SILENCE) {
             self.limit.server_is_well();

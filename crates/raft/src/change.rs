@@ -1,9 +1,10 @@
 //! How a leader changes the membership (thesis §4).
 //!
 //! A change of voters takes two entries: a joint configuration, in which the old and the new voters must both
-//! agree, and after its commit, the new configuration. Whichever node leads then appends the second entry, so
-//! a crash cannot leave a change half done. One change runs at a time. Learners and member infos (the data
-//! that the caller stores for each member) do not affect majorities, so changing only these takes one entry.
+//! agree, and after its commit, the new configuration. The second entry is appended by the node that is the
+//! leader at that time, so a crash cannot leave a change half done. One change runs at a time. Learners and
+//! member infos (the data that the caller stores for each member) do not affect majorities, so changing only
+//! these takes one entry.
 
 use std::sync::Arc;
 

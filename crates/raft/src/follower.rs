@@ -72,8 +72,9 @@ fn fit(node: &NodeState, run: LogSlice) -> Result<Fit, DropReason> {
     Ok(Fit::Replaces(new))
 }
 
-/// Everything below this index is committed, so it is equal in the log of every leader. That does not hold
-/// for the entries that are only on disk.
+/// Everything below this index is committed, so it is equal in the log of every leader. The index is the
+/// start of the log, and not the first entry in memory, because entries that are only on disk may be
+/// uncommitted.
 fn committed_start(node: &NodeState) -> Index {
     sabotage!(committed_start(node));
     node.log.start().index

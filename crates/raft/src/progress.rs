@@ -23,7 +23,7 @@ pub enum ProgressState {
     /// The logs are equal up to `match_index`. Appends follow each other without waiting for answers.
     Replicate,
     /// The next entry is no longer in the leader's log. The leader offers its snapshot and sends no entries
-    /// until the follower has caught up with its log.
+    /// until the follower has reached the start of the leader's log.
     Snapshot,
 }
 
@@ -349,8 +349,9 @@ impl Progress {
             && self.advertised_commit < self.heartbeat_commit(commit)
     }
 
-    /// The last index that was sent, if a client has waited at this follower for more than a tick, and the
-    /// follower has not been told of a commit of entries that were sent to it.
+    /// The last index that was sent, if the follower is late to learn of a commit: a client waits at the
+    /// follower, the last append left more than a tick ago, and the follower has not been told that some of
+    /// the sent entries are committed.
     pub(crate) fn late_commit(&self, commit: Index, now_tick: u64, limits: &Limits) -> Option<Index> {
         let sent = self.next_index.previous();
         let is_late = self.state == ProgressState::Replicate

@@ -203,8 +203,8 @@ impl Group {
         self.tell_time();
     }
 
-    /// Advances all timeouts by one tick. `left_behind` is the reason why this server cannot answer unless it
-    /// leads.
+    /// Advances all timeouts by one tick. `left_behind` is set if a full disk makes this server fall behind.
+    /// On a follower, requests that time out then get this error.
     pub(crate) fn tick(&mut self, left_behind: Option<ReplyError>, out: &mut Outbox) {
         self.uptime_ms += TICK_MS;
         self.gateway.set_now(self.uptime_ms);

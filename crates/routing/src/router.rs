@@ -168,7 +168,8 @@ pub struct Router {
     asides: VecDeque<Aside>,
     round: Option<Round>,
     rounds: usize,
-    /// The groups in which the last `ONCE … EXISTS` did not find its sequence number free.
+    /// The groups that may have run a command in doubt, according to the relay's last probe
+    /// (`ONCE … EXISTS`).
     unsettled: Option<Unsettled>,
     scripts: SentScripts,
     debugger: Debugger,

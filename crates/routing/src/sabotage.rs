@@ -105,7 +105,7 @@ pub(crate) fn end_if_setting_is_given_up() -> Option<()> {
     (is_on("on-after-given-up-setting") || is_on("unsent-is-an-answer")).then_some(())
 }
 
-/// A proxy takes any server that answers for a group.
+/// A proxy accepts any server as a member of a group, even if the server has another cluster id.
 pub(crate) fn accepts() -> Option<bool> {
     is_on("any-cluster-accepted").then_some(true)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_sim::lab::{Outcome, SCENARIOS};
 
-/// The names of 2023.
+/// The names that the tests of the course had in 2023.
 const RAFT: &str = "InitialElection2A ReElection2A ManyElections2A BasicAgree2B RPCBytes2B FollowerFailure2B \
     LeaderFailure2B FailAgree2B FailNoAgree2B ConcurrentStarts2B Rejoin2B Backup2B Count2B Persist12C Persist22C \
     Persist32C Figure82C UnreliableAgree2C Figure8Unreliable2C ReliableChurn2C UnreliableChurn2C SnapshotBasic2D \

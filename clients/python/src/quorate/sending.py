@@ -85,8 +85,7 @@ def _needs_session(relay: RelayState, command: Command) -> bool:
     """Whether the command must wait for a session.
 
     Settings, such as `AUTH`, do not wait, because opening a session may need the login. A client
-    that only reads has no
-    session.
+    that only reads has no session.
     """
     if command.role in (Role.SETTING, Role.LOGIN):
         return relay.is_saved

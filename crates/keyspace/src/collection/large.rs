@@ -17,14 +17,15 @@ use crate::data_budget::charge_ns;
 use crate::tree::Tree;
 
 pub(crate) const LARGE_BYTES: usize = 256 << 10;
-/// The margin is for commands such as `HINCRBYFLOAT`, whose result is longer than their arguments.
+/// The size limit of a collection at lower format levels, plus a margin. The margin is for commands such as
+/// `HINCRBYFLOAT`, whose result is longer than their arguments.
 pub(super) const HUGE_BYTES: usize = COLLECTION_BYTES_MAX as usize + (1 << 20);
-/// Up to this number of items are trimmed off one by one.
+/// If a trim removes at most this many items, it removes them one by one.
 const TRIMMED_SINGLY_MAX: usize = 8;
-/// Building the nodes at the two ends of a trimmed tree.
+/// The cost of building the nodes at the two ends of a trimmed tree.
 const SLICE_NS: u64 = 10_000;
 
-/// An amount of items that one command can handle with a wide margin.
+/// A *portion* is a number of items and bytes that one command can handle well within its budget.
 #[derive(Clone, Copy)]
 pub(crate) struct Portion {
     items: usize,
@@ -71,7 +72,8 @@ impl Collection {
         self.pairs.bytes_of(places)
     }
 
-    /// How many of the items at these places make one portion, at either end of the range. At least 1.
+    /// How many of the items at these places fit into one portion, whether they are taken from the start or
+    /// from the end of the range. At least 1.
     #[inline]
     pub(crate) fn fitting(&self, places: &Range<usize>, portion: Portion) -> usize {
         let fits = |count: usize| {
@@ -85,8 +87,8 @@ impl Collection {
         count.max(1)
     }
 
-    /// The digest after a trim follows from reading either the items that are removed, or everything that
-    /// stays. Returns the costs of the two ways.
+    /// There are two ways to compute the digest after a trim: read the items that are removed, or read
+    /// everything that stays. Returns the costs of the two ways.
     fn ways_to_trim(&self, kept: &Range<usize>) -> [u64; 2] {
         let bytes = self.bytes_of(kept);
         let more = self.more.as_deref().map_or(0, |more| ns_to_check(more.len(), more.bytes()));

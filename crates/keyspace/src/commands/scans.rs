@@ -1,13 +1,13 @@
 //! `KEYS`, `SCAN` and `RANDOMKEY`, which look at keys without knowing their names.
 //!
 //! The cursor of `SCAN` is the number of a key table, plus [`KEY_TABLES`] times a
-//! [position](crate::key_table::POSITIONS) in that table. Both follow from the hash of a key. So a scan meets
-//! each key that exists all the time exactly once, no server has to remember a cursor, and a scan can
-//! continue on another server. Below [`LEVEL_OF_SHORT_SCANS`], a step takes whole key tables, so the position
-//! is always 0.
+//! [position](crate::key_table::POSITIONS) in that table. Both follow from the hash of a key. So if a key
+//! exists during the whole scan, the scan returns it exactly once. No server has to remember a cursor, and a
+//! scan can continue on another server. Below [`LEVEL_OF_SHORT_SCANS`], a step takes whole key tables, so the
+//! position is always 0.
 //!
-//! **The order of the keys and the costs are part of the log format**, because a script can write depending
-//! on a reply.
+//! **The order of the keys and the costs are part of the log format**, because the writes of a script can
+//! depend on a reply.
 
 use super::collection_commands::{STEPS_PER_WORK, ScanOptions};
 use super::is_word;
@@ -111,8 +111,8 @@ pub(super) fn scan(view: &View<'_>, args: &Args<'_>) -> CommandResult {
             _ => 0,
         })?;
     let is_wanted = |value: &Record<'_>| wanted.is_none_or(|name| is_word(name, type_name(*value)));
-    // Even a read outside of the log asks for the level of the state: a server of an older version would take
-    // a cursor with a position for the end of the scan.
+    // The format level matters even for a read outside of the log: if the cursor contains a position, a
+    // server of an older version would conclude that the scan has ended.
     let is_short = view.state().is_ok_and(|state| state.level() >= LEVEL_OF_SHORT_SCANS)
         && view.context.has_level(LEVEL_OF_SHORT_SCANS);
     let mut next = Some(cursor).filter(|cursor| *cursor < TABLES * if is_short { POSITIONS } else { 1 });

@@ -21,8 +21,9 @@ use crate::view::{EXPIRED_WORK, LEVEL_OF_LARGE_COLLECTIONS, WORK_NS};
 pub(crate) const ITEM_WORK: u64 = 10;
 /// The most bytes that an item of a collection needs besides its content: a hash or a score, and lengths.
 const ITEM_OVERHEAD_BYTES: usize = 20;
-/// A command that changes a huge collection is sealed only up to this estimate, because each of its items can
-/// be as large as the largest value.
+/// A command that changes a huge collection is *sealed* (runs to its end without a budget and without undo
+/// records) only if its estimated work is within this limit. The limit is low because each item of the
+/// collection can be as large as the largest value.
 const SEALED_HUGE_WORK_MAX: u64 = 16 * ITEM_WORK;
 /// The time and memory for copying one path through the trees of a large collection.
 const PATH_NS: u64 = 10_000;

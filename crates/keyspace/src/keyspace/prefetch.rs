@@ -63,7 +63,7 @@ impl Keyspace {
         let mut inside: [&[u8]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
         let mut outside: [&[Body]; PREFETCHED_MAX] = [&[]; PREFETCHED_MAX];
         for (at, (page, (_, hash))) in pages.iter().zip(&places).enumerate() {
-            // Comparing the keys would wait for the memory of each key, so only their partial hashes are
+            // Comparing the keys would cause a cache miss for each key, so only their partial hashes are
             // compared. The first candidate is nearly always right.
             let Some(records) = page.map(Page::records) else { continue };
             if let Some((_, place)) = records.places().find(|(tag, _)| *tag == tag_of(*hash)) {

@@ -41,7 +41,8 @@ impl Library {
     /// Runs the text, which registers the functions. `left` is its budget. Also returns the remaining budget.
     ///
     /// # Errors
-    /// `Ok` with the text of an error in the library, or `Err` if the library has exceeded its budget.
+    /// The error is itself a `Result`: `Err(Ok(message))` if the library is invalid, and `Err(Err(_))` if it
+    /// has exceeded its budget.
     pub(crate) fn new(
         text: &[u8],
         edition: Edition,

@@ -97,7 +97,8 @@ fn next(leader: &mut Leader, to: Option<String>, patience: Duration) -> Result<(
     ))?)
 }
 
-/// Finds a problem of another voter because of which the cluster could stop when server `id` restarts.
+/// Checks whether another voter has a problem that could stop the cluster while server `id` restarts, and
+/// returns that problem.
 fn problem_of_others(leader: &mut Leader, id: u64) -> Result<Option<String>, Failed> {
     let Frame::Bulk(json) = leader.ask(&["SERVERS"])? else { return Ok(None) };
     let view: Value =

@@ -9,7 +9,7 @@ use quorate_raft::{Entry, Input};
 use super::Group;
 use crate::event::Outbox;
 
-/// The number of bytes of small commands whose applying takes as long as one unit of work
+/// Applying this many bytes of small commands takes as long as one unit of work
 /// ([`WORK_NS`](quorate_keyspace::view::WORK_NS)).
 const BYTES_PER_WORK: u64 = 10;
 /// A slice counts as long at this multiple of its usual size. That is about 10 ms, after which ticks are

@@ -12,7 +12,8 @@ use crate::wire::ServiceMessage;
 
 impl Group {
     /// Whether a majority has another state. Then this server applies no more entries, because applying
-    /// entries to a wrong state could violate any invariant. It still stores the log and votes.
+    /// entries to a wrong state could violate any invariant. The server still votes, and still stores the
+    /// log.
     pub(super) fn has_diverged(&self) -> bool {
         matches!(self.checks.agreement(), Agreement::Diverged { .. })
     }

@@ -225,9 +225,10 @@ impl Machine {
         known.map(|known| known.it.heard_ms = now_ms).is_some()
     }
 
-    /// Converts the state when it reaches the format level of migrations. An import that an older version has
-    /// begun becomes a migration whose source still has all data, because only the import could write into
-    /// the copy. All other keys may be in use.
+    /// Converts the state when it reaches the format level of migrations. If an older version has begun an
+    /// import, that import becomes a migration in the phase `GivenBack`. The source still has all data,
+    /// because only the import could write into the copy. Every other database with keys is marked as used by
+    /// applications.
     pub(super) fn begin_migrations(&mut self) {
         let import = self.import.take();
         let databases = import.as_ref().map_or(0, |import| import.databases().0);

@@ -61,7 +61,8 @@ pub struct User {
 
 /// The user who has sent a command, and the version of the permissions with which the command was checked.
 ///
-/// [`Caller::default`] is the default user without a password before the first change.
+/// [`Caller::default`] is the caller in a cluster whose users were never changed: the default user, without a
+/// password.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller(Option<Arc<Login>>);
 
@@ -300,7 +301,7 @@ static FIRST: std::sync::LazyLock<Arc<Login>> =
     std::sync::LazyLock::new(|| Arc::new(Login { user: DEFAULT_USER.into(), checked: 0, password: 0 }));
 
 impl User {
-    /// A new user, who cannot log in and may do nothing.
+    /// A new user, who cannot log in and has no permissions.
     fn new() -> Self {
         Self {
             changed: 0,

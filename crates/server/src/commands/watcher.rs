@@ -27,8 +27,8 @@ pub(super) fn master(server: &Server) -> Option<Address> {
     role.master().filter(|_| role.is_watched() && server.config.sentinel_listen.is_none())
 }
 
-/// Describes `REPLICAOF` or `SLAVEOF`. Sentinels send these commands in a transaction, together with commands
-/// that are not allowed there. So these commands run at once, and are not queued.
+/// Describes `REPLICAOF` or `SLAVEOF`. Sentinels send it in a transaction, together with other commands that
+/// are not allowed in a transaction. So `REPLICAOF` and `SLAVEOF` run at once, and are not queued.
 const fn row(name: &'static str) -> (Spec, Handler) {
     let flags = Flags::ADMIN.and(Flags::IN_MULTI_AT_ONCE).and(Flags::NOT_IN_SCRIPTS);
     (Spec::server(name, 3).group("server").with(flags), replicaof)

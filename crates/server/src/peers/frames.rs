@@ -41,7 +41,7 @@ pub(super) struct Frames<S> {
     incomplete: Option<Incomplete>,
 }
 
-/// The times of a connection whose polls all end inside a frame.
+/// Timestamps that are kept while one poll after another ends in the middle of a frame, as on a slow link.
 struct Incomplete {
     /// When the first bytes of the current frame arrived.
     frame_begun: Instant,
@@ -88,7 +88,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Poll::Ready(Ok(Some(Received { messages, arriving })))
     }
 
-    /// The report that bytes arrive, if it is due. Called after a poll in which bytes have arrived.
+    /// Returns an [`Event::Arriving`] if one is due: it tells the replica that a frame is still arriving.
+    /// Called after a poll in which bytes have arrived.
     fn arriving(&mut self, has_ended_frame: bool) -> Option<Event> {
         if self.buffer.is_empty() {
             self.incomplete = None;

@@ -265,8 +265,9 @@ impl Relayed {
 
     pub(crate) fn lost(&mut self, world: &World, connection: u64) {
         self.other.lost(connection);
-        // Half of the lost connections are reported as crashes, even if the server is healthy. This tests
-        // that the relay may give up a suspected command, even one that has run or is still on its way.
+        // Half of the lost connections are reported as crashes, even if the server is healthy. The relay then
+        // suspects its unanswered commands of causing the crash. This tests that it is safe to give up such a
+        // command, even one that has run or is still on its way.
         let is_crash = connection.is_multiple_of(2);
         let answers = if is_crash { self.line.crashed(connection) } else { self.line.lost(connection) };
         self.check_later(world, answers);

@@ -15,8 +15,8 @@ use crate::world::prng::Prng;
 const BEGIN_MS: u64 = 1_800_000_000_000;
 /// How long faults and commands keep coming.
 const LASTS_MS: u64 = 300_000;
-/// Time limit after the faults. Within it, commands that run one at a time must leave one side accepting
-/// writes.
+/// After the faults end, the operator runs one command at a time. Within this time limit, one side must
+/// accept writes again.
 const ENDS_MS: u64 = 300_000;
 /// For how long a step is sent again if the cluster does not answer.
 const PATIENCE_MS: u64 = 60_000;
@@ -31,7 +31,8 @@ enum Event {
     Operator,
     Keepalive(usize),
     Next(usize),
-    /// An act reaches the cluster or the source. The flag says whether the sender still waits for the answer.
+    /// An `Act` (a single action of a run) reaches the cluster or the source. The flag says whether the
+    /// sender still waits for the answer.
     Arrives(Sent, bool),
     Answered(usize, Result<Answer, Failure>),
 }

@@ -4,8 +4,8 @@
 //! | part | fields |
 //! |---|---|
 //! | head | used databases (2), number of migrations (1) |
-//! | each migration | number, since, run, heard (8 each), databases (2), phase, home, whether it was complete (1 each), the texts by, source and note, number of sessions (4), their keys (8 and 4 each) |
-//! | exit, if another cluster has begun to take the place of this one or if users follow | the run of that cluster (8), whether this one is closed (1) |
+//! | each migration | these fields of [`Migration`]: `number`, `since_ms`, `run`, `heard_ms` (8 each), `databases` (2), `phase`, `home`, `was_complete` (1 each), `by`, `source`, `note` (texts); then the number of sessions (4), their keys (8 and 4 each) |
+//! | `Exit`; only if a migration to another cluster has begun, or if the next part is present | the run that migrates to the other cluster (8), whether this cluster is closed (1) |
 //! | users, if any migration has copied one; since format level 12 | for each migration: number of users (4), then the name and the version (4) of each |
 
 use std::collections::BTreeSet;

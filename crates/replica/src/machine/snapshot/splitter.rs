@@ -44,7 +44,7 @@ pub struct Keys {
     pub(super) seed: u64,
     /// The record that began in an earlier block and ends in this one, if there is one.
     pub(super) first: Vec<u8>,
-    /// That record if it is a long collection, which the splitter has built.
+    /// If the record of `first` is a long collection, the splitter builds the collection and puts it here.
     pub(super) built: Option<Box<(Name, BuiltCollection)>>,
     /// All other keys: a range of the block.
     pub(super) rest: Range<usize>,
@@ -115,7 +115,8 @@ impl Splitter {
         }
     }
 
-    /// This splitter for a worker that may keep no keys. Long collections are then not built either.
+    /// Adapts this splitter to the worker. If the worker keeps no keys, the splitter builds no long
+    /// collections either.
     #[must_use]
     pub(crate) fn for_worker(self, worker: &LoadWorker) -> Self {
         Self { keeps_items: worker.keeps_keys(), ..self }
@@ -249,8 +250,8 @@ impl Splitter {
         Ok(used)
     }
 
-    /// The limits of the state. A state without limits has no records, so no record is checked against the
-    /// default.
+    /// The limits of the state, or the default limits if the state has none. The default is only a
+    /// placeholder, because a state without limits has no records to check.
     fn limits(&self) -> StateLimits {
         self.head.as_ref().and_then(|head| Some(head.limits?.at_level(head.level))).unwrap_or_default()
     }

@@ -79,8 +79,8 @@ impl GroupConnection {
         self.is_down = !health.is_well();
     }
 
-    /// Tells the time limit that the server is healthy, if this connection has lasted long enough for the
-    /// server to pass a health check.
+    /// Records in the client's `TimeLimit` that the server is healthy, if this connection has lasted long
+    /// enough for the server to pass a health check.
     fn credit_link(&mut self, network: &Network) {
         if !self.is_down && self.uplink.link_age(network).is_some_and(|age| age > SILENCE) {
             self.uplink.limit.server_is_well();
