@@ -123,7 +123,7 @@ impl<'a> ReplicaLoop<'a> {
                     self.events.push(Event::Persisted(write));
                 }
                 Done::IdentityStored => self.events.push(Event::IdentityStored),
-                Done::MustReinitialize => return Poll::Ready(Some(Ended::BeginsAnew)),
+                Done::MustReinitialize => return Poll::Ready(Some(Ended::MustReinitialize)),
                 Done::BootsStored => self.events.push(Event::BootsStored),
                 Done::HeldStored => self.events.push(Event::HeldStored),
                 Done::Looked(space) => self.events.push(Event::DiskSpace(space)),
