@@ -494,13 +494,14 @@ fn the_check_says_what_does_not_come_along() {
         assert!(status == 0 && said.contains(line), "{line} is not in: {said}");
     }
     theirs.call(&["SETRANGE", "large", "17000000", "x"]);
+    theirs.call(&["SET", &"long".repeat(20_000), "x"]);
     theirs.call(&["SAVE"]);
     theirs.call(&["ACL", "SETUSER", "reader", "on", ">x", "~*", "+@all", "-psync", "-config|set"]);
     let (status, said) = check("reader:x@");
     for text in [
         "permissions    FAILED: CONFIG SET min-replicas-to-write 0: NOPERM",
         "; PSYNC: NOPERM",
-        "keys           FAILED: 1 key, and these cannot be copied: 1 key with a value of more than 16.00M: large",
+        "keys           FAILED: 2 keys, and these cannot be copied: 1 key with a name of more than 64.00K: long",
         "commands       FAILED: the cluster does not have SAVE (1 calls: every write is on disk already",
         "users          ok: 1 user: to copy them, add --users",
     ] {
