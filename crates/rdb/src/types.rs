@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use quorate_keyspace::dump::{FOOTER_BYTES, listpack, seal};
+use quorate_keyspace::dump::{FOOTER_BYTES, listpack, put_length, put_text, seal};
 
 use crate::parts::Items;
 use crate::source::Source;
@@ -244,15 +244,10 @@ impl<R: Read> Reader<R> {
 }
 
 fn plain_hash(fields: &[Vec<u8>], values: &[Vec<u8>]) -> Option<Vec<u8>> {
-    let put_length = |out: &mut Vec<u8>, length: usize| {
-        out.push(0x81);
-        out.extend_from_slice(&(length as u64).to_be_bytes());
-    };
     let mut hash = vec![HASH];
-    put_length(&mut hash, fields.len());
+    put_length(&mut hash, fields.len() as u64);
     for word in fields.iter().zip(values).flat_map(|(field, value)| [field, value]) {
-        put_length(&mut hash, word.len());
-        hash.extend_from_slice(word);
+        put_text(&mut hash, word);
     }
     (fields.len() == values.len()).then_some(hash)
 }

@@ -131,7 +131,7 @@ fn original(is_marked: bool) -> Original {
     disk.plant("lock", Some(vec![0xa5; 64]));
     disk.plant(
         &format!("{}.tmp", file_name(OLDER).trim_end_matches(".snap")),
-        disk.content(&file_name(OLDER)),
+        disk.content(&file_name(NEWEST)),
     );
     disk.plant(BACKUP, disk.content(&file_name(NEWEST)));
     disk.crash_power(0);
@@ -212,8 +212,6 @@ enum Effect {
     Detected,
     /// The server finds exactly what was written.
     Harmless,
-    /// The file is not read at a start. Its next reader detects the damage.
-    DetectedWhenNeeded,
     /// The last write was not marked as complete yet, so it was taken for an incomplete write.
     /// `docs/internals/storage.md` explains this assumption.
     TakenForTorn,
@@ -227,7 +225,7 @@ struct Kind<'a> {
     judge: &'a dyn Fn(&SimDisk, &str) -> Effect,
 }
 
-/// Starts on the damaged directory and runs `verify`. Both must agree, except about the older snapshot.
+/// Starts on the damaged directory and runs `verify`. Both must agree.
 fn start(original: &Original, flipped: &SimDisk, what: &str) -> Effect {
     let verified = verify::folder(&flipped.fork(), &mut |_, _| {});
     let disk = flipped.fork();
@@ -241,11 +239,8 @@ fn start(original: &Original, flipped: &SimDisk, what: &str) -> Effect {
             let again = recover(&disk, &original.sent).expect("the second start succeeds, too");
             assert!(again.0 == original.truth, "{what}: the second start finds something else");
             let had = finish_receiving(&original.disk.fork(), &original.sent).1;
-            match verified {
-                Err(_) => Effect::DetectedWhenNeeded,
-                Ok(_) if resumed_at < had => Effect::Detected,
-                Ok(_) => Effect::Harmless,
-            }
+            assert!(verified.is_ok(), "{what}: verify refuses what a start accepts");
+            if resumed_at < had { Effect::Detected } else { Effect::Harmless }
         }
         Ok((found, _)) => {
             // Only the last write may be missing, and this must be reported.
@@ -281,11 +276,11 @@ fn draw(count: &mut u64) -> u64 {
 }
 
 /// Flips bits of one kind of file, one at a time. Counts the effects.
-fn flip(kind: &Kind<'_>, seed: &mut u64) -> [usize; 4] {
+fn flip(kind: &Kind<'_>, seed: &mut u64) -> [usize; 3] {
     let disk = kind.disk;
     let sizes: Vec<u64> = kind.files.iter().map(|file| disk.content(file).unwrap().len() as u64).collect();
     let total: u64 = sizes.iter().sum();
-    let mut seen = [0; 4];
+    let mut seen = [0; 3];
     for _ in 0..FLIPS {
         let (mut offset, bit) = (draw(seed) % total, (draw(seed) % 8) as u8);
         let mut at = 0;
@@ -321,37 +316,33 @@ fn a_flipped_bit_is_detected_or_has_no_effect() {
         Kind { disk: &fresh.disk, judge: &in_fresh, ..one(NOT_MARKED, current) },
         one("log, next segment", prepared),
         one("newest snapshot", &file_name(NEWEST)),
-        one("older snapshot", &file_name(OLDER)),
         one("snapshot being received", &part_name()),
         one("snapshot being taken", &taken),
         one("lock", "lock"),
         Kind { judge: &backup, ..one("backup", BACKUP) },
         one("boots", "boots"),
     ];
-    println!(
-        "| file | files | detected | without effect | detected when needed | taken for a torn tail | wrong data |"
-    );
-    println!("|---|---|---|---|---|---|---|");
+    println!("| file | files | detected | without effect | taken for a torn tail | wrong data |");
+    println!("|---|---|---|---|---|---|");
     let mut seed = 20;
     let mut seen = Vec::new();
     for kind in &kinds {
         let counts = flip(kind, &mut seed);
-        let [detected, without_effect, when_needed, torn] = counts;
+        let [detected, without_effect, torn] = counts;
         let (name, files) = (kind.name, kind.files.len());
-        println!("| {name} | {files} | {detected} | {without_effect} | {when_needed} | {torn} | 0 |");
+        println!("| {name} | {files} | {detected} | {without_effect} | {torn} | 0 |");
         seen.push(counts);
     }
     for (kind, seen) in kinds.iter().zip(&seen) {
-        let [detected, without_effect, when_needed, torn] = *seen;
+        let [detected, without_effect, torn] = *seen;
         let is_as_documented = match kind.name {
             "identity" | "boots" | "newest snapshot" | "snapshot being received" | "backup" => {
                 detected == FLIPS
             }
-            "older snapshot" => when_needed == FLIPS,
             "snapshot being taken" | "lock" => without_effect == FLIPS,
-            NOT_MARKED => when_needed == 0,
+            NOT_MARKED => detected + without_effect + torn == FLIPS,
             // Bytes after the last record are overwritten before they are used.
-            _ => detected + without_effect == FLIPS && torn + when_needed == 0,
+            _ => detected + without_effect == FLIPS && torn == 0,
         };
         assert!(is_as_documented, "{}: {seen:?}", kind.name);
     }

@@ -36,8 +36,12 @@ impl World {
             if place.is_some() && entry.position.index > applied {
                 break;
             }
-            let is_skipped = place.is_some_and(|place| process.replica.skips(place));
-            let amended = if is_skipped { poison::without_poison(entry) } else { None };
+            // A follower that does not know the verdict receives the entry without the write.
+            let log = &self.invariants.ledger.host(host).log;
+            let amended = poison::without_poison(entry).filter(|amended| {
+                place.is_some_and(|place| process.replica.skips(place))
+                    || log.entries_after(entry.position.index.previous()).next() == Some(amended)
+            });
             let effects = match (&mut self.effects, process.replica.machine()) {
                 (Some(effects), _) => effects,
                 (empty, Some(machine)) => empty.insert(Effects::new(machine.cluster())),
