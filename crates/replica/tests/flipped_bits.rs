@@ -340,7 +340,7 @@ fn a_flipped_bit_is_detected_or_has_no_effect() {
                 detected == FLIPS
             }
             "snapshot being taken" | "lock" => without_effect == FLIPS,
-            NOT_MARKED => detected + without_effect + torn == FLIPS,
+            NOT_MARKED => detected > 0 && torn <= FLIPS / 10,
             // Bytes after the last record are overwritten before they are used.
             _ => detected + without_effect == FLIPS && torn == 0,
         };
