@@ -412,3 +412,10 @@ fn a_server_that_restarts_for_a_snapshot_catches_up() {
 fn a_disconnected_client_loses_its_place_among_those_that_wait() {
     passes([1_226_201_214]);
 }
+
+/// This seed has appends of one entry. When it also read its log from the disk, each read returned one entry,
+/// and a restarted server never caught up with the clients.
+#[test]
+fn a_restarted_server_catches_up_although_appends_are_tiny() {
+    passes([1_226_800_781]);
+}
