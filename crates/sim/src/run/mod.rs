@@ -7,6 +7,7 @@ pub mod options;
 pub mod overrides;
 pub mod shrink;
 pub mod speed;
+mod swarm;
 
 use std::panic::{self, AssertUnwindSafe};
 
