@@ -28,6 +28,7 @@ const LIMITS: Limits = Limits {
     retry_ticks_max: 15,
     entry_bytes_max: 1 << 20,
     append_bytes_max: 1 << 20,
+    load_bytes_max: 1 << 20,
     inflight_bytes_max: 8 << 20,
     inflight_messages_max: 256,
     uncommitted_bytes_max: 64 << 20,

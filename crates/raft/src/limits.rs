@@ -25,6 +25,8 @@ pub struct Limits {
     pub entry_bytes_max: usize,
     /// The most bytes of entries in one append message. A single entry may be larger.
     pub append_bytes_max: usize,
+    /// The most bytes of entries in one read from the disk. A single entry may be larger.
+    pub load_bytes_max: usize,
     /// The most bytes of entries that may be sent to one follower without an acknowledgement.
     pub inflight_bytes_max: usize,
     /// The most append messages that may be on their way to one follower.
@@ -64,6 +66,7 @@ impl Limits {
             self.append_bytes_max > 0 && self.inflight_bytes_max > 0,
             "append_bytes_max and inflight_bytes_max must not be 0"
         );
+        assert!(self.load_bytes_max > 0, "load_bytes_max must not be 0");
         assert!(self.apply_bytes_max > 0, "apply_bytes_max must not be 0");
         assert!(self.inflight_messages_max > 0, "inflight_messages_max must not be 0");
         assert!(self.reads_waiting_max > 0, "reads_waiting_max must not be 0");

@@ -40,14 +40,8 @@ impl ReadAhead {
 
     /// Takes the next entries, up to `last` and `bytes_max`, but at least one entry if there is any.
     pub(crate) fn take(&mut self, last: Index, bytes_max: usize) -> Vec<Entry> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
-        while let Some(entry) = self.entries.pop_front_if(|entry| {
-            entry.position.index <= last && (taken.is_empty() || bytes + entry.cost() <= bytes_max)
-        }) {
-            bytes += entry.cost();
-            taken.push(entry);
-        }
-        self.bytes -= bytes;
+        let taken = take_front(&mut self.entries, last, bytes_max);
+        self.bytes -= taken.iter().map(Entry::cost).sum::<usize>();
         taken
     }
 
@@ -107,7 +101,7 @@ impl Leader {
     /// Asks the disk for the entries that a follower needs next, unless they are being read.
     pub(crate) fn load_next(&mut self, node: &mut NodeState, to: NodeId) {
         if let Some(first) = self.progress_of(to).begin_load() {
-            let (last, bytes_max) = (node.log.base().index, node.limits.append_bytes_max);
+            let (last, bytes_max) = (node.log.base().index, node.limits.load_bytes_max);
             node.effects.load.push(Load {
                 first: node.log.position_at(first),
                 last,
@@ -120,10 +114,33 @@ impl Leader {
     /// Sends entries that were read for a follower, if the follower still needs them next.
     fn loaded(&mut self, node: &mut NodeState, to: NodeId, first: Index, entries: Vec<Entry>) {
         let Some(progress) = self.progress.get_mut(&to) else { return };
-        if progress.end_load(first) && !entries.is_empty() && first > node.log.start().index {
-            let run = LogSlice::parse(node.log.position_at(first.previous()), entries);
-            self.send_run(node, to, run.expect("this log contains the entries"));
+        if progress.end_load(first) && first > node.log.start().index {
+            self.send_loaded(node, to, entries.into());
         }
         self.replicate(node, to);
     }
+
+    /// Sends entries that begin at the follower's `next_index`, in appends of the usual size. Entries that
+    /// exceed the limits for one follower are dropped, and are read again later.
+    fn send_loaded(&mut self, node: &mut NodeState, to: NodeId, mut entries: VecDeque<Entry>) {
+        while let Some(first) = entries.front().map(|entry| entry.position.index)
+            && self.progress[&to].may_send(first, &node.limits)
+        {
+            let taken = take_front(&mut entries, node.log.last().index, node.limits.append_bytes_max);
+            let run = LogSlice::parse(node.log.position_at(first.previous()), taken);
+            self.send_run(node, to, run.expect("this log contains the entries"));
+        }
+    }
+}
+
+/// Takes entries from the front, up to `last` and `bytes_max`. The first entry may be larger than that.
+fn take_front(entries: &mut VecDeque<Entry>, last: Index, bytes_max: usize) -> Vec<Entry> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    while let Some(entry) = entries.pop_front_if(|entry| {
+        entry.position.index <= last && (taken.is_empty() || bytes + entry.cost() <= bytes_max)
+    }) {
+        bytes += entry.cost();
+        taken.push(entry);
+    }
+    taken
 }

@@ -374,7 +374,7 @@ impl NodeState {
         }
         let is_on_disk = self.applied < self.log.base().index;
         if is_on_disk {
-            let load = self.read_ahead.next_load(&self.log, self.applied, self.limits.append_bytes_max);
+            let load = self.read_ahead.next_load(&self.log, self.applied, self.limits.load_bytes_max);
             self.effects.load.extend(load);
         }
         let must_wait = is_on_disk && self.read_ahead.is_empty();

@@ -441,6 +441,7 @@ mod tests {
             retry_ticks_max: 6,
             entry_bytes_max: 100,
             append_bytes_max: 100,
+            load_bytes_max: 100,
             inflight_bytes_max: 50,
             inflight_messages_max: 3,
             uncommitted_bytes_max: 100,

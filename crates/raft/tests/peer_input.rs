@@ -139,6 +139,7 @@ fn started() -> Node {
         retry_ticks_max: 3,
         entry_bytes_max: 100,
         append_bytes_max: 100,
+        load_bytes_max: 1_000,
         inflight_bytes_max: 300,
         inflight_messages_max: 3,
         uncommitted_bytes_max: 300,

@@ -207,6 +207,7 @@ impl Config {
             retry_ticks_max: 15,
             entry_bytes_max: ENTRY_BYTES_MAX,
             append_bytes_max: 1 << 20,
+            load_bytes_max: 1 << 20,
             inflight_bytes_max: 8 << 20,
             inflight_messages_max: 256,
             uncommitted_bytes_max: 64 << 20,

@@ -413,9 +413,11 @@ fn a_disconnected_client_loses_its_place_among_those_that_wait() {
     passes([1_226_201_214]);
 }
 
-/// This seed has appends of one entry. When it also read its log from the disk, each read returned one entry,
-/// and a restarted server never caught up with the clients.
+/// A read from the disk was once as large as an append. With appends of one entry, a restarted server then
+/// never caught up with the clients.
 #[test]
 fn a_restarted_server_catches_up_although_appends_are_tiny() {
-    passes([1_226_800_781]);
+    passes_with([1_226_800_781], |options| {
+        (options.faults.flags.append_bytes_max, options.host.log_memory_bytes) = (Some(1), 0);
+    });
 }

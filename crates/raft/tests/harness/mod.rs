@@ -150,6 +150,7 @@ pub(crate) fn test_limits() -> Limits {
         retry_ticks_max: 6,
         entry_bytes_max: 1_000,
         append_bytes_max: 1_000,
+        load_bytes_max: 1_000,
         inflight_bytes_max: 4_000,
         inflight_messages_max: 4,
         uncommitted_bytes_max: 4_000,

@@ -131,6 +131,7 @@ impl Local {
             retry_ticks_max: ELECTION_TICKS,
             entry_bytes_max: 64,
             append_bytes_max: 1 << 10,
+            load_bytes_max: 1 << 10,
             inflight_bytes_max: 1 << 10,
             inflight_messages_max: 4,
             uncommitted_bytes_max: 1 << 10,

@@ -79,7 +79,7 @@ impl Options {
         options.workload.guests = Prng::new(prng.clone().draw() ^ GUESTS).below(3) as u32;
         let forgets = &mut Prng::new(prng.clone().draw() ^ FORGETS);
         (options.host.log_memory_bytes, options.faults.flags.log_grows) =
-            (log_memory(forgets, &options.faults.flags), forgets.chance(0.4));
+            (log_memory(forgets), forgets.chance(0.4));
         // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options
@@ -112,16 +112,13 @@ impl Options {
     }
 }
 
-/// Draws `log_memory_bytes`: nothing, a little, or more than a run needs. A run with tiny appends keeps its
-/// log in memory: a read from the disk is as large as an append, so the reads could not keep up with the
-/// clients.
-fn log_memory(prng: &mut Prng, flags: &Flags) -> u64 {
-    let bytes = match prng.below(4) {
+/// Draws `log_memory_bytes`: nothing, a little, or more than a run needs.
+fn log_memory(prng: &mut Prng) -> u64 {
+    match prng.below(4) {
         0 => 0,
         1 | 2 => prng.between(0, 4_000),
         _ => LOG_MEMORY_BYTES,
-    };
-    if flags.append_bytes_max.is_some() { LOG_MEMORY_BYTES } else { bytes }
+    }
 }
 
 /// A probability that is zero in some seeds, low in most and high in a few.
