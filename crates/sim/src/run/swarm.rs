@@ -28,6 +28,7 @@ const TRANSACTIONS: u64 = 0x7472_616e_7361;
 const GUESTS: u64 = 0x6775_6573_7473;
 const MEMORY: u64 = 0x6d65_6d6f_7279;
 const THREADS: u64 = 0x7468_7265_6164;
+const LINKS: u64 = 0x6c69_6e6b_7321;
 const DEGRADATIONS: u64 = 0x6169_6c6d_656e;
 
 impl Options {
@@ -80,6 +81,10 @@ impl Options {
         let forgets = &mut Prng::new(prng.clone().draw() ^ FORGETS);
         (options.host.log_memory_bytes, options.faults.flags.log_grows) =
             (log_memory(forgets), forgets.chance(0.4));
+        let links = &mut Prng::new(prng.clone().draw() ^ LINKS);
+        if links.chance(0.05) {
+            options.slow_down_links(links);
+        }
         // With this short interval, the servers compare their states many times in each run.
         options.host.check_interval_ms = Prng::new(prng.clone().draw() ^ CHECKS).between(200, 3_000);
         options
