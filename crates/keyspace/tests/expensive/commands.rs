@@ -6,22 +6,22 @@ use crate::store::{Case, Store, command, compressed, compressed_list, script, se
 
 const MIB: usize = 1 << 20;
 
-fn numbers(count: usize) -> impl Iterator<Item = String> {
+pub(crate) fn numbers(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| number.to_string())
 }
 
 /// One command many times in a transaction.
-fn times(count: usize, words: &[&str]) -> Command {
+pub(crate) fn times(count: usize, words: &[&str]) -> Command {
     transaction(vec![command(words); count])
 }
 
 /// One command in a script, repeated until a limit ends it. `s` is a text of a million bytes, and `i` a
 /// number.
-fn endless(arguments: &str) -> Command {
+pub(crate) fn endless(arguments: &str) -> Command {
     script(&format!("local s, i = ('a'):rep(1e6), 0 while true do i = i + 1 redis.pcall({arguments}) end"))
 }
 
-/// A string of the largest size.
+/// A string of 8 MiB, which a command may copy several times.
 fn set_big(store: &mut Store) {
     store.run(&["set", "big", &"a".repeat(8 * MIB)]);
 }
@@ -315,6 +315,6 @@ pub(crate) const CASES: &[Case] = &[
     }),
 ];
 
-fn restore(payload: &[u8]) -> Command {
+pub(crate) fn restore(payload: &[u8]) -> Command {
     command(&["restore".as_bytes(), b"l", b"0", payload, b"replace"])
 }

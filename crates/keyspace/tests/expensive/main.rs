@@ -12,6 +12,7 @@
 mod commands;
 mod generator;
 mod issue;
+mod largest;
 mod measure;
 mod scripts;
 mod store;
@@ -38,7 +39,7 @@ const SCRIPT_MEMORY_MAX: u64 = (64 + 24) * MIB;
 const HAS_OPTIMISATIONS: bool = !cfg!(debug_assertions);
 
 fn cases() -> impl Iterator<Item = &'static Case> {
-    issue::CASES.iter().chain(scripts::CASES).chain(commands::CASES)
+    issue::CASES.iter().chain(scripts::CASES).chain(commands::CASES).chain(largest::CASES)
 }
 
 /// Why the cost of a case is not acceptable.

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use quorate_keyspace::command::{Call, Transaction};
+use quorate_keyspace::long_strings::{LEVEL_OF_LARGE_VALUES, VALUE_BYTES_MAX};
 use quorate_keyspace::scripts::Scripts;
 use quorate_keyspace::spec::Args;
-use quorate_keyspace::view::LEVEL_OF_REAL_WORK;
 use quorate_keyspace::{Command, Context, Keyspace, Limits, Patterns, Permissions, Reply, Spec};
 
 use crate::measure::{Cost, measure};
 
 const LIMITS: Limits =
-    Limits { key_bytes_max: 64 << 10, value_bytes_max: 8 << 20, memory_bytes_max: 0, other_bytes: 0 };
+    Limits { key_bytes_max: 64 << 10, value_bytes_max: VALUE_BYTES_MAX, memory_bytes_max: 0, other_bytes: 0 };
 /// Characters of a reply that are shown.
 const SHOWN: usize = 100;
 
@@ -44,7 +44,7 @@ impl Store {
 
     fn context(&self) -> Context {
         let permissions = self.keys.clone().map(|keys| keys as Arc<dyn Permissions>);
-        Context::new(LIMITS, 1_700_000_000_000, 1).at_level(LEVEL_OF_REAL_WORK).permitted(permissions)
+        Context::new(LIMITS, 1_700_000_000_000, 1).at_level(LEVEL_OF_LARGE_VALUES).permitted(permissions)
     }
 
     /// Runs a command that prepares data.
