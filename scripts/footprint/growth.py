@@ -26,6 +26,8 @@ CONNECTIONS, PIPELINE = 16, 32
 CYCLES = 2
 THROTTLE_SECONDS = 0.05
 LONGEST = "3600s"
+# The most time for a step that grows with the data.
+STEP_SECONDS_MAX = 1_800
 
 
 class Load:
@@ -175,7 +177,7 @@ class Redis:
         """Waits until the replica has a write that is made now."""
         mark = str(time.monotonic()).encode()
         self.first.run([encode(b"set", b"mark", mark)])
-        wait_for("the replica", lambda: mark in replica.send([encode(b"get", b"mark")]))
+        wait_for("the replica", lambda: mark in replica.send([encode(b"get", b"mark")]), STEP_SECONDS_MAX)
         return replica
 
     def snapshots(self) -> int:
@@ -193,7 +195,7 @@ class Redis:
 
     def backup(self) -> str:
         """`SAVE`, which takes as long as `BGSAVE`."""
-        wait_for("the end of a rewrite", lambda: not self.first.info("aof_rewrite_in_progress"))
+        wait_for("the end of a rewrite", lambda: not self.first.info("aof_rewrite_in_progress"), STEP_SECONDS_MAX)
         self.first.run([encode(b"save")])
         return shutil.move(os.path.join(self.first.folder, "dump.rdb"), self.folder)
 
@@ -221,7 +223,7 @@ def timed(work: Callable[[], object]) -> str:
 def await_snapshots(system: System, count: int) -> tuple[int, int, float]:
     """Waits for more snapshots. Returns the commands and written bytes of the first server so far, and the time."""
     goal = system.snapshots() + count
-    wait_for("snapshots", lambda: system.snapshots() >= goal, seconds=1_800)
+    wait_for("snapshots", lambda: system.snapshots() >= goal, STEP_SECONDS_MAX)
     return commands(system.first), written(system.first), time.monotonic()
 
 
