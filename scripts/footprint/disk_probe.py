@@ -4,6 +4,7 @@ import os
 import tempfile
 import threading
 import time
+from typing import Self
 
 # A start and an end, by `time.monotonic`.
 Period = tuple[float, float]
@@ -21,7 +22,7 @@ class DiskProbe:
         self.is_over = threading.Event()
         self.thread = threading.Thread(target=self.probe, args=(folder,))
 
-    def __enter__(self) -> "DiskProbe":
+    def __enter__(self) -> Self:
         self.thread.start()
         return self
 
