@@ -421,3 +421,10 @@ fn a_restarted_server_catches_up_although_appends_are_tiny() {
         (options.faults.flags.append_bytes_max, options.host.log_memory_bytes) = (Some(1), 0);
     });
 }
+
+/// A leader that had just started took the time from a report that had waited for two seconds behind a large
+/// message. No server can know the age of a report, so the check allows for the time that the leader waited.
+#[test]
+fn a_report_of_the_time_may_wait_on_a_slow_link() {
+    passes([1_227_003_380]);
+}

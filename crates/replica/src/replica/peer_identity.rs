@@ -191,9 +191,21 @@ impl Replica {
         let (PeerMessage::Raft(Message { term, body }), Some(node)) = (message, self.raft()) else {
             return false;
         };
-        let is_pre_vote = matches!(body, Body::PreVoteReply { granted: true });
-        let asked = if is_pre_vote { node.term().next() } else { Some(node.term()) };
-        node.role() == Role::Follower || asked != Some(*term)
+        let (asker, asked) = match body {
+            Body::PreVoteReply { granted: true } => (Role::PreCandidate, node.term().next()),
+            Body::PreVoteReply { granted: false } => (Role::PreCandidate, Some(node.term())),
+            Body::VoteReply { .. } => (Role::Candidate, Some(node.term())),
+            Body::Appended { .. } | Body::Rejected { .. } | Body::HeartbeatReply { .. } => {
+                (Role::Leader, Some(node.term()))
+            }
+            Body::PreVote { .. }
+            | Body::Vote { .. }
+            | Body::Append { .. }
+            | Body::Heartbeat { .. }
+            | Body::InstallSnapshot { .. }
+            | Body::TimeoutNow => return false,
+        };
+        node.role() != asker || asked != Some(*term)
     }
 
     /// The senders of all consensus replies that counted since the last call, so that the simulator can check

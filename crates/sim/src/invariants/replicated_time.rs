@@ -1,6 +1,7 @@
 //! Replicated time passes as true time does, whatever the wall clocks show. A deadline is the timestamp of an
-//! entry plus a TTL. So no deadline comes early, and none is late by more than the duration of an election
-//! and the drift of one clock. Wall clocks may slow the time down a little, but never speed it up.
+//! entry plus a TTL. So no deadline comes early, and none is late by more than the duration of an election,
+//! the time that messages need, and the drift of one clock. Wall clocks may slow the time down a little, but
+//! never speed it up.
 //!
 //! The exception: if a majority of the servers has just started, only the wall clocks know for how long the
 //! servers were down. Then the time may jump, but not beyond what a majority of these clocks has reached, so
@@ -27,7 +28,7 @@ const CORRECTION_PPM: u64 = 500;
 /// The largest error with which a leader knows the wall clocks of the other servers.
 const COMPARED_MS: u64 = 2 * TICK_MS;
 /// The maximum amount of true time that the replicated time may lose at a change of the leader, besides the
-/// time for which the latest entry was on its way.
+/// time for which the latest entry and the followers' reports of the time were on their way.
 const ELECTION: Micros = 1_000 * MS;
 
 /// Compares the timestamps of committed entries with true time and with the servers' wall clocks.
@@ -65,6 +66,9 @@ struct Began {
     at: Micros,
     /// The lowest wall-clock time that any server can have reported since the term began.
     lowest_ms: u64,
+    /// For how long the leader of the term had to wait for a follower's report of the time. The report can be
+    /// that old, for example if it was queued behind a large message on a slow link.
+    waited: Micros,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -140,7 +144,14 @@ impl ReplicatedTime {
         if self.terms.last_key_value().is_none_or(|(last, _)| *last < term) {
             let stepped = self.stepped_ms.iter().copied().filter(|stepped| *stepped > 0);
             let lowest_ms = stepped.min().unwrap_or_default();
-            self.terms.insert(term, Began { at: now, lowest_ms });
+            self.terms.insert(term, Began { at: now, lowest_ms, waited: 0 });
+        }
+    }
+
+    /// Records that the leader of this term does not know the time yet.
+    pub fn awaits_report(&mut self, term: Term, now: Micros) {
+        if let Some(began) = self.terms.get_mut(&term) {
+            began.waited = now - began.at;
         }
     }
 
@@ -168,6 +179,8 @@ impl ReplicatedTime {
         let made = self.made.remove(&position);
         self.made.retain(|other, _| other.index > position.index);
         let began = first_term.and_then(|term| self.terms.get(&term).copied());
+        let waited: Micros =
+            self.terms.range_mut(..=position.term).map(|(_, began)| std::mem::take(&mut began.waited)).sum();
         self.terms = self.terms.split_off(&position.term);
         let (Some((made, arrived)), Some(began)) = (made, began) else {
             return Ok(());
@@ -184,7 +197,7 @@ impl ReplicatedTime {
         });
         let late_max = match before {
             Some(before) if before.position.term == position.term => ROUNDING,
-            Some(before) => ELECTION + (before.arrived - before.made),
+            Some(before) => ELECTION + (before.arrived - before.made) + waited,
             None => ELECTION,
         };
         let is_late = late > late_max;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use quorate_frontend::Input;
 use quorate_keyspace::Published;
-use quorate_raft::Index;
 use quorate_raft::sabotage::correctly;
+use quorate_raft::{Index, Role};
 use quorate_replica::EvictionPolicy;
 use quorate_replica::cluster::versions::LEVEL_MAX;
 use quorate_replica::config::QUICK_READ_WORK_MAX;
@@ -375,6 +375,10 @@ impl World {
         let knows = correctly(|| process.replica.has_fresh_entry());
         let Invariants { replicated_time, time_handover, members, .. } = &mut self.invariants;
         time_handover.knows(host, process.replica.knows_time(), self.schedule.now());
+        let leader = process.replica.raft().filter(|node| node.role() == Role::Leader);
+        if let Some(leader) = leader.filter(|_| !process.replica.knows_time()) {
+            replicated_time.awaits_report(leader.term(), self.schedule.now());
+        }
         replicated_time.stepped(host, now.wall_ms);
         replicated_time.knows(host, knows, self.schedule.now(), members);
         if more {
