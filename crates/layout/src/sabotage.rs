@@ -1,0 +1,58 @@
+//! Deliberate bugs of this crate. The file `sabotage.rs` of `quorate-raft` explains how they work.
+
+use quorate_raft::sabotage::{correctly, is_on};
+
+use crate::holding::{Directory, Holdings, NotAdmitted, Room};
+use crate::map::{GroupMap, Map};
+use crate::service::ServerCondition;
+
+pub(crate) fn may_found_empty() -> Option<bool> {
+    is_on("founded-twice").then_some(true)
+}
+
+pub(crate) fn needs_proof() -> Option<bool> {
+    is_on("learned-address-trusted").then_some(false)
+}
+
+pub(crate) fn in_use(members: &[usize]) -> Option<Vec<usize>> {
+    (is_on("given-addresses-dropped") && !members.is_empty()).then(|| members.to_vec())
+}
+
+pub(crate) fn merge_group(map: &mut Map, group: u8, other: &GroupMap) -> Option<()> {
+    let is_rival = map.cluster_of(group).is_some_and(|known| known != other.cluster);
+    (is_on("cluster-id-replaced") && is_rival).then(|| drop(map.groups.insert(group, other.clone())))
+}
+
+pub(crate) fn must_release(directory: &Directory, map: &Map, group: u8) -> Option<bool> {
+    let is_missing = map.groups.get(&group).is_some_and(|known| !known.members.contains_key(&directory.id));
+    (is_on("released-by-old-map") && is_missing && directory.cluster.is_some()).then_some(true)
+}
+
+pub(crate) fn admit(holdings: &Holdings, group: u8, bytes: u64) -> Option<Result<(), NotAdmitted>> {
+    let careless = if is_on("leaving-machine-refilled") {
+        Holdings { is_leaving: false, ..holdings.clone() }
+    } else if is_on("two-groups-incoming") {
+        Holdings { incoming: None, ..holdings.clone() }
+    } else if is_on("admitted-without-room") {
+        Holdings { room: Room::default(), ..holdings.clone() }
+    } else {
+        return None;
+    };
+    Some(correctly(|| careless.admit(group, bytes)))
+}
+
+pub(crate) fn lacks_spare_copy() -> Option<bool> {
+    is_on("removed-without-spare-copy").then_some(false)
+}
+
+pub(crate) fn is_alive(servers: &[ServerCondition]) -> Option<bool> {
+    is_on("failing-group-restarts-machine").then(|| !servers.iter().any(|server| server.is_failing))
+}
+
+pub(crate) fn delays_readiness() -> Option<bool> {
+    is_on("ready-while-loading").then_some(false)
+}
+
+pub(crate) fn proxy_may_stop() -> Option<bool> {
+    is_on("proxy-stops-first").then_some(true)
+}
