@@ -9,6 +9,7 @@
 //! - [`linearizability`]: the checker for the history of one key
 //! - [`migrations`]: migrations between a source and a cluster
 //! - [`groups`]: applications in front of a sharded cluster
+//! - [`machines`]: groups that move between machines
 //! - [`report`]: traces, HTML pages and explanations of a failure
 //! - [`lab`]: the tests of the MIT course
 //! - [`explore`]: an exhaustive search through every order of events of three Raft nodes
@@ -26,6 +27,7 @@ pub mod groups;
 pub mod invariants;
 pub mod lab;
 pub mod linearizability;
+pub mod machines;
 pub mod migrations;
 pub mod report;
 pub mod run;

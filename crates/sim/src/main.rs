@@ -131,6 +131,18 @@ enum Command {
         #[arg(long, conflicts_with = "sabotage")]
         trace: bool,
     },
+    /// Simulates groups that move between machines, with commands that are killed and run at once.
+    Machines {
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        from: u64,
+        /// How many seeds.
+        #[arg(long, default_value_t = 1_000)]
+        count: u64,
+        /// Find every deliberate bug instead.
+        #[arg(long)]
+        sabotage: bool,
+    },
     /// Tries every order of events of three real nodes. Takes minutes and up to half a gigabyte of memory.
     Explore,
     /// Measures the speed of the simulator on one thread: five servers, five Clerks, faults and checks.
@@ -201,6 +213,8 @@ fn execute(command: Command) -> anyhow::Result<bool> {
         Command::Groups { from, sabotage: true, .. } => cli::groups::hunt(&mut out, from),
         Command::Groups { from, trace: true, .. } => cli::groups::trace(&mut out, from),
         Command::Groups { from, count, .. } => cli::groups::run(&mut out, from, count),
+        Command::Machines { from, sabotage: true, .. } => cli::machines::hunt(&mut out, from),
+        Command::Machines { from, count, .. } => cli::machines::run(&mut out, from, count),
         Command::Moves { from, sabotage: true, .. } => cli::migrations::hunt(&mut out, from),
         Command::Moves { from, count, sabotage: false, shared } => {
             cli::migrations::run(&mut out, from, count, shared)

@@ -3,6 +3,7 @@
 
 pub(crate) mod determinism;
 pub(crate) mod groups;
+pub(crate) mod machines;
 pub(crate) mod migrations;
 pub(crate) mod report;
 pub(crate) mod show;
