@@ -45,6 +45,8 @@ pub enum MembersAsk {
         change: Change,
         /// Make the change even if no majority of the new voters is alive and caught up.
         is_forced: bool,
+        /// Make the change only if the latest membership still has this log index.
+        planned_at: Option<u64>,
     },
 }
 

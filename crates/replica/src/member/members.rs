@@ -84,7 +84,14 @@ impl Member {
                 let members = self.known(&roster, out.id);
                 self.finish_upgrade(*level, &members, &call.neighbours, out)
             }
-            MembersAsk::Change { change, is_forced } => {
+            MembersAsk::Change { change, is_forced, planned_at } => {
+                let index = self.group.node().membership_index().0;
+                if let Some(planned_at) = planned_at.filter(|planned_at| *planned_at != index) {
+                    return Err(ReplyError::MembersRefused(format!(
+                        "the members have changed since index {planned_at}, and the latest membership has index \
+                         {index}: list the members, and decide again"
+                    )));
+                }
                 self.change((&roster, &call.neighbours), change, *is_forced, out)
             }
         }

@@ -16,7 +16,7 @@ fn members(cluster: &mut Cluster, ask: MembersAsk) -> Reply {
 /// Requests a change until the leader accepts it. The leader may have to hear from all servers first.
 fn change(cluster: &mut Cluster, change: &Change) {
     for _ in 0..20 {
-        let ask = MembersAsk::Change { change: change.clone(), is_forced: false };
+        let ask = MembersAsk::Change { change: change.clone(), is_forced: false, planned_at: None };
         let reply = members(cluster, ask);
         if let Reply::Members(reply) = reply {
             assert!(matches!(*reply, MembersReply::Change { .. }), "{reply:?}");
@@ -222,7 +222,7 @@ fn a_removed_leader_hands_over_before_it_leaves() {
     cluster.run(150);
     let old = cluster.leader();
     let other = (1..=3).map(id).find(|node| *node != old).unwrap();
-    let ask = MembersAsk::Change { change: Change::Remove { id: old }, is_forced: false };
+    let ask = MembersAsk::Change { change: Change::Remove { id: old }, is_forced: false, planned_at: None };
     let call = MembersCall { ask, neighbours: BTreeMap::new() };
     cluster.request(old, 1, 1, Operation::Members(Box::new(call)));
     let is_led_by_another = |cluster: &Cluster| {
