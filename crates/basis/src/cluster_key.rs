@@ -51,19 +51,28 @@ impl ClusterKey {
         mut names: Vec<String>,
         valid_for: Duration,
     ) -> anyhow::Result<(Certificate, KeyPair)> {
-        let key = new_key()?;
         names.extend([cluster_name.to_owned(), node_name(node, cluster_name)]);
+        self.issue_for_names(&format!("Quorate server {}", node.get()), names, valid_for)
+    }
+
+    /// Issues a certificate for exactly these names. Without the name that the certificates of all servers
+    /// contain, its owner cannot join the cluster.
+    pub fn issue_for_names(
+        &self,
+        subject: &str,
+        names: Vec<String>,
+        valid_for: Duration,
+    ) -> anyhow::Result<(Certificate, KeyPair)> {
+        let key = new_key()?;
         let mut server = CertificateParams::new(names)?;
-        server.distinguished_name = name(&format!("Quorate server {}", node.get()));
+        server.distinguished_name = name(subject);
         server.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         server.use_authority_key_identifier_extension = true;
         limit(&mut server, valid_for);
         Ok((server.signed_by(&key, &self.issuer)?, key))
     }
-}
 
-impl ClusterKey {
     /// Issues a client certificate, and returns it with its private key. Servers do not accept such a
     /// certificate from a peer.
     pub fn issue_for_client(

@@ -29,6 +29,9 @@ impl Address {
     }
 }
 
+/// The supervisor of a machine listens on the port for other servers in the settings, plus this distance.
+pub const SUPERVISOR_PORT_DISTANCE: u16 = 1;
+
 /// The name of the directory of this group.
 pub fn folder_of(group: u8) -> String {
     format!("group-{group}")

@@ -33,6 +33,8 @@ const END_WAIT: Duration = Duration::from_secs(1);
 static WAITING: OnceLock<SyncSender<Waiting>> = OnceLock::new();
 /// The number of lines that were dropped because the queue was full.
 static MISSING: AtomicUsize = AtomicUsize::new(0);
+/// The part of a machine that this process is, such as `group 2`.
+static PART: OnceLock<String> = OnceLock::new();
 static LATEST: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
 /// `--log-format`.
@@ -44,6 +46,11 @@ pub enum LogFormat {
     Json,
 }
 
+/// Names this process in each line on standard error, because the processes of a machine share that stream.
+pub fn name_part(part: String) {
+    let _ = PART.set(part);
+}
+
 /// Starts the log output. `QUORATE_LOG` sets the log level, as `RUST_LOG` does elsewhere: `debug`, or
 /// `info,quorate::peers=debug`.
 pub fn start(format: LogFormat) {
@@ -51,7 +58,7 @@ pub fn start(format: LogFormat) {
     let (levels, _) = levels();
     let lines = tracing_subscriber::fmt::layer().with_writer(|| StandardError).with_target(false);
     let lines = match format {
-        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
+        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).map_event_format(WithPart).boxed(),
         LogFormat::Json => lines.event_format(JsonLines).boxed(),
     };
     let latest = tracing_subscriber::fmt::layer().with_writer(|| Latest).with_ansi(false).with_target(false);
@@ -184,6 +191,26 @@ impl io::Write for Latest {
     }
 }
 
+/// A format for text that begins each line with [`PART`].
+struct WithPart<F>(F);
+
+impl<S, N, F> FormatEvent<S, N> for WithPart<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut out: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        PART.get().iter().try_for_each(|part| write!(out, "[{part}] "))?;
+        self.0.format_event(context, out, event)
+    }
+}
+
 struct JsonLines;
 
 impl<S, N> FormatEvent<S, N> for JsonLines
@@ -198,12 +225,15 @@ where
         // An event without a name is named after its place in the code, which is not stable. Use its target
         // instead.
         let name = metadata.name().split(' ').next().filter(|name| *name != "event");
-        let line = json!({
+        let mut line = json!({
             "time": utc(now_ms()),
             "level": metadata.level().as_str(),
             "event": name.unwrap_or_else(|| metadata.target()),
             "message": message.0,
         });
+        if let Some(part) = PART.get() {
+            line["part"] = json!(part);
+        }
         writeln!(out, "{line}")
     }
 }

@@ -23,6 +23,16 @@ pub fn servers(ids: impl IntoIterator<Item = u64>) -> String {
     }
 }
 
+/// The items, separated by commas.
+pub fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// The text as it must stand in HTML, also inside an attribute.
+pub fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
 /// A number with its noun: `1 key`, or `2 keys`.
 pub fn plural(count: u64, word: &str) -> String {
     format!("{count} {word}{}", if count == 1 { "" } else { "s" })

@@ -24,6 +24,7 @@ pub(crate) mod sentinel;
 mod server;
 mod servers;
 mod session;
+pub(crate) mod supervision;
 mod syntax;
 pub(crate) mod table;
 mod tips;

@@ -21,6 +21,7 @@ use quorate_replica::config::{LOG_BYTES_MAX, LOG_TAIL_BYTES};
 
 mod advice;
 mod groups;
+pub(crate) mod machine;
 mod memory;
 mod threads;
 
@@ -36,8 +37,12 @@ const _: () = assert!(LOG_BYTES_MAX == 1 << 30 && LOG_BYTES_MAX / LOG_TAIL_PART 
 /// The settings of a server. Flags override environment variables, which override the file of `--config`.
 #[derive(Args, Clone, Debug)]
 pub struct ServeConfig {
-    /// Node id of this server: 1 or more, and different for each server of its group
-    #[arg(long, value_name = "N", env = "QUORATE_ID", value_parser = parse_id)]
+    /// Node id of this server: 1 or more, and different for each server of its group [default: required,
+    /// except with --machines]
+    #[arg(id = "id", long = "id", value_name = "N", env = "QUORATE_ID", value_parser = parse_id, required_unless_present = "machines")]
+    given_id: Option<NodeId>,
+    /// The node id that applies: that of `--id`, or that which the supervisor has assigned.
+    #[arg(skip = NodeId::new(1).expect("not zero"))]
     pub(crate) id: NodeId,
     /// Data directory for the log, the snapshots and the identity of this server; created if missing
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA")]
@@ -83,11 +88,32 @@ pub struct ServeConfig {
     /// cluster
     #[arg(long, value_name = "HOST:PORT,…", env = "QUORATE_JOIN", value_delimiter = ',')]
     pub(crate) join: Vec<Address>,
+    /// Host names of machines through which this machine finds its cluster. All machines can then share one
+    /// settings file, and `quorate machines` decides which of them hold data. The list need not be complete
+    #[arg(long, value_name = "HOST,…", env = "QUORATE_MACHINES", value_delimiter = ',')]
+    machines: Vec<String>,
+    /// With --machines: the host name by which the other machines reach this machine [default: the entry of
+    /// --machines that belongs to this machine, or else its host name]
+    #[arg(long, value_name = "NAME", env = "QUORATE_MACHINE_NAME")]
+    machine_name: Option<String>,
+    /// Whether a machine that leads more groups than another machine transfers leadership to it
+    #[arg(
+        long,
+        value_name = "true|false",
+        env = "QUORATE_SPREAD_LEADERS",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "true",
+        default_missing_value = "true"
+    )]
+    spread_leaders: bool,
     /// Number of groups (shards) among which the keys are split. It cannot be changed later
     #[arg(long, value_name = "N", env = "QUORATE_GROUPS", value_parser = clap::value_parser!(u8).range(1..=i64::from(GROUPS_MAX)), default_value = "1")]
     groups: u8,
-    /// In a sharded cluster (--groups), the group of this server. The server adds 10 times N to the ports in
-    /// its settings, and uses the directory group-N inside --data
+    /// In a sharded cluster (--groups), runs only the server of this group. The server adds 10 times N to the
+    /// ports in its settings, and uses the directory group-N inside --data [default: all groups of this
+    /// machine, and a proxy]
     #[arg(long, value_name = "N", env = "QUORATE_GROUP", value_parser = clap::value_parser!(u8).range(1..))]
     group: Option<u8>,
     /// Address that the other servers use to reach this server, if it differs from --peer-listen and --peers
@@ -209,7 +235,8 @@ pub struct ServeConfig {
     #[arg(long, value_name = "N", env = "QUORATE_SOCKET_THREADS", value_parser = threads::parse, default_value = "0")]
     pub(crate) socket_threads: usize,
     /// Maximum memory for keys, values and sessions, such as 8GiB. At this limit, --memory-policy decides
-    /// what happens. 0: no limit [default: half of this machine's memory, divided by --groups]
+    /// what happens. 0: no limit [default: half of this machine's memory, divided by the number of groups on
+    /// the machine, or by --groups if --group is set]
     #[arg(long, value_name = "BYTES", env = "QUORATE_MEMORY_MAX", value_parser = parse_bytes)]
     memory_max: Option<u64>,
     /// Behaviour when the data reaches --memory-max: commands that may add data fail with OOM (noeviction),
@@ -248,6 +275,9 @@ pub struct ServeConfig {
     /// Stops when standard input ends: `demo` uses it so that its servers never outlive it
     #[arg(long, hide = true)]
     pub(crate) exit_on_stdin_close: bool,
+    /// The part of the machine that this process is. A supervisor sets it for each process that it starts
+    #[arg(long, hide = true, value_name = "JSON", value_parser = machine::parse_assignment)]
+    pub assignment: Option<machine::Assignment>,
     /// Every setting as text, for `CONFIG GET`.
     #[arg(skip)]
     pub(crate) texts: Vec<(String, String)>,
@@ -284,17 +314,27 @@ impl ServeConfig {
         cli.build();
         let names = cli.find_subcommand_mut("serve").zip(matches.subcommand_matches("serve"));
         let (serve, given) = names.expect("the command that was parsed");
-        self.check(serve, given).map_err(|problem| {
+        let text = |setting: &Arg| {
+            let values = given.get_raw(setting.get_id().as_str())?.map(OsStr::to_string_lossy);
+            Some((setting.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
+        };
+        self.texts = serve.get_arguments().filter(|setting| is_in_file(setting)).filter_map(text).collect();
+        let checked = if self.is_whole_machine() { self.check_machine() } else { self.check() };
+        checked.map_err(|problem| {
             self.notes.add_warnings(serve.error(ErrorKind::ValueValidation, self.notes.locate(&problem)))
         })
     }
 
-    /// Checks the settings against each other. `serve` is the definition of the command, and `given` has its
-    /// arguments.
-    fn check(&mut self, serve: &Command, given: &ArgMatches) -> Result<(), String> {
-        self.enter_group()?;
+    /// Checks the settings of one server against each other.
+    fn check(&mut self) -> Result<(), String> {
+        self.id = self.given_id.unwrap_or(self.id);
+        match self.assignment.clone() {
+            Some(assignment) => self.enter_assignment(&assignment)?,
+            None if self.given_id.is_none() => return Err("--group needs --id".to_owned()),
+            None => self.enter_group()?,
+        }
         let own = self.peers.get(&self.id);
-        if own.is_none() && self.join.is_empty() {
+        if own.is_none() && !self.joins() {
             return Err(
                 "--peers must name all founding servers, including this server. A new server for a running \
                  cluster is started with --join instead"
@@ -345,11 +385,6 @@ impl ServeConfig {
                 "--log-tail must be smaller than --log-max, because it is a part of that log".to_owned()
             );
         }
-        let text = |setting: &Arg| {
-            let values = given.get_raw(setting.get_id().as_str())?.map(OsStr::to_string_lossy);
-            Some((setting.get_long()?.to_owned(), values.collect::<Vec<_>>().join(",")))
-        };
-        self.texts = serve.get_arguments().filter(|setting| is_in_file(setting)).filter_map(text).collect();
         Ok(())
     }
 
@@ -424,7 +459,7 @@ impl ServeConfig {
 
     /// Bytes of memory for keys, values and sessions; 0 = no limit.
     pub(crate) fn memory_max(&self) -> u64 {
-        self.memory_max.unwrap_or(self.defaults().data)
+        self.memory_max_among(self.groups_here())
     }
 
     /// Bytes of memory for all client connections; 0 = no limit.

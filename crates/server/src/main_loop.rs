@@ -20,3 +20,4 @@ pub(crate) mod read_thread;
 pub(crate) mod replica_loop;
 pub(crate) mod shutdown;
 pub(crate) mod snapshot_thread;
+mod ticks;

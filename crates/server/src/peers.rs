@@ -252,7 +252,8 @@ impl Peers {
         };
         let callers = state.callers.ids();
         state.routes.set_members(members.iter().map(read).collect(), callers);
-        for id in state.routes.superfluous() {
+        // A supervisor passes the founders as `--peers`, and they may leave.
+        for id in state.routes.superfluous().into_iter().filter(|_| self.config.assignment.is_none()) {
             let (id, address) =
                 (id.get(), state.routes.address(id).map(Address::to_string).unwrap_or_default());
             warn!(

@@ -60,6 +60,7 @@ kinds! {
     DiskFull = "disk-full", true;
     DiskLow = "disk-low", false;
     DiskSlow = "disk-slow", true;
+    ProxyDown = "proxy-down", false;
     MemoryFull = "memory-full", false;
     LimitsDiffer = "limits-differ", false;
     ConnectionsFull = "connections-full", true;

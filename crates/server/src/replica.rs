@@ -6,9 +6,10 @@ mod keepalive;
 mod leaving;
 mod load_workers;
 pub(crate) mod loading;
+mod lookout;
 pub(crate) mod running_write;
 
-use std::cell::{OnceCell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
@@ -36,6 +37,8 @@ pub(crate) struct OwnReplica {
     /// Bytes written so far of the current snapshot.
     pub(crate) snapshot_written: Arc<AtomicU64>,
     pub(crate) leaving: Leaving,
+    /// The group is idle, and the server wakes up less often to save processor time.
+    pub(crate) is_resting: Cell<bool>,
 }
 
 impl OwnReplica {
@@ -50,6 +53,7 @@ impl OwnReplica {
             load_progress: Arc::new(LoadProgress::begin()),
             snapshot_written: Arc::default(),
             leaving: Leaving::default(),
+            is_resting: Cell::default(),
         }
     }
 

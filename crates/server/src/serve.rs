@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -28,6 +29,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use crate::commands::acl;
+use crate::config::machine::Assignment;
 use crate::config::{PortKind, ServeConfig};
 use crate::dispatch::{self, announcements, owner_socket};
 use crate::main_loop::disk_thread::DiskThread;
@@ -64,6 +66,9 @@ const EXIT_REFUSED: u8 = 1;
 /// Exit code: the disk failed.
 const EXIT_DISK_FAILED: u8 = 4;
 
+/// Whether this process has printed `ready`.
+static IS_READY_PRINTED: AtomicBool = AtomicBool::new(false);
+
 /// Runs the server until it is told to stop, or cannot continue.
 pub fn serve(config: ServeConfig) -> ExitCode {
     exit_on_panic();
@@ -93,7 +98,7 @@ pub fn serve(config: ServeConfig) -> ExitCode {
 }
 
 /// Restarts the server: replaces this process by the same command (`exec`).
-fn replace_process(why: &str) -> ExitCode {
+pub fn replace_process(why: &str) -> ExitCode {
     info!("this server restarts {why}");
     log_output::finish();
     // If a package manager has replaced the binary, its old path ends with " (deleted)". The link in `/proc`
@@ -101,14 +106,14 @@ fn replace_process(why: &str) -> ExitCode {
     let path = std::env::current_exe().ok().filter(|path| path.exists());
     let mut command = Command::new(path.unwrap_or_else(|| PathBuf::from("/proc/self/exe")));
     let mut arguments = std::env::args_os();
-    let error =
-        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env(READY_PRINTED, "1").exec();
+    command.envs(IS_READY_PRINTED.load(Ordering::Relaxed).then_some((READY_PRINTED, "1")));
+    let error = command.arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
     error!("this server stops, because it could not restart ({error}): start it again");
     ExitCode::from(EXIT_REFUSED)
 }
 
 /// Makes every panic exit the process, because the memory of the process can no longer be trusted.
-fn exit_on_panic() {
+pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The message goes through the log output. A direct write to standard error would block if nothing
         // reads it, and this process would not end.
@@ -191,7 +196,7 @@ async fn live(config: ServeConfig) -> anyhow::Result<Option<Ended>> {
     drop(snapshot);
     let (replica_config, running_write) =
         watched(&server, replica_config(&server, random()?), &*disk, &identity, held)?;
-    if let (Some(cluster), false) = (identity.cluster(), config.join.is_empty()) {
+    if let (Some(cluster), false, None) = (identity.cluster(), config.join.is_empty(), &config.assignment) {
         info!("--join is ignored: the data folder {} belongs to cluster {cluster}", config.data.display());
     }
     let mut snapshots =
@@ -303,6 +308,9 @@ fn with_advice(error: anyhow::Error, config: &ServeConfig) -> anyhow::Error {
     let is_alone = config.join.is_empty() && config.peers.len() == 1;
     let (id, client) = (config.id.get(), config.client_address());
     let advice = match is_alone {
+        _ if let Some(Assignment { name: host, .. }) = &config.assignment => format!(
+            "if other machines hold this group, run `quorate machines rebuild {host}`. Otherwise restore a backup"
+        ),
         true => {
             "restore a backup into an empty directory, and start the server with that directory".to_owned()
         }
@@ -332,7 +340,7 @@ fn replica_config(server: &Server, seed: u64) -> Config {
     replica.placement = config.placement();
     replica.eviction = config.memory_policy;
     replica.disk_reserve_bytes = config.disk_reserve;
-    replica.joins = !config.join.is_empty();
+    replica.joins = config.joins();
     replica.restore_advice = config.restore_advice().into();
     replica.address = config.peer_advertise().to_string().into();
     replica.client_address = config.client_address().to_string().into();
@@ -403,20 +411,26 @@ fn print_ready(server: &Server) {
     let config = &server.config;
     let id = config.id.get();
     let mut line = format!("ready id={id} listen={}", config.listen);
-    if let (Standing::Joining { why }, false) = (server.replica.status().standing, config.join.is_empty()) {
+    let waits_for_operator = !config.join.is_empty() && config.assignment.is_none();
+    if let (Standing::Joining { why }, true) = (server.replica.status().standing, waits_for_operator) {
         let (address, client) = (config.peer_advertise(), config.client_address());
         let add = || format!("quorate members add {id} {address} --servers {client}");
         line.push_str(&format!(" waits for: {}", why.command.unwrap_or_else(add)));
     }
-    if std::env::var_os(READY_PRINTED).is_none() {
-        // A separate thread prints the line, so that the server does not block if nothing reads standard
-        // output.
-        std::thread::spawn(move || {
-            let mut out = io::stdout().lock();
-            if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
-                warn!("standard output cannot be written: {error}");
-            }
-        });
-    }
+    print_ready_line(line);
     info!(name: "ready", "server {id} listens on {} for clients and on {} for servers", config.listen, config.peer_listen());
+}
+
+/// Prints the line `ready`, unless this process has printed it before it restarted itself.
+pub fn print_ready_line(line: String) {
+    if IS_READY_PRINTED.swap(true, Ordering::Relaxed) || std::env::var_os(READY_PRINTED).is_some() {
+        return;
+    }
+    // A separate thread prints the line, so that the server does not block if nothing reads standard output.
+    std::thread::spawn(move || {
+        let mut out = io::stdout().lock();
+        if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
+            warn!("standard output cannot be written: {error}");
+        }
+    });
 }

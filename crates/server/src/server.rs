@@ -62,6 +62,7 @@ impl Server {
                 number,
                 started,
                 resident_at_start: resident_bytes(),
+                groups_here: Cell::new(config.groups_here()),
                 memory_left: Cell::default(),
                 memory_shortage: RefCell::default(),
             },
@@ -94,6 +95,8 @@ pub(crate) struct Process {
     pub(crate) started: Instant,
     /// Memory before there is any data, in bytes.
     pub(crate) resident_at_start: u64,
+    /// The number of groups that share this machine's memory.
+    pub(crate) groups_here: Cell<u8>,
     /// Bytes by which the process could grow at the last check; `None` if that is unknown, or `--memory-max`
     /// is 0.
     pub(crate) memory_left: Cell<Option<u64>>,

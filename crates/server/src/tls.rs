@@ -3,6 +3,7 @@
 pub(crate) mod certificates;
 mod clients;
 mod local_key;
+pub(crate) mod machine;
 pub(crate) mod peers;
 
 use std::cell::RefCell;
@@ -56,13 +57,7 @@ struct Current {
 
 impl Tls {
     pub(crate) fn new(config: &ServeConfig) -> anyhow::Result<Self> {
-        let source = match (&config.peer_certs, &config.cluster_key) {
-            (Some(folder), _) => CertificateSource::Folder(folder.clone()),
-            (None, Some(path)) => CertificateSource::ClusterKey(path.clone()),
-            (None, None) => CertificateSource::ClusterKey(local_key::path()?),
-        };
-        let client_source = config.client_certs.clone().map(CertificateSource::Folder);
-        let files = Files { source, client_source, config: config.clone() };
+        let files = Files::new(config)?;
         let current = RefCell::new(files.read()?);
         Ok(Self { files, current, thread: TlsThread::start().context("the thread for TLS")? })
     }
@@ -140,6 +135,16 @@ impl Current {
 }
 
 impl Files {
+    fn new(config: &ServeConfig) -> anyhow::Result<Self> {
+        let source = match (&config.peer_certs, &config.cluster_key) {
+            (Some(folder), _) => CertificateSource::Folder(folder.clone()),
+            (None, Some(path)) => CertificateSource::ClusterKey(path.clone()),
+            (None, None) => CertificateSource::ClusterKey(local_key::path()?),
+        };
+        let client_source = config.client_certs.clone().map(CertificateSource::Folder);
+        Ok(Self { source, client_source, config: config.clone() })
+    }
+
     fn modified(&self) -> Vec<Option<SystemTime>> {
         let mut modified = self.source.modified();
         modified.extend(self.client_source.iter().flat_map(CertificateSource::modified));
@@ -158,6 +163,8 @@ impl Files {
         let peers = PeerTls::new(&for_peers, &config.peer_name)?;
         let authority = for_peers.authorities.first().map_or(&[][..], |authority| authority);
         let installation = [authority, config.peer_name.as_bytes()].concat();
+        // With `--client-ca`, the proxies of the machines must identify themselves too.
+        let of_proxies = if config.has_proxy() { for_peers.authorities.clone() } else { Vec::new() };
         let for_clients = match client_source {
             Some(source) => source.read(config).context("the certificate for clients")?,
             None => for_peers,
@@ -166,7 +173,7 @@ impl Files {
             let other = for_clients.expires_s().map(|expires| (expires, "client-certs"));
             expiry = expiry.into_iter().chain(other).min();
         }
-        let clients = clients::acceptor(for_clients, config.client_ca.as_deref())?;
+        let clients = clients::config(for_clients, config.client_ca.as_deref(), &of_proxies)?.into();
         let current = Current { peers, clients, installation, modified, read: Instant::now(), expiry };
         if let Some(notice) = current.notice() {
             warn!("{notice}");

@@ -6,7 +6,7 @@
 
 pub(crate) mod given_role;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub(crate) struct Topology {
     config: Rc<ServeConfig>,
     replica: Rc<OwnReplica>,
     peers: Rc<Peers>,
+    /// The supervisor says that the proxy of this machine does not answer.
+    pub(crate) is_proxy_down: Cell<bool>,
     state: RefCell<State>,
 }
 
@@ -58,6 +60,8 @@ struct Look {
     voters: usize,
     /// The voters that are connected and take part. This server may be among them.
     usable: BTreeSet<NodeId>,
+    /// In a sharded cluster: the servers whose machines have no proxy that clients could use.
+    without_proxy: BTreeSet<NodeId>,
     /// The servers that have sent something since the last look.
     heard: BTreeSet<NodeId>,
     /// [`LOOK_EVERY`] has passed since the last look.
@@ -88,6 +92,7 @@ impl State {
         self.leader = look.leader.or(self.leader);
         self.living = look.usable.difference(&self.lost).copied().collect();
         let can_serve = self.living.len() >= quorum(look.voters);
+        self.living.retain(|id| !look.without_proxy.contains(id));
         let leader = look.leader.filter(|leader| self.living.contains(leader));
         self.master = leader.or_else(|| self.living.first().copied()).filter(|_| can_serve);
         let master = self.master?;
@@ -107,7 +112,7 @@ impl State {
 
 impl Topology {
     pub(crate) fn new(config: Rc<ServeConfig>, replica: Rc<OwnReplica>, peers: Rc<Peers>) -> Self {
-        Self { config, replica, peers, state: RefCell::default() }
+        Self { config, replica, peers, is_proxy_down: Cell::default(), state: RefCell::default() }
     }
 
     /// The voters that accept commands, as far as this server can know.
@@ -130,10 +135,16 @@ impl Topology {
     pub(crate) fn look(&self, is_regular: bool) -> Option<Switch> {
         let replica = self.replica.get();
         let node = replica.as_ref().and_then(Replica::raft);
+        let usable = self.usable();
+        let lacks_proxy = |id: &NodeId| match *id == self.config.id {
+            true => self.is_proxy_down.get(),
+            false => self.peers.reports.is_proxy_down(*id),
+        };
         self.state.borrow_mut().look(&Look {
             leader: node.and_then(Node::leader),
             voters: node.map_or(0, |node| node.voters().len()),
-            usable: self.usable(),
+            without_proxy: usable.iter().copied().filter(lacks_proxy).collect(),
+            usable,
             heard: self.peers.heard().into_iter().chain([self.config.id]).collect(),
             is_regular,
         })
@@ -184,6 +195,7 @@ mod tests {
             voters: 3,
             usable: ids(usable),
             heard: ids(heard),
+            without_proxy: BTreeSet::new(),
             is_regular: true,
         }
     }

@@ -33,7 +33,7 @@ impl Call<'_> {
 
 /// Whether this client may do more than log in.
 pub(crate) fn is_known(server: &Server, client: &mut Client) -> bool {
-    let needs_no_password = server.config.no_passwords || is_local(client.address);
+    let needs_no_password = server.config.no_passwords || is_trusted(server, client.address);
     client.identity.is_valid(&server.users.current()) && (needs_no_password || client.identity.has_password())
 }
 
@@ -58,7 +58,7 @@ pub(super) fn authorize(call: &mut Call<'_>, spec: &Spec) -> Result<(), CommandE
     if !is_owner {
         check_admin(call.server)?;
     }
-    if !has_password && !call.server.config.no_passwords && !is_local(call.client.address) {
+    if !has_password && !call.server.config.no_passwords && !is_trusted(call.server, call.client.address) {
         if let Some(loading) = call.server.replica.loading() {
             return Err(CommandError::loading(loading.percent()));
         }
@@ -176,6 +176,12 @@ pub(super) fn still_allows(call: &mut Call<'_>, spec: &Spec, arguments: &[Bytes]
 /// Whether the client has connected through `127.0.0.1` or `::1`.
 pub(crate) fn is_local(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
+}
+
+/// Whether the client needs neither TLS nor a password, because it runs on this machine. Behind a proxy that
+/// other machines can reach, a local connection proves nothing: it may come from that proxy.
+pub(crate) fn is_trusted(server: &Server, address: SocketAddr) -> bool {
+    is_local(address) && !server.config.is_behind_open_proxy()
 }
 
 const NO_ADMIN_YET: &str = "TRYAGAIN the user admin is being created (--admin-password-file); not executed";

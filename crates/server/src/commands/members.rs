@@ -65,7 +65,8 @@ pub(super) fn demote(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
 
 /// `MEMBERS TRANSFER [<id>] [FORCE]`.
 pub(super) fn transfer(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
-    let is_named = call.arguments.get(2).is_some_and(|word| !is_word(word, "force"));
+    let is_named =
+        call.arguments.get(2).is_some_and(|word| !is_word(word, "force") && !is_word(word, "if-index"));
     let to = if is_named { Some(id(call, 2)?) } else { None };
     change(call, 2 + usize::from(is_named), Change::Transfer { to })
 }
@@ -95,14 +96,17 @@ pub(super) fn set_address(call: &mut Call<'_>) -> Result<Outcome, CommandError> 
     change(call, 4, Change::SetAddress { id, address })
 }
 
-/// Asks for a change. The arguments from `rest` on may only be `FORCE`.
+/// Asks for a change. The arguments from `rest` on may only be `FORCE`, or `IF-INDEX <index>`.
 fn change(call: &mut Call<'_>, rest: usize, change: Change) -> Result<Outcome, CommandError> {
-    let is_forced = match &call.arguments[rest..] {
-        [] => false,
-        [word] if is_word(word, "force") => true,
+    let (is_forced, planned_at) = match &call.arguments[rest..] {
+        [] => (false, None),
+        [word] if is_word(word, "force") => (true, None),
+        [word, index] if is_word(word, "if-index") => {
+            (false, Some(u64::try_from(integer(index)?).map_err(|_| CommandError::NotAnInteger)?))
+        }
         _ => return Err(CommandError::Syntax),
     };
-    ask(call, MembersAsk::Change { change, is_forced })
+    ask(call, MembersAsk::Change { change, is_forced, planned_at })
 }
 
 fn ask(call: &Call<'_>, ask: MembersAsk) -> Result<Outcome, CommandError> {

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use quorate_basis::clock::now_ms;
 use quorate_basis::groups::GROUP_PORT_STEP;
 use quorate_basis::log_output;
+use quorate_layout::map::Map;
 use quorate_raft::NodeId;
 use quorate_replica::Replica;
 use serde::Serialize;
 
-use super::{Call, CommandError, Outcome, is_word};
+use super::{Call, CommandError, Outcome, is_word, supervision};
 use crate::peers::reports::Report;
 use crate::watch::diagnosis::{diagnose, verdict};
 use crate::watch::own_report;
@@ -57,11 +58,17 @@ struct ServerView {
     report: Option<Report>,
 }
 
-/// `GROUP [VERDICT]`.
+/// `GROUP [VERDICT | MAP]`, and the subcommands for the supervisor.
 pub(super) fn group(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     match &call.arguments[1..] {
         [] => claim(call),
         [word] if is_word(word, "verdict") => Ok(short_verdict(call)),
+        [word] if is_word(word, "map") => {
+            let groups =
+                supervision::group_map(call.server).map(|map| (call.server.config.placement().group(), map));
+            answer(call, &Map { groups: groups.into_iter().collect(), ..Map::default() })
+        }
+        _ if call.client.identity.is_owner() => supervision::run(call),
         _ => Err(CommandError::Syntax),
     }
 }
@@ -178,7 +185,7 @@ pub(super) fn log(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
     Ok(Outcome::Answered)
 }
 
-fn answer(call: &mut Call<'_>, value: &impl Serialize) -> Result<Outcome, CommandError> {
+pub(super) fn answer(call: &mut Call<'_>, value: &impl Serialize) -> Result<Outcome, CommandError> {
     let json = serde_json::to_vec(value).expect("these types are valid JSON");
     call.reply().bulk(&json);
     Ok(Outcome::Answered)

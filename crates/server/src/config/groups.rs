@@ -29,7 +29,6 @@ impl ServeConfig {
                     "--group {group} needs the number of all groups, which is {groups}: set --groups"
                 ));
             }
-            None if groups > 1 => return Err(format!("--groups {groups} needs --group, from 1 to {groups}")),
             group => group.unwrap_or(1),
         };
         // Refuse the data of a sharded cluster without `--groups`, and the reverse. In both cases, the server

@@ -186,3 +186,10 @@ fn clients_find_a_server_that_listens_on_all_addresses() {
     assert_eq!(config(&["--listen=b:1"]).client_address().to_string(), "b:1");
     assert_eq!(config(&["--listen=b:1", "--advertise=c:2"]).client_address().to_string(), "c:2");
 }
+
+#[test]
+fn the_servers_of_a_machine_advertise_its_name() {
+    let machine = serve(&["--machines=a", "--groups=2", "--data=d", "--listen=0.0.0.0:6379"]).unwrap();
+    let assignment = Assignment { group: 2, id: 1, name: "a".to_owned(), ..Assignment::default() };
+    assert_eq!(machine.assigned(assignment).unwrap().advertise.unwrap().to_string(), "a:6399");
+}

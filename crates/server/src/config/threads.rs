@@ -10,11 +10,16 @@ const AUTO_THREADS_MAX: usize = 8;
 /// Parses the value of `--socket-threads`.
 pub(super) fn parse(text: &str) -> Result<usize, String> {
     if text == "auto" {
-        // `available_parallelism` respects the CPU quota of a container.
-        return Ok(for_cores(available_parallelism().map_or(1, NonZero::get)));
+        return Ok(auto_among(1));
     }
     let count = text.parse().ok().filter(|count| *count <= THREADS_MAX);
     count.ok_or_else(|| format!("expected auto, or a number from 0 to {THREADS_MAX}"))
+}
+
+/// The number of socket threads for `auto`, if this number of servers shares the machine's cores.
+pub(super) fn auto_among(servers: u8) -> usize {
+    // `available_parallelism` respects the CPU quota of a container.
+    for_cores(available_parallelism().map_or(1, NonZero::get) / usize::from(servers.max(1)))
 }
 
 /// The number of socket threads for `auto`. The other cores are left for the main loop, the connections

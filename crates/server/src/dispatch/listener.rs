@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
 use super::serve;
-use crate::commands::identity::is_local;
+use crate::commands::identity::{is_local, is_trusted};
 use crate::config::PortKind;
 use crate::figures::counters::Counters;
 use crate::server::Server;
@@ -64,7 +64,8 @@ async fn welcome(server: Rc<Server>, stream: TcpStream, address: SocketAddr, kin
         true => server.tls.thread.handshake(server.tls.clients(), stream).await,
         false => peeked.map(|_| ClientStream::new(stream, None)),
     };
-    let must_encrypt = server.config.requires_tls() || !server.config.plain_clients && !is_local(address);
+    let must_encrypt =
+        server.config.requires_tls() || !server.config.plain_clients && !is_trusted(&server, address);
     if let (Ok(stream), true) = (&secured, must_encrypt && !is_encrypted) {
         // If this fails, the client is gone already.
         let _ = stream.try_write(NOT_ENCRYPTED, &[]);

@@ -10,7 +10,6 @@ use quorate_basis::clock::now_ms;
 use quorate_replica::replica::{Actions, Event, Notice, Now, TICK_MS};
 use quorate_replica::wire::PeerEnvelope;
 use rustix::time::{ClockId, clock_gettime};
-use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 use crate::commands::identity;
@@ -19,6 +18,7 @@ use crate::figures::counters::Counters;
 use crate::main_loop::disk_thread::{DiskJob, DiskThread, Done};
 use crate::main_loop::read_thread::ReadThread;
 use crate::main_loop::snapshot_thread::{SnapshotThread, Stop};
+use crate::main_loop::ticks::Ticks;
 use crate::server::Server;
 
 /// Why the loop has ended.
@@ -40,8 +40,7 @@ pub(crate) struct ReplicaLoop<'a> {
     disk: &'a mut DiskThread,
     snapshots: &'a mut SnapshotThread,
     reads: &'a mut ReadThread,
-    ticks: Interval,
-    last_tick: Instant,
+    ticks: Ticks,
     slow_log: SlowLog,
     /// The replica must be stepped again even if there are no events.
     has_more_work: bool,
@@ -58,17 +57,12 @@ impl<'a> ReplicaLoop<'a> {
         snapshots: &'a mut SnapshotThread,
         reads: &'a mut ReadThread,
     ) -> Self {
-        let mut ticks = interval(Duration::from_millis(TICK_MS));
-        // After a pause, deliver one tick instead of all missed ticks. The silence of the leader while this
-        // process slept does not mean that the leader is dead.
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server,
             disk,
             snapshots,
             reads,
-            ticks,
-            last_tick: Instant::now(),
+            ticks: Ticks::new(!server.config.placement().is_alone()),
             slow_log: SlowLog::default(),
             has_more_work: false,
             events: Vec::new(),
@@ -97,6 +91,7 @@ impl<'a> ReplicaLoop<'a> {
             let begun = Instant::now();
             let actions = self.server.replica.step(now(), &mut self.events, &self.server.figures.log_times);
             self.events.clear();
+            self.ticks.follow(&self.server.replica);
             let stepped = Instant::now();
             if let Some(ended) = self.execute(actions) {
                 return ended;
@@ -140,13 +135,9 @@ impl<'a> ReplicaLoop<'a> {
         while let Poll::Ready(Some(answer)) = self.reads.answers.poll_recv(context) {
             self.events.push(Event::Read(answer));
         }
-        if self.ticks.poll_tick(context).is_ready() {
-            let now = Instant::now();
-            let gap = now - std::mem::replace(&mut self.last_tick, now);
-            self.slow_log.check("one tick of the main loop", gap);
-            let late = gap.saturating_sub(Duration::from_millis(TICK_MS));
+        if let Some(late) = self.ticks.poll(context, &mut self.events) {
+            self.slow_log.check("one tick of the main loop", late + Duration::from_millis(TICK_MS));
             Counters::note_longest(&self.server.figures.counters.latest_tick_us, late);
-            self.events.push(Event::Tick);
         }
         let is_idle = self.events.is_empty() && !self.has_more_work && !self.has_more_commands;
         if is_idle { Poll::Pending } else { Poll::Ready(None) }

@@ -50,6 +50,8 @@ pub(crate) struct Report {
     pub(crate) clients: u64,
     pub(crate) memory_bytes: u64,
     pub(crate) memory_bytes_max: u64,
+    /// `memory_bytes_max` is a share of the machine's memory, which a supervisor adjusts.
+    pub(crate) shares_memory: bool,
     /// Bytes by which the server's process can grow, if the server knows that.
     pub(crate) memory_left_bytes: Option<u64>,
     pub(crate) disk_free_bytes: u64,
@@ -190,6 +192,12 @@ impl Reports {
             *is_member && !is_replaying && !is_leaving
         };
         !self.is_silent(id) && self.heard.borrow().get(&id).is_none_or(|heard| is_ready(&heard.report))
+    }
+
+    /// Whether the proxy on the machine of this server does not answer.
+    pub(crate) fn is_proxy_down(&self, id: NodeId) -> bool {
+        let is_it = |problem: &ReportedProblem| problem.name == Kind::ProxyDown.name();
+        self.heard.borrow().get(&id).is_some_and(|heard| heard.report.problems.iter().any(is_it))
     }
 
     /// The address at which clients reach this port of another server, if that server has such a port.

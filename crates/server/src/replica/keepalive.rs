@@ -35,8 +35,9 @@ impl KeepaliveSlot {
         let keepalive = Arc::clone(self);
         let speak = move || {
             let mut seen = None;
+            let mut lookout = running.lookouts.enlist(LOOK_EVERY);
             loop {
-                std::thread::park_timeout(LOOK_EVERY);
+                lookout.pause(|| running.activity());
                 let Some(place) = running.place() else {
                     seen = None;
                     continue;

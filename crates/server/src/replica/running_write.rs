@@ -23,6 +23,8 @@ use quorate_storage::process_record::PROCESS_FILE;
 use quorate_storage::{Disk, DiskError, DiskFile, Identity, Past, ProcessRecord, WritePlace};
 use tracing::error;
 
+use super::lookout::Lookouts;
+
 /// The process exits if one write takes this much processor time, in seconds. Normally, the budget of a
 /// command stops the command after a fraction of a second.
 const WRITE_SECONDS_MAX: u64 = 10;
@@ -61,6 +63,8 @@ pub(crate) struct RunningWrite {
     /// The record in the file names a slow write.
     is_noted: AtomicBool,
     file: Mutex<RecordFile>,
+    /// The threads that look at the running write.
+    pub(super) lookouts: Lookouts,
 }
 
 struct RecordFile {
@@ -93,6 +97,7 @@ impl WriteMarks for RunningWrite {
     fn runs(&self, place: WritePlace) {
         self.index.store(place.index.0, Ordering::Relaxed);
         self.ordinal.store(place.ordinal, Ordering::Release);
+        self.lookouts.wake();
         if self.is_careful.load(Ordering::Relaxed) {
             self.note(self.past.recorded(place));
         }
@@ -131,6 +136,7 @@ impl RunningWrite {
             is_current: AtomicBool::new(false),
             is_noted: AtomicBool::new(false),
             file: Mutex::new(RecordFile { file, record }),
+            lookouts: Lookouts::default(),
         });
         Ok((running, past))
     }
@@ -141,14 +147,20 @@ impl RunningWrite {
         let running = Arc::clone(self);
         let watch = move || {
             let mut watchdog = Watchdog::default();
+            let mut lookout = running.lookouts.enlist(LOOK_EVERY);
             loop {
-                std::thread::park_timeout(LOOK_EVERY);
+                lookout.pause(|| running.activity());
                 if watchdog.look(&running, processor_ticks) {
                     running.end_process();
                 }
             }
         };
         std::thread::Builder::new().name("watchdog".to_owned()).spawn(watch).map(drop)
+    }
+
+    /// The index of the entry with the latest write; `None` while a write is running.
+    pub(super) fn activity(&self) -> Option<u64> {
+        self.place().is_none().then(|| self.index.load(Ordering::SeqCst))
     }
 
     pub(super) fn place(&self) -> Option<WritePlace> {

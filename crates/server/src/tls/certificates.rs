@@ -50,9 +50,7 @@ impl CertificateSource {
     pub(super) fn read(&self, config: &ServeConfig) -> anyhow::Result<Certificates> {
         match self {
             Self::ClusterKey(path) => {
-                let of_file = || path.display().to_string();
-                let text = text_file::read(path).with_context(of_file)?;
-                let cluster_key = ClusterKey::parse(&text).with_context(of_file)?;
+                let cluster_key = read_cluster_key(path)?;
                 let (certificate, key) =
                     cluster_key.issue(config.id, &config.peer_name, names(config), OWN_VALID_FOR)?;
                 let chain = vec![certificate.der().clone()];
@@ -74,6 +72,20 @@ impl CertificateSource {
         }
     }
 
+    /// Reads the certificate for the machine's proxy. A certificate that is issued here does not let its
+    /// owner join the cluster.
+    pub(super) fn read_for_proxy(&self, config: &ServeConfig) -> anyhow::Result<Certificates> {
+        let Self::ClusterKey(path) = self else { return self.read(config) };
+        let cluster_key = read_cluster_key(path)?;
+        let (certificate, key) =
+            cluster_key.issue_for_names("Quorate proxy", names(config), OWN_VALID_FOR)?;
+        Ok(Certificates {
+            chain: vec![certificate.der().clone()],
+            key: key.into(),
+            authorities: cluster_key.authorities,
+        })
+    }
+
     /// The modification times of the files, to detect changes.
     pub(super) fn modified(&self) -> Vec<Option<SystemTime>> {
         match self {
@@ -83,6 +95,11 @@ impl CertificateSource {
                 .to_vec(),
         }
     }
+}
+
+fn read_cluster_key(path: &Path) -> anyhow::Result<ClusterKey> {
+    let of_file = || path.display().to_string();
+    ClusterKey::parse(&text_file::read(path).with_context(of_file)?).with_context(of_file)
 }
 
 fn read_key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {

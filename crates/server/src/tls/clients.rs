@@ -5,22 +5,26 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorate_basis::certificates::{provider, read_certificates};
+use rustls::pki_types::CertificateDer;
 use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
-use tokio_rustls::TlsAcceptor;
 
 use super::certificates::Certificates;
 
-/// Builds the acceptor that shows this certificate to clients. If `client_ca` is given, each client needs a
-/// certificate that an authority in that file has signed.
-pub(super) fn acceptor(certificates: Certificates, client_ca: Option<&Path>) -> anyhow::Result<TlsAcceptor> {
+/// Builds the configuration that shows this certificate to clients. If `client_ca` is given, each client
+/// needs a certificate from an authority in that file, or from one of `more_authorities`.
+pub(super) fn config(
+    certificates: Certificates,
+    client_ca: Option<&Path>,
+    more_authorities: &[CertificateDer<'static>],
+) -> anyhow::Result<Arc<ServerConfig>> {
     let provider = Arc::new(provider());
     let verifier = match client_ca {
         None => Arc::new(NoClientAuth),
         Some(path) => {
             let mut trusted = RootCertStore::empty();
-            for authority in read_certificates(path).context("--client-ca")? {
-                trusted.add(authority)?;
+            for authority in read_certificates(path).context("--client-ca")?.iter().chain(more_authorities) {
+                trusted.add(authority.clone())?;
             }
             WebPkiClientVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider)).build()?
         }
@@ -32,5 +36,5 @@ pub(super) fn acceptor(certificates: Certificates, client_ca: Option<&Path>) -> 
         .with_single_cert(certificates.chain, certificates.key)
         .context("the certificate for clients")?;
     assert_eq!(server.max_early_data_size, 0, "early data is off by default");
-    Ok(Arc::new(server).into())
+    Ok(Arc::new(server))
 }

@@ -24,7 +24,7 @@ use super::certificates::Certificates;
 
 /// Opens and accepts connections to other servers.
 #[derive(Clone)]
-pub(crate) struct PeerTls {
+pub struct PeerTls {
     /// Every certificate of a server of this cluster contains this name.
     cluster_name: String,
     acceptor: TlsAcceptor,
@@ -55,12 +55,12 @@ impl PeerTls {
     }
 
     /// Accepts a connection if the other side is a server of this cluster.
-    pub(crate) async fn accept(self, stream: TcpStream) -> Result<server::TlsStream<TcpStream>, String> {
+    pub async fn accept(self, stream: TcpStream) -> Result<server::TlsStream<TcpStream>, String> {
         self.acceptor.accept(stream).await.map_err(|error| unproven(&error))
     }
 
     /// Connects to a server of this cluster. Its certificate names the cluster, not the host.
-    pub(crate) async fn connect(self, stream: TcpStream) -> Result<client::TlsStream<TcpStream>, String> {
+    pub async fn connect(self, stream: TcpStream) -> Result<client::TlsStream<TcpStream>, String> {
         self.connector
             .connect(server_name(&self.cluster_name), stream)
             .await

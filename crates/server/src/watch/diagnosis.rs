@@ -104,6 +104,7 @@ pub(crate) fn diagnose(server: &Server, status: &Status) -> Vec<Problem> {
                 log_damaged(server, status),
                 disk_full(server, status).or_else(|| disk_low(server, status)),
                 disk_slow(server),
+                proxy_down(server),
                 memory_full(server, status),
                 limits_differ(server, status),
                 connections_full(server),
@@ -215,7 +216,17 @@ fn data_refused(status: &Status) -> Option<Problem> {
 
 /// Reports a member with a different memory limit. Small differences are tolerated, because the default limit
 /// is half of the memory, which differs a little even between similar machines.
+fn proxy_down(server: &Server) -> Option<Problem> {
+    let text = "the proxy of this machine does not answer, so applications cannot connect here. The log of the \
+                machine says why";
+    server.topology.is_proxy_down.get().then(|| Problem { kind: Kind::ProxyDown, text: text.to_owned() })
+}
+
 fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
+    // The share of a group depends on the number of groups on each machine, so different limits are normal.
+    if server.config.shares_memory() {
+        return None;
+    }
     let own = status.memory_bytes_max;
     let others = server.peers.reports.all();
     let is_other = |theirs: u64| {
@@ -224,8 +235,9 @@ fn limits_differ(server: &Server, status: &Status) -> Option<Problem> {
     };
     // A server that waits to be rebuilt has no limit yet.
     let counts = |id: &NodeId| status.members.contains(id) && server.peers.reports.excluded(*id).is_none();
-    let (id, heard) =
-        others.iter().find(|(id, heard)| counts(id) && is_other(heard.report.memory_bytes_max))?;
+    let (id, heard) = others.iter().find(|(id, Heard { report, .. })| {
+        counts(id) && !report.shares_memory && is_other(report.memory_bytes_max)
+    })?;
     let text = format!(
         "--memory-max is {} here and {} on server {}. Give all servers the same limit: the cluster uses that of a majority",
         limit_text(own),

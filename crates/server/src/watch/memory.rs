@@ -13,6 +13,9 @@ use crate::system_memory::SystemMemory;
 
 /// Time between two checks. In this time, a busy server grows by far less than the memory that it keeps free.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Time between two checks while the group is idle. The limit from the last check still holds when writes
+/// begin.
+const RESTING_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Checks the memory as long as the server runs. The replica must be loaded already.
 pub(crate) async fn run(server: Rc<Server>) {
@@ -23,7 +26,7 @@ pub(crate) async fn run(server: Rc<Server>) {
         let left = memory
             .as_ref()
             .and_then(SystemMemory::left_bytes)
-            .map(|left| left / u64::from(server.config.placement().groups()));
+            .map(|left| left / u64::from(server.process.groups_here.get()));
         server.process.memory_shortage.replace(memory.and_then(|memory| memory.shortage()));
         let before = server.process.memory_left.replace(left);
         server.inbox.event(Event::MemoryLeft(left));
@@ -32,6 +35,6 @@ pub(crate) async fn run(server: Rc<Server>) {
         if left.zip(before).is_some_and(|(left, before)| left < before / 2) {
             monitor::report(&server);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(if server.replica.is_resting.get() { RESTING_LOOK_EVERY } else { LOOK_EVERY }).await;
     }
 }

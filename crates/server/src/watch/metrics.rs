@@ -57,7 +57,7 @@ pub(crate) fn page(server: &Server, accepted: &str) -> (&'static str, String) {
 
 /// Converts `OpenMetrics` to the classic format: the `# HELP` and `# TYPE` lines of a counter get the suffix
 /// `_total`, and the line `# EOF` is removed.
-fn to_classic(text: &str) -> String {
+pub fn to_classic(text: &str) -> String {
     let counters: BTreeSet<&str> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
     let mut classic = String::with_capacity(text.len());

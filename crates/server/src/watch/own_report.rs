@@ -37,6 +37,7 @@ pub(crate) fn of(server: &Server, status: &Status, problems: &[Problem]) -> Repo
         clients: server.clients.connections.count() as u64,
         memory_bytes: status.memory.total(),
         memory_bytes_max: status.memory_bytes_max,
+        shares_memory: server.config.shares_memory(),
         memory_left_bytes: server.process.memory_left.get(),
         disk_free_bytes: disk.map_or(0, |disk| disk.free_bytes),
         disk_reserve_bytes: disk.map_or(0, |disk| disk.reserve_bytes),

@@ -236,8 +236,8 @@ pub(super) static ROWS: &[Row] = &[
         .about("", "Returns what this server knows about all servers, as JSON.")
         .in_any_group(),
     row("server", NO_LOGIN, "group", -1, OURS, servers::group)
-        .about("[VERDICT]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
-             format level. With VERDICT, returns the health of the group."),
+        .about("[VERDICT | MAP]", "Returns this server's group, the number of groups, its cluster, whether it leads, and its \
+             format level. With VERDICT, returns the health of the group. With MAP, returns its members and their addresses."),
     row("server", ADMIN, "log", -1, OURS, servers::log)
         .about("[count]", "Returns the latest lines of this server's log.")
         .in_any_group(),
@@ -353,29 +353,29 @@ pub(super) static ROWS: &[Row] = &[
         "Takes a step of a migration, and returns the state of all migrations.",
     ),
     row("server", MEMBERS, "members|add", -4, OURS, members::add)
-        .about("id address [FORCE]", "Adds a server as a voter once it has caught up."),
+        .about("id address [FORCE | IF-INDEX index]", "Adds a server as a voter once it has caught up."),
     row("server", MEMBERS, "members|demote", -3, OURS, members::demote)
-        .about("id [FORCE]", "Turns a voter into a learner."),
+        .about("id [FORCE | IF-INDEX index]", "Turns a voter into a learner."),
     row("server", MEMBERS, "members|finish-upgrade", 2, OURS, members::finish_upgrade)
         .about("", "Allows new formats, after which the older version cannot come back."),
     row("server", ADMIN.and(NOT_IN_MULTI).and(Flags::BY_LEADER), "members|list", 2, OURS, members::list)
         .about("", "Describes the members and the servers that wait to join."),
     row("server", MEMBERS, "members|promote", -3, OURS, members::promote)
-        .about("id [FORCE]", "Turns a learner into a voter once it has caught up."),
+        .about("id [FORCE | IF-INDEX index]", "Turns a learner into a voter once it has caught up."),
     row("server", MEMBERS, "members|rebuild", -3, OURS, members::rebuild)
-        .about("id [FORCE]", "Lets a member continue with an empty data directory."),
+        .about("id [FORCE | IF-INDEX index]", "Lets a member continue with an empty data directory."),
     row("server", MEMBERS, "members|remove", -3, OURS, members::remove)
-        .about("id [FORCE]", "Removes a server from the cluster."),
+        .about("id [FORCE | IF-INDEX index]", "Removes a server from the cluster."),
     row("server", MEMBERS, "members|replace", -5, OURS, members::replace)
-        .about("old new address [FORCE]", "Replaces a server with another one."),
+        .about("old new address [FORCE | IF-INDEX index]", "Replaces a server with another one."),
     row("server", MEMBERS, "members|set-address", -4, OURS, members::set_address)
-        .about("id address [FORCE]", "Changes the address of a member."),
+        .about("id address [FORCE | IF-INDEX index]", "Changes the address of a member."),
     row("server", MEMBERS, "members|skip-write", 4, OURS, members::skip_write).about(
         "index write",
         "Skips a write that has crashed servers, although not all servers have promised not to run it.",
     ),
     row("server", MEMBERS, "members|transfer", -2, OURS, members::transfer)
-        .about("[id] [FORCE]", "Transfers leadership to another member."),
+        .about("[id] [FORCE | IF-INDEX index]", "Transfers leadership to another member."),
     row("server", ADMIN, "latency|doctor", 2, "2.8.13", diagnostics::doctor)
         .about("", "Lists the problems that this server knows.")
         .in_any_group(),

@@ -1,0 +1,163 @@
+//! What a server tells the supervisor of its machine: `GROUP REPORT` and `GROUP METRICS`. Only the owner's
+//! socket accepts these commands. Both ends are the same binary, so the format can change freely.
+
+use quorate_layout::map::{GroupMap, Place};
+use quorate_raft::{NodeId, Role};
+use quorate_replica::cluster::member_info::MemberInfo;
+use quorate_replica::{Event, Replica, Standing};
+use serde::{Deserialize, Serialize};
+
+use super::identity::check_admin;
+use super::servers::answer;
+use super::{Call, CommandError, Outcome, integer, is_word};
+use crate::config::PortKind;
+use crate::server::Server;
+use crate::watch::diagnosis::{diagnose, verdict};
+use crate::watch::{metrics, monitor};
+
+/// The state of one server. Supervisors of different versions exchange it, so no field may change its
+/// meaning.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ServerReport {
+    /// The cluster to which the data directory belongs.
+    pub cluster: Option<String>,
+    /// The incarnation of the data directory.
+    pub incarnation: u64,
+    /// Whether the server takes part in its group.
+    pub standing: ServerStanding,
+    /// The latest membership in the server's log names its data directory. It may not be committed.
+    pub is_named: bool,
+    /// The term in which the server leads, if it does.
+    pub leads_in: Option<u64>,
+    /// The server has a leader, has applied its log, and can check logins.
+    pub has_caught_up: bool,
+    /// The accounted memory of the data, in bytes.
+    pub memory_bytes: u64,
+    /// The limit for `memory_bytes`; 0 means no limit.
+    pub memory_bytes_max: u64,
+    /// The commands that clients have sent to this server in the last second.
+    pub commands_per_s: u64,
+    /// The age of the archive in seconds, if the group expects an archiver.
+    pub archive_age_s: Option<u64>,
+    /// The health of the group in one sentence, as this server sees it.
+    pub verdict: String,
+    /// The name and the description of each problem.
+    pub problems: Vec<(String, String)>,
+    /// The members of the group, if their latest change is committed.
+    pub map: Option<GroupMap>,
+}
+
+/// Whether a server takes part in its group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServerStanding {
+    /// The server has been accepted with its data directory.
+    Member,
+    /// The group has removed the server.
+    Removed,
+    /// The server is founding its group, waits to join, or is refused.
+    #[default]
+    #[serde(other)]
+    Outside,
+}
+
+/// `GROUP METRICS`, and `GROUP REPORT <groups on the machine> <1 if the proxy is down>`.
+pub(super) fn run(call: &mut Call<'_>) -> Result<Outcome, CommandError> {
+    let server = call.server;
+    match &call.arguments[1..] {
+        [word] if is_word(word, "metrics") => {
+            call.reply().bulk(metrics::page(server, "").1.as_bytes());
+            Ok(Outcome::Answered)
+        }
+        [word, groups, is_proxy_down] if is_word(word, "report") => {
+            let groups = u8::try_from(integer(groups)?).map_err(|_| CommandError::NotAnInteger)?;
+            let is_proxy_down = integer(is_proxy_down)? != 0;
+            share_memory(server, groups.max(1));
+            if server.topology.is_proxy_down.replace(is_proxy_down) != is_proxy_down {
+                // The Sentinel ports of the other servers must follow at once.
+                monitor::report(server);
+            }
+            answer(call, &report(server))
+        }
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// Adjusts the default memory limit if the machine has gained or lost a group.
+fn share_memory(server: &Server, groups: u8) {
+    if server.process.groups_here.replace(groups) != groups && server.config.shares_memory() {
+        let bytes_max = server.config.memory_max_among(groups);
+        server.settings.memory_bytes_max.set(bytes_max);
+        server.inbox.event(Event::LimitMemory { bytes_max, policy: server.settings.policy.get() });
+    }
+}
+
+fn report(server: &Server) -> ServerReport {
+    let status = server.replica.status();
+    let problems = diagnose(server, &status);
+    let standing = match status.standing {
+        Standing::Member | Standing::InDoubt { .. } | Standing::Holding { .. } => ServerStanding::Member,
+        Standing::Removed { .. } => ServerStanding::Removed,
+        Standing::Founding { .. } | Standing::Joining { .. } | Standing::Refused { .. } => {
+            ServerStanding::Outside
+        }
+    };
+    let replica = server.replica.get();
+    let own = replica
+        .as_ref()
+        .and_then(Replica::raft)
+        .and_then(|node| MemberInfo::of(node.membership(), node.id()));
+    ServerReport {
+        incarnation: status.incarnation.0,
+        standing,
+        is_named: own.is_some_and(|own| own.incarnation == status.incarnation),
+        leads_in: (status.role == Role::Leader).then_some(status.term.0),
+        has_caught_up: status.leader.is_some()
+            && server.replica.has_caught_up()
+            && check_admin(server).is_ok(),
+        memory_bytes: status.memory.total(),
+        memory_bytes_max: server.settings.memory_bytes_max.get(),
+        commands_per_s: server.figures.counters.commands_per_s.get(),
+        archive_age_s: status.archive.is_some().then(|| status.archive_age_ms() / 1_000),
+        verdict: verdict(server, &status, &problems).0,
+        problems: problems
+            .into_iter()
+            .map(|problem| (problem.kind.name().to_owned(), problem.text))
+            .collect(),
+        map: group_map(server),
+        cluster: status.cluster,
+    }
+}
+
+/// The members of this server's group and their addresses. `None` while a change is not committed, because
+/// that change could be lost, and a map with its index would hide later memberships.
+pub(super) fn group_map(server: &Server) -> Option<GroupMap> {
+    let replica = server.replica.get();
+    let node = replica.as_ref().and_then(Replica::raft).filter(|node| !node.is_change_pending())?;
+    let cluster = replica.as_ref().and_then(Replica::machine)?.cluster().to_string();
+    let (membership, dialled) = (node.membership(), server.peers.addresses());
+    let place = |id: NodeId| {
+        let info = MemberInfo::of(membership, id)?;
+        let (peer, client) = match id == node.id() {
+            true => (Some(server.config.peer_advertise()), Some(server.config.client_address())),
+            false => {
+                // The report has the address that is in the server's certificate.
+                let reported =
+                    server.peers.reports.address(id, PortKind::Plain).filter(|it| !it.is_unspecified());
+                (dialled.get(&id), reported.or_else(|| server.peers.client_address(id)))
+            }
+        };
+        let peer = match &*info.address {
+            "" => peer.map(ToString::to_string).unwrap_or_default(),
+            logged => logged.to_owned(),
+        };
+        let client = client.map(|client| client.to_string()).unwrap_or_default();
+        Some((
+            id.get(),
+            Place { incarnation: info.incarnation.0, is_voter: membership.is_voter(id), peer, client },
+        ))
+    };
+    let members = membership.members().into_iter().filter_map(place).collect();
+    Some(GroupMap { cluster, index: node.membership_index().0, members })
+}
