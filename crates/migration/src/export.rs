@@ -120,7 +120,7 @@ pub fn export(args: &ExportArgs) -> Result<(), Failed> {
         Some(from) => backup_file::open(from).with_context(|| name.clone())?,
         None => {
             args.target.read_secrets()?;
-            backup::take(&args.target)?
+            backup::take(&args.target.located())?
         }
     };
     let mut progress = Progress::new(format!("reading {name}"), &complain);

@@ -464,7 +464,7 @@ impl Client {
         let mut end = End::Left;
         if self.relay.is_waiting() && !self.is_leaving {
             let (health, server) = (&self.shared.health, link.server);
-            let has_crashed = health.upstream().has_ended(health.server(server)).await;
+            let has_crashed = health.upstream().has_ended(&health.server(server)).await;
             let is_alive = health.is_well(server).await;
             if has_crashed {
                 end = End::Crashed { is_soon };

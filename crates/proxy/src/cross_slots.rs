@@ -14,7 +14,8 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 /// The most command names that are counted. This is more than the number of commands that take keys.
 const NAMES_MAX: usize = 500;
 
-pub(crate) const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \
+/// What an operator can do about commands that get `CROSSSLOT`.
+pub const ADVICE: &str = "Give the keys of one command, transaction or script the same {tag}, and name those of a script in KEYS; or let \
      the application use one of the databases 1 to 15, which need no tags";
 
 /// For each command, how often it was refused since the proxy started, and when that was last logged.

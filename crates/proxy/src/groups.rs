@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cross_slots::CrossSlots;
+use crate::discovery::Discovery;
 use crate::health::Health;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -42,6 +43,7 @@ pub(crate) struct Groups {
     pub(crate) memory: Arc<Memory>,
     pub(crate) metrics: Metrics,
     pub(crate) overview: Overview,
+    pub(crate) discovery: Discovery,
     pub(crate) scripts: SharedScripts,
     pub(crate) client_ids: ClientIds,
     pub(crate) cross_slots: CrossSlots,
@@ -86,6 +88,7 @@ impl Groups {
             memory,
             metrics,
             overview: Overview::default(),
+            discovery: Discovery::default(),
             scripts: SharedScripts::default(),
             client_ids: ClientIds::new(fastrand::u32(..)),
             cross_slots: CrossSlots::default(),

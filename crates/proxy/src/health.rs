@@ -4,12 +4,15 @@
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::bail;
 use quorate_client::Refusal;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
+use quorate_layout::addresses::Addresses;
+use quorate_layout::map::GroupMap;
+use quorate_routing::Claim;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,7 +33,7 @@ const LEAD: Duration = Duration::from_millis(50);
 /// The server to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Choice {
-    /// The server's index in the settings.
+    /// The index of the server's address.
     pub(crate) server: usize,
     /// Whether the server answers. If not, no other server answers either.
     pub(crate) is_well: bool,
@@ -39,7 +42,12 @@ pub(crate) struct Choice {
 }
 
 pub(crate) struct Health {
-    servers: Vec<Arc<str>>,
+    servers: Mutex<Addresses>,
+    /// The cluster id that a server at a learned address must show. Unused with `claim`.
+    cluster: Mutex<Option<String>>,
+    /// In a sharded cluster: the connection for health checks, and the index of its server. With many groups,
+    /// a TLS handshake for each check would keep an idle machine busy.
+    kept: Mutex<Option<(usize, Box<dyn Socket>)>>,
     upstream: Mutex<Arc<Upstream>>,
     /// The identity of the group. `None` without sharding.
     claim: Option<Arc<KnownGroup>>,
@@ -60,7 +68,9 @@ impl Health {
         // Begin with a random server, so that many proxies spread over the servers.
         let server = fastrand::usize(..upstream.servers.len().max(1));
         Self {
-            servers: upstream.servers.clone(),
+            servers: Mutex::new(Addresses::new(upstream.servers.clone())),
+            cluster: Mutex::default(),
+            kept: Mutex::default(),
             upstream: Mutex::new(Arc::new(upstream)),
             claim: claim.map(Arc::new),
             down_since: Mutex::default(),
@@ -87,8 +97,33 @@ impl Health {
         choice.wait_for(|choice| choice.is_well).await.expect("the sender is part of `self`").server
     }
 
-    pub(crate) fn server(&self, place: usize) -> &Arc<str> {
-        &self.servers[place]
+    fn servers(&self) -> MutexGuard<'_, Addresses> {
+        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn server(&self, place: usize) -> Arc<str> {
+        self.servers().get(place).clone()
+    }
+
+    /// The addresses at which the group may be, each with whether the proxy has learned it.
+    pub(crate) fn addresses(&self) -> Vec<(Arc<str>, bool)> {
+        let servers = self.servers();
+        servers.in_use().into_iter().map(|at| (servers.get(at).clone(), servers.needs_proof(at))).collect()
+    }
+
+    /// The identity of the group. `None` without sharding.
+    pub(crate) fn claim(&self) -> Option<&Claim> {
+        self.claim.as_ref().map(|group| &group.claim)
+    }
+
+    /// Also uses the members in this map.
+    pub(crate) fn follow(&self, map: &GroupMap) {
+        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = Some(map.cluster.clone());
+        let before = self.servers().in_use();
+        self.servers().learn(map.clients());
+        if self.servers().in_use() != before && !self.choice.borrow().is_well {
+            self.hurry.notify_one();
+        }
     }
 
     /// How to connect to the servers.
@@ -98,7 +133,12 @@ impl Health {
 
     /// Connects to a server and logs in. The inner error is the refusal of the login.
     pub(crate) async fn connect(&self, server: usize) -> io::Result<Result<Box<dyn Socket>, Refusal>> {
-        let mut connected = self.upstream().connect(self.server(server)).await?;
+        let upstream = self.upstream();
+        // Without a login of the proxy, the check below comes before the client's password.
+        if self.servers().needs_proof(server) && (upstream.login.is_some() || self.claim.is_none()) {
+            self.identify(server).await?;
+        }
+        let mut connected = upstream.connect(&self.server(server)).await?;
         if let (Some(claim), Ok(socket)) = (&self.claim, &mut connected) {
             claim.verify(socket).await?;
         }
@@ -115,28 +155,62 @@ impl Health {
         self.claim.as_ref().and(*self.down_since.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Fails unless the server belongs to the known cluster. Sends no password. Without sharding, a given
+    /// address is trusted, so a restored cluster can take the place of the old one.
+    fn identify(&self, server: usize) -> impl Future<Output = io::Result<()>> + use<> {
+        let (upstream, name, claim) = (self.upstream(), self.server(server), self.claim.clone());
+        let cluster = self.cluster.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let cluster = cluster.filter(|_| self.servers().needs_proof(server));
+        async move {
+            match (claim, cluster) {
+                (Some(claim), _) => claim.verify(&mut questions::connect(&upstream, &name).await?).await,
+                (None, Some(cluster))
+                    if questions::ask_one(&upstream, &name, [1, 1]).await?.name != cluster =>
+                {
+                    Err(io::Error::other("it belongs to another cluster"))
+                }
+                (None, _) => Ok(()),
+            }
+        }
+    }
+
     /// Checks the health of one server. `Ok(Some(_))` means that the server answers, but refuses the login.
     fn check(
         &self,
         server: usize,
         patience: Duration,
     ) -> impl Future<Output = io::Result<Option<String>>> + use<> {
-        let (upstream, name, claim) = (self.upstream(), self.server(server).clone(), self.claim.clone());
+        let (upstream, name, identified) = (self.upstream(), self.server(server), self.identify(server));
         async move {
-            if let Some(claim) = claim {
-                let ask = async { claim.verify(&mut questions::connect(&upstream, &name).await?).await };
-                let late = || {
-                    io::Error::new(io::ErrorKind::TimedOut, format!("it does not serve within {patience:?}"))
-                };
-                timeout(patience, ask).await.map_err(|_| late())??;
-            }
+            timeout(patience, identified).await.map_err(|_| late(patience))??;
             upstream.check_login(&name, patience).await
         }
     }
 
+    /// Checks the server in use. Only a good answer on the kept connection counts, or silence. Anything else
+    /// is checked again on a new connection.
+    async fn check_again(&self, server: usize) -> io::Result<Option<String>> {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if self.claim.is_some() && self.trouble().is_empty() {
+            let ask = async {
+                let mut socket = match kept.filter(|(kept, _)| *kept == server) {
+                    Some((_, socket)) => socket,
+                    None => self.connect(server).await.ok()?.ok()?,
+                };
+                questions::serves(&mut socket).await.then_some(socket)
+            };
+            if let Some(socket) = timeout(PATIENCE, ask).await.map_err(|_| late(PATIENCE))? {
+                *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((server, socket));
+                return Ok(None);
+            }
+        }
+        self.check(server, PATIENCE).await
+    }
+
     /// Makes future connections use these certificates and this login.
     pub(crate) fn renew(&self, Secrets { tls, login, .. }: Secrets) {
-        let upstream = Upstream { servers: self.servers.clone(), tls, login };
+        let upstream = Upstream { servers: self.upstream().servers.clone(), tls, login };
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None;
         *self.upstream.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(upstream);
         self.hurry.notify_one();
     }
@@ -176,7 +250,8 @@ impl Health {
         loop {
             tokio::select! {
                 () = sleep(ASK_EVERY) => {}
-                () = self.hurry.notified() => {}
+                // A client has had trouble, perhaps because the server accepts no more connections.
+                () = self.hurry.notified() => *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = None,
             }
             let (before, old_trouble) = (*self.choice.borrow(), self.trouble());
             let reason = self.ask().await;
@@ -213,7 +288,7 @@ impl Health {
         let server = leader.as_ref().ok().copied().flatten().unwrap_or(choice.server);
         choice.server = server;
         let checked = match leader {
-            Ok(_) => Ok(self.check(server, PATIENCE).await),
+            Ok(_) => Ok(self.check_again(server).await),
             Err(unknown) => Err(unknown),
         };
         let refusal = match checked {
@@ -256,9 +331,10 @@ impl Health {
     /// leaves a healthy server for the leader, because subscribers would be disconnected.
     async fn find_another(&self, silent: usize, reason: &mut String) -> (Choice, Option<String>) {
         let mut questions = JoinSet::new();
-        for server in 0..self.servers.len() {
+        let in_use = self.servers().in_use();
+        for server in in_use {
             let (check, claim) = (self.check(server, SILENCE), self.claim.clone());
-            let (upstream, name) = (self.upstream(), self.server(server).clone());
+            let (upstream, name) = (self.upstream(), self.server(server));
             questions.spawn(async move {
                 let answer = check.await;
                 if server != silent {
@@ -300,4 +376,8 @@ impl Health {
         let choice = *self.choice.borrow();
         choice.is_well && choice.server == server
     }
+}
+
+fn late(patience: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("it does not serve within {patience:?}"))
 }

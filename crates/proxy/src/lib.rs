@@ -9,6 +9,7 @@
 //! | `client` | serves one client of one group: passes bytes between the client, its [`Relay`], and a server |
 //! | `attempt` | connects to a server for one client |
 //! | `health` | checks the servers, and chooses the server to use |
+//! | `discovery` | learns where the groups are, and follows them when they move |
 //! | `spare` | keeps the connections and sessions of clients that have left, for later clients |
 //! | `memory` | limits the memory of all clients together |
 //! | `groups` | holds the state of all groups, and what their clients share |
@@ -30,6 +31,7 @@
 mod attempt;
 mod client;
 mod cross_slots;
+mod discovery;
 mod groups;
 mod health;
 mod http;
@@ -59,12 +61,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+pub use cross_slots::ADVICE as CROSS_SLOT_ADVICE;
+pub use discovery::{ProxyReport, Supervisor};
 use groups::Groups;
 use health::Health;
 use listener::Listener;
 use memory::Memory;
 use metrics::Metrics;
 use nodes::NodePort;
+pub use overview::databases_of;
+pub use questions::call_within;
 pub use secrets::{Renew, Secrets};
 use spare::Spare;
 
@@ -86,6 +92,17 @@ impl fmt::Display for Address {
     }
 }
 
+/// The clients that may connect without TLS to a proxy that has a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlainClients {
+    /// No client may.
+    Refused,
+    /// Only clients on the proxy's machine may.
+    Local,
+    /// All clients may.
+    All,
+}
+
 /// The settings of a proxy.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -101,6 +118,10 @@ pub struct Settings {
     pub cluster_listen: Option<HostAndPort>,
     /// The TLS settings for the connections of clients, in a sharded cluster.
     pub for_clients: Option<Arc<ServerConfig>>,
+    /// Which clients may connect without TLS, if `for_clients` is set.
+    pub plain_clients: PlainClients,
+    /// Whether the proxy also uses servers that it learns from the given servers.
+    pub discovers: bool,
     /// How long a command is retried if no server answers.
     pub wait: Duration,
     /// The most clients that may be connected at once. Further clients wait until a client leaves.
@@ -142,6 +163,20 @@ const STOP_WAIT: Duration = Duration::from_secs(10);
 /// # Errors
 /// If the proxy cannot listen, or the cluster refuses the login.
 pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
+    run_under(None, settings, renew, stop).await
+}
+
+/// Like [`run`], but the proxy of a machine also gets maps from its supervisor, and stops if the supervisor
+/// is gone or has retired one of the proxy's cluster ids.
+///
+/// # Errors
+/// If the proxy cannot listen, or the cluster refuses the login.
+pub async fn run_under(
+    supervisor: Option<Supervisor>,
+    settings: Settings,
+    renew: Renew,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
     let mut listeners = Vec::new();
     for address in &settings.listen {
         listeners.push((Listener::bind(address).await.with_context(|| format!("--listen {address}"))?, None));
@@ -163,7 +198,12 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
     };
     let places = Arc::new(Semaphore::new(settings.clients_max));
     let groups = Arc::new(Groups::new(&settings));
+    let is_supervised = supervisor.is_some();
+    let released = discovery::obey(groups.clone(), supervisor).await;
     groups.begin().await?;
+    if settings.discovers {
+        tokio::spawn(discovery::watch(groups.clone(), is_supervised));
+    }
     if let Some(http) = http {
         tokio::spawn(http::serve(groups.clone(), http));
     }
@@ -178,7 +218,10 @@ pub async fn run(settings: Settings, renew: Renew, stop: impl Future<Output = ()
     for (listener, node) in listeners {
         accepting.spawn(listener.accept(groups.clone(), places.clone(), node));
     }
-    stop.await;
+    tokio::select! {
+        () = stop => {}
+        () = released => {}
+    }
     accepting.abort_all();
     groups.stop();
     // All permits are free when the last client has left.

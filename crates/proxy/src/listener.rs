@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::warn;
 
-use crate::Address;
 use crate::groups::Groups;
 use crate::nodes::NodePort;
+use crate::{Address, PlainClients};
 
 /// Pause after an error, for example because no more files can be opened.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,6 +32,7 @@ const HANDSHAKE_WAIT: Duration = Duration::from_secs(10);
 const HANDSHAKE: u8 = 0x16;
 const NOT_ENCRYPTED: &[u8] =
     b"-ERR this proxy has a certificate, so clients on other machines must use TLS\r\n";
+const ONLY_ENCRYPTED: &[u8] = b"-ERR this proxy accepts only encrypted connections: use TLS (rediss://)\r\n";
 
 pub(crate) enum Listener {
     Tcp(TcpListener),
@@ -105,7 +106,7 @@ impl Arrival {
                     node.address.host = stream.local_addr()?.ip().to_canonical().to_string();
                 }
                 match groups.tls() {
-                    Some(tls) => Box::pin(secure(stream, tls)).await?,
+                    Some(tls) => Box::pin(secure(stream, tls, groups.all[0].settings.plain_clients)).await?,
                     None => Box::new(stream),
                 }
             }
@@ -115,18 +116,23 @@ impl Arrival {
     }
 }
 
-/// Like a server, a proxy with a certificate accepts plain connections only from its own machine.
-async fn secure(mut stream: TcpStream, tls: Arc<ServerConfig>) -> io::Result<Box<dyn Socket>> {
+/// Encrypts the connection if the client begins a TLS handshake, and refuses a client that must do so.
+async fn secure(
+    mut stream: TcpStream,
+    tls: Arc<ServerConfig>,
+    plain: PlainClients,
+) -> io::Result<Box<dyn Socket>> {
     let (mut first, is_local) = ([0], stream.peer_addr()?.ip().to_canonical().is_loopback());
-    // A local client gets no time limit, because Redis libraries open connections long before they use them.
-    timeout(if is_local { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
+    let may_be_plain = plain == PlainClients::All || plain == PlainClients::Local && is_local;
+    // Such a client gets no time limit, because Redis libraries open connections long before they use them.
+    timeout(if may_be_plain { Duration::MAX } else { HANDSHAKE_WAIT }, stream.peek(&mut first)).await??;
     if first == [HANDSHAKE] {
         return Ok(Box::new(timeout(HANDSHAKE_WAIT, TlsAcceptor::from(tls).accept(stream)).await??));
     }
-    if is_local {
+    if may_be_plain {
         return Ok(Box::new(stream));
     }
-    stream.write_all(NOT_ENCRYPTED).await?;
+    stream.write_all(if plain == PlainClients::Refused { ONLY_ENCRYPTED } else { NOT_ENCRYPTED }).await?;
     Err(io::ErrorKind::PermissionDenied.into())
 }
 

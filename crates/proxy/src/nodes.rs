@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_client::upstream::{Socket, Upstream};
-use quorate_routing::{ClusterMap, ClusterNode, LEVEL_OF_SCRIPT_SCOPES, Node};
+use quorate_routing::{ClusterMap, ClusterNode, GroupSet, LEVEL_OF_SCRIPT_SCOPES, Node};
 use tokio::io::AsyncReadExt as _;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -24,6 +24,8 @@ pub(crate) struct Proxy {
     /// 32 hexadecimal digits, which change with each restart.
     pub(crate) id: String,
     pub(crate) address: Address,
+    /// The groups that have a member on the proxy's machine, as far as that is known.
+    pub(crate) groups: GroupSet,
 }
 
 /// A port for clients of Redis Cluster.
@@ -38,7 +40,7 @@ pub(crate) struct NodePort {
 impl NodePort {
     /// What the router of a client on this port must know.
     pub(crate) fn node(&self, groups: &Groups, news: &News) -> Node {
-        let own = Proxy { id: groups.id.clone(), address: self.address.clone() };
+        let own = Proxy { id: groups.id.clone(), address: self.address.clone(), groups: GroupSet::default() };
         Node {
             group: self.group,
             map: Arc::new(map(&news.proxies, &own, (self.group, groups.count()))),
@@ -52,11 +54,14 @@ pub(crate) fn describe(id: &str, port: Option<u16>) -> String {
     port.map_or_else(String::new, |port| format!("{id} {port}"))
 }
 
-fn parse(machine: &str, description: &[u8]) -> Option<Proxy> {
+fn parse(machine: &str, description: &[u8], groups: GroupSet) -> Option<Proxy> {
     let (id, port) = std::str::from_utf8(description).ok()?.split_once(' ')?;
     let address = Address { port: port.parse().ok()?, ..machine.parse().ok()? };
-    (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        .then(|| Proxy { id: id.to_owned(), address })
+    (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then(|| Proxy {
+        id: id.to_owned(),
+        address,
+        groups,
+    })
 }
 
 /// Queries the proxies of all machines, for as long as this proxy runs.
@@ -65,15 +70,32 @@ pub(crate) async fn watch(groups: Arc<Groups>) {
         let first = &groups.all[0];
         // The other proxies have the same settings, so they use TLS if this proxy does.
         let tls = first.health.upstream().tls.clone().filter(|_| groups.tls().is_some());
-        let machines = Upstream { tls, ..first.settings.upstream.clone() };
-        let answers = questions::ask_all(&machines, [0, groups.count()]).await;
-        let (proxies, sockets) = answers
-            .into_iter()
-            .map(|(machine, answer)| match answer {
-                Ok((said, socket)) => (parse(&machine, &said.name), Some(socket)),
-                Err(_) => (None, None),
-            })
-            .unzip();
+        let held = groups.discovery.machines();
+        let mut servers = first.settings.upstream.servers.clone();
+        let learned: Vec<Arc<str>> =
+            held.keys().filter(|machine| !servers.contains(machine)).cloned().collect();
+        servers.extend(learned);
+        let answers = questions::ask_all(&Upstream { servers, tls, login: None }, [0, groups.count()]).await;
+        let (mut proxies, mut sockets) = (Vec::<Option<Proxy>>::new(), Vec::new());
+        for (machine, answer) in answers {
+            let (said, socket) = answer.ok().unzip();
+            let proxy = said.and_then(|said| {
+                parse(&machine, &said.name, held.get(&machine).copied().unwrap_or_default())
+            });
+            // A machine can have two names: the given one, and the one in the map.
+            match (
+                proxies.iter_mut().flatten().find(|it| proxy.as_ref().is_some_and(|new| new.id == it.id)),
+                proxy,
+            ) {
+                (Some(known), Some(proxy)) => {
+                    proxy.groups.iter().for_each(|group| known.groups.set(group, true));
+                }
+                (_, proxy) => {
+                    proxies.push(proxy);
+                    sockets.push(socket);
+                }
+            }
+        }
         tokio::select! {
             () = tell_living(proxies, sockets, |living| groups.tell_proxies(&living.into())) => {}
             () = async { learn_levels(&groups).await; sleep(ASK_EVERY).await } => {}
@@ -115,7 +137,7 @@ pub(crate) async fn learn_levels(groups: &Groups) {
             continue;
         }
         let (upstream, server) = (shared.health.upstream(), shared.health.server(choice.server));
-        let answer = questions::ask_one(&upstream, server, [group, groups.count()]).await;
+        let answer = questions::ask_one(&upstream, &server, [group, groups.count()]).await;
         if answer.is_ok_and(|said| said.level >= LEVEL_OF_SCRIPT_SCOPES) {
             groups.tell_accepting_whole_group(group);
         }
@@ -133,11 +155,14 @@ fn map(machines: &[Option<Proxy>], own: &Proxy, (group, groups): (u8, u8)) -> Cl
         // Each group's list begins with a different machine, whose node is the master of that group. A failed
         // machine thus changes only the masters that were on that machine.
         let in_turn = machines.iter().cycle().skip(usize::from(group - 1)).take(machines.len()).flatten();
+        // Machines that hold the group come first. Otherwise each command would cross the network twice.
+        let mut in_turn: Vec<&Proxy> = in_turn.collect();
+        in_turn.sort_by_key(|proxy| !proxy.groups.contains(group));
         let node = |proxy: &Proxy| {
             let Address { host, port } = proxy.address.of_group(group).ok()?;
             Some(ClusterNode { id: id(proxy, group), host, port })
         };
-        in_turn.filter_map(node).collect()
+        in_turn.into_iter().filter_map(node).collect()
     };
     ClusterMap { shards: (1..=groups).map(shard).collect(), myself: id(own, group), epoch: 1, offset: 1 }
 }
@@ -153,7 +178,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_proxy_is_no_node_as_soon_as_its_connection_ends() {
-        let proxy = |host: &str| parse(&format!("{host}:1"), describe(&host.repeat(32), Some(1)).as_bytes());
+        let proxy = |host: &str| {
+            parse(&format!("{host}:1"), describe(&host.repeat(32), Some(1)).as_bytes(), GroupSet::default())
+        };
         let [(to_a, at_a), (to_b, _at_b)] = [(); 2].map(|()| tokio::io::duplex(1));
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let sockets: Vec<Option<Box<dyn Socket>>> = vec![Some(Box::new(to_a)), Some(Box::new(to_b))];
@@ -167,14 +194,21 @@ mod tests {
 
     #[test]
     fn the_groups_are_spread_over_the_proxies_that_answer() {
-        let [a, b, c] = ["a", "b", "c"]
-            .map(|host| parse(&format!("{host}:1"), describe(&host.repeat(32), Some(7000)).as_bytes()));
+        let [a, b, c] = ["a", "b", "c"].map(|host| {
+            parse(
+                &format!("{host}:1"),
+                describe(&host.repeat(32), Some(7000)).as_bytes(),
+                GroupSet::default(),
+            )
+        });
         let own = a.clone().unwrap();
         assert_eq!(
             masters(&[a.clone(), b.clone(), c.clone()], &own),
             ["a:7010", "b:7020", "c:7030", "a:7040"]
         );
         assert_eq!(masters(&[a, None, c.clone()], &own), ["a:7010", "c:7020", "c:7030", "a:7040"]);
-        assert_eq!(masters(&[b, c], &own), ["a:7010", "a:7020", "a:7030", "a:7040"]);
+        assert_eq!(masters(&[b.clone(), c.clone()], &own), ["a:7010", "a:7020", "a:7030", "a:7040"]);
+        let holder = c.map(|proxy| Proxy { groups: [1, 2].into_iter().collect(), ..proxy });
+        assert_eq!(masters(&[Some(own.clone()), b, holder], &own), ["c:7010", "c:7020", "c:7030", "a:7040"]);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_basis::address::Address;
 use quorate_basis::groups::{NOT_SERVING, verdict};
+use quorate_basis::wording::{escaped, list};
 use quorate_client::upstream::SILENCE;
 use quorate_keyspace::{DATABASES, Home, Placement};
 use tokio::sync::Mutex;
@@ -48,14 +49,15 @@ async fn state(shared: Arc<Shared>) -> (String, Option<Address>) {
         return (NOT_SERVING.to_owned(), None);
     }
     let ask = async {
-        questions::verdict(&mut questions::connect(&health.upstream(), health.server(choice.server)).await?)
+        questions::verdict(&mut questions::connect(&health.upstream(), &health.server(choice.server)).await?)
             .await
     };
     timeout(SILENCE, ask).await.ok().and_then(Result::ok).unwrap_or_else(|| ("Unknown".to_owned(), None))
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+/// The databases that this group holds as a whole.
+pub fn databases_of(group: u8, groups: u8) -> impl Iterator<Item = u8> {
+    (1..DATABASES as u8).filter(move |number| Home::Database(*number).group(groups) == group)
 }
 
 fn class(verdict: &str) -> &'static str {
@@ -84,8 +86,7 @@ fn render(states: &[(String, Option<Address>)], cross_slots: &[(String, u64)]) -
     let groups = states.len() as u8;
     let row = |(group, (word, console)): (u8, &(String, Option<Address>))| {
         let slots = Placement::new(group, groups).map(Placement::slots)?;
-        let databases = (1..DATABASES as u8).filter(|number| Home::Database(*number).group(groups) == group);
-        let databases = databases.map(|number| number.to_string()).collect::<Vec<_>>().join(", ");
+        let databases = list(databases_of(group, groups));
         let link = console.as_ref().map_or_else(String::new, |console| {
             let scheme = if console.is_loopback() { "http" } else { "https" };
             format!("<a href=\"{scheme}://{0}/\">{0}</a>", escaped(&console.to_string()))

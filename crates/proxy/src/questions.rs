@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_basis::address::Address;
+use quorate_basis::groups::NOT_SERVING;
 use quorate_client::upstream::{SILENCE, Socket, Upstream};
+use quorate_layout::map::{MAP_BYTES_MAX, Map};
 use quorate_resp::{Frame, ReplyDecoder, ReplyLimits, encode_command};
 use quorate_routing::Claim;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-/// The most bytes that a valid answer can have.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 
 /// The answer to `GROUP`.
 pub(crate) struct Said {
@@ -32,7 +31,7 @@ pub(crate) type Heard = io::Result<(Said, Box<dyn Socket>)>;
 pub(crate) struct KnownGroup {
     /// The number of this group, and the number of groups.
     numbers: [u8; 2],
-    claim: Claim,
+    pub(crate) claim: Claim,
 }
 
 impl KnownGroup {
@@ -139,25 +138,61 @@ pub(crate) async fn verdict(socket: &mut Box<dyn Socket>) -> io::Result<(String,
     Ok((text(0).ok_or(io::ErrorKind::InvalidData)?, text(1).and_then(|address| address.parse().ok())))
 }
 
+/// Asks a server or a proxy where the groups are. `None` if it does not answer, or its version has no map.
+pub(crate) async fn map(upstream: &Upstream, server: &Arc<str>) -> Option<Map> {
+    let question = async { call(&mut connect(upstream, server).await?, &["GROUP", "MAP"]).await };
+    Map::parse(timeout(SILENCE, question).await.ok()?.ok()?.as_text()?)
+}
+
+/// Whether the server of this connection has a majority. A read proves that. If the connection has no
+/// permission to read, the server's own verdict must do.
+pub(crate) async fn serves(socket: &mut Box<dyn Socket>) -> bool {
+    match call(socket, &["DBSIZE"]).await {
+        Ok(Frame::Integer(_)) => true,
+        Ok(Frame::Error(text))
+            if text.starts_with(b"NOAUTH Authentication") || text.starts_with(b"NOPERM") =>
+        {
+            verdict(socket).await.is_ok_and(|(word, _)| word != NOT_SERVING)
+        }
+        Ok(_) | Err(_) => false,
+    }
+}
+
 /// Sends a command, and returns the items of the array that the server replies with.
 async fn ask(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Vec<Frame>> {
+    let reply = call(socket, question).await?;
+    if let Frame::Error(text) = &reply {
+        return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
+    }
+    Ok(if let Frame::Array(items) = reply { items } else { Vec::new() })
+}
+
+/// Sends a command, and returns the reply. No valid reply is larger than a map.
+async fn call(socket: &mut Box<dyn Socket>, question: &[&str]) -> io::Result<Frame> {
+    call_within(socket, question, MAP_BYTES_MAX).await
+}
+
+/// Sends a command, and returns the reply.
+///
+/// # Errors
+/// If the connection fails, or the reply exceeds `bytes_max`.
+pub async fn call_within(
+    socket: &mut Box<dyn Socket>,
+    question: &[&str],
+    bytes_max: usize,
+) -> io::Result<Frame> {
     let (mut bytes, mut decoder) = (BytesMut::new(), ReplyDecoder::new(ReplyLimits::default()));
     encode_command(&mut bytes, question);
     socket.write_all_buf(&mut bytes).await?;
     socket.flush().await?;
     let mut received = 0;
-    while received < ANSWER_BYTES_MAX {
+    while received < bytes_max {
         match socket.read_buf(&mut bytes).await? {
             0 => break,
             count => received += count,
         }
-        match decoder.decode(&mut bytes).map_err(io::Error::other)? {
-            Some(Frame::Error(text)) => {
-                return Err(io::Error::other(String::from_utf8_lossy(&text).into_owned()));
-            }
-            Some(Frame::Array(items)) => return Ok(items),
-            Some(_) => return Ok(Vec::new()),
-            None => {}
+        if let Some(reply) = decoder.decode(&mut bytes).map_err(io::Error::other)? {
+            return Ok(reply);
         }
     }
     Err(io::ErrorKind::UnexpectedEof.into())

@@ -78,6 +78,7 @@ pub(crate) async fn serve(groups: Arc<Groups>, socket: Box<dyn Socket>, port: Op
         groups: groups.clone(),
     };
     client.router.share_ids(groups.client_ids.clone());
+    client.router.share_map(groups.discovery.reply.clone());
     client.router.share_scripts(groups.scripts.clone());
     groups.subscriber_counts.iter().for_each(|counts| client.router.count_subscriptions_in(counts.clone()));
     let (mut reader, mut writer) = split(socket);

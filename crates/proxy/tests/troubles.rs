@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_client::upstream::Upstream;
-use quorate_proxy::{Address, Settings, run};
+use quorate_proxy::{Address, PlainClients, Settings, run};
 use quorate_resp::{
     CommandDecoder, CommandLimits, Frame, Incoming, ReplyDecoder, ReplyLimits, encode_command,
 };
@@ -76,6 +76,8 @@ async fn proxy(servers: Vec<Arc<str>>) -> Client {
         groups: Vec::new(),
         cluster_listen: None,
         for_clients: None,
+        plain_clients: PlainClients::Local,
+        discovers: false,
         upstream: Upstream { servers, tls: None, login: None },
         listen: vec![Address::Tcp(address.clone())],
         wait: Duration::from_secs(10),

@@ -16,6 +16,11 @@ impl Claim {
         self.0.get().is_some()
     }
 
+    /// The cluster id, if it was found.
+    pub fn cluster(&self) -> Option<&Bytes> {
+        self.0.get()
+    }
+
     /// Adopts the cluster id of the group, unless an id is already known. `answers` has all servers that
     /// answered, each with its cluster id.
     ///

@@ -29,6 +29,7 @@
 //! | `cluster_map` | the replies that describe the nodes, such as `CLUSTER SLOTS` |
 //! | `subscriber_counts` | the subscribers of each node, for `PUBSUB` |
 //! | `claim` | ties each group to the cluster id that the proxy found first |
+//! | `shared_map` | the reply to `GROUP MAP` |
 //! | `group_set` | a set of group numbers |
 //! | `command_name` | the name of a command, kept to report `CROSSSLOT` errors |
 //! | `replies` | helpers that encode and inspect commands and replies |
@@ -65,6 +66,7 @@ mod sabotage;
 mod scripts;
 mod session;
 mod settings;
+mod shared_map;
 mod subscriber_counts;
 mod subscriptions;
 mod target;
@@ -79,6 +81,7 @@ pub use quorate_keyspace::scripts::scope::LEVEL_OF_SCRIPT_SCOPES;
 pub use router::{Output, Router, ToGroups};
 pub use scripts::SharedScripts;
 pub use session::EXTEND_EVERY_MS;
+pub use shared_map::SharedMap;
 pub use subscriber_counts::SubscriberCounts;
 pub use target::goes_to_any_group;
 

@@ -50,3 +50,12 @@ pub(crate) fn first_text(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = head(items, b'$')?;
     Some((rest.get(..length)?, rest.get(length + 2..)?))
 }
+
+/// Adds the group to an error about a lack of memory or disk space. The client cannot know which group has
+/// its key, and the other groups may have room.
+pub(crate) fn name_full_group(reply: Bytes, group: u8) -> Bytes {
+    match reply.strip_suffix(b"\r\n").filter(|line| line.starts_with(b"-OOM ")) {
+        Some(line) => [line, format!(" (in group {group})\r\n").as_bytes()].concat().into(),
+        None => reply,
+    }
+}

@@ -28,11 +28,12 @@ use crate::client_ids::ClientId;
 use crate::command_name::CommandName;
 use crate::debugger::Debugger;
 use crate::node::Node;
-use crate::replies::{OK, command, encoded, error, is_error};
+use crate::replies::{OK, command, encoded, error, is_error, name_full_group};
 use crate::round::{Round, Unsettled, scanned};
 use crate::scripts::SentScripts;
 use crate::session::Session;
 use crate::settings::{Change, Setting, Settings};
+use crate::shared_map::SharedMap;
 use crate::subscriptions::Subscriptions;
 use crate::target::Target;
 use crate::transaction::Transaction;
@@ -152,6 +153,7 @@ pub struct Router {
     serving: GroupSet,
     /// The answer to `GROUP`.
     description: Bytes,
+    map: SharedMap,
     /// The node that the client has connected to, if it is a client of Redis Cluster.
     node: Option<Node>,
     waiting: VecDeque<Waiting>,
@@ -205,11 +207,17 @@ impl Router {
         Self::described(groups, serving, description, node)
     }
 
+    /// Makes the router answer `GROUP MAP` with this map, which all routers of a proxy share.
+    pub fn share_map(&mut self, map: SharedMap) {
+        self.map = map;
+    }
+
     fn described(groups: u8, serving: GroupSet, description: Bytes, node: Option<Node>) -> Self {
         Self {
             groups,
             serving,
             description,
+            map: SharedMap::default(),
             current: node.as_ref().map_or(1, |node| node.group),
             node,
             waiting: VecDeque::new(),
@@ -340,7 +348,7 @@ impl Router {
             out.cross_slots.extend(name.if_cross_slot(&reply));
         }
         match expected {
-            Expected::Answer { .. } => return Some(reply),
+            Expected::Answer { .. } => return Some(name_full_group(reply, group)),
             Expected::Watch => {
                 self.has_watched(group, &reply);
                 return Some(reply);
@@ -478,6 +486,7 @@ impl Router {
                 true
             }
             Target::Group => self.answer(self.description.clone(), out),
+            Target::Map => self.answer(self.map.reply(), out),
             Target::Reset => self.reset(out),
             Target::Quit => self.quit(out),
         }
@@ -493,7 +502,15 @@ impl Router {
         let new = Self::described(self.groups, self.serving, self.description.clone(), self.node.take());
         let counts = self.subscriptions.counts.clone();
         let (scripts, id) = (std::mem::take(&mut self.scripts), std::mem::take(&mut self.id));
-        *self = Self { waiting, waiting_bytes, scripts, id, debugger: self.debugger, ..new };
+        *self = Self {
+            waiting,
+            waiting_bytes,
+            scripts,
+            id,
+            map: self.map.clone(),
+            debugger: self.debugger,
+            ..new
+        };
         self.subscriptions.counts = counts;
         out.client.extend_from_slice(b"+RESET\r\n");
         true

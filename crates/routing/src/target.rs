@@ -100,6 +100,8 @@ pub(crate) enum Target {
         lasts: bool,
     },
     Group,
+    /// `GROUP MAP`, which a proxy answers for all groups.
+    Map,
     Reset,
     Quit,
     Refused(&'static str),
@@ -180,6 +182,7 @@ impl Target {
             (b"discard", _, 1) => Self::Discard,
             (b"unwatch", _, 1) => Self::Unwatch,
             (b"group", _, 1) => Self::Group,
+            (b"group", b"map", 2) => Self::Map,
             (b"reset", _, 1) => Self::Reset,
             (b"quit", ..) => Self::Quit,
             (b"select", _, 2) => {

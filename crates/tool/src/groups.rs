@@ -8,6 +8,7 @@ use std::thread;
 use anyhow::anyhow;
 use clap::builder::RangedI64ValueParser;
 use quorate_keyspace::slots::GROUPS_MAX;
+use quorate_layout::map::Map;
 use quorate_resp::Frame;
 
 use crate::{Access, Failed, STATUS_WAIT_MAX, Target, ask};
@@ -50,13 +51,25 @@ impl Target {
         u8::try_from(count).unwrap_or(1).clamp(1, GROUPS_MAX)
     }
 
-    /// A target for each of `count` groups. Without sharding, that is this target itself.
+    /// A target for each of `count` groups, with the addresses at which that group is now. Without sharding,
+    /// that is this target itself.
     pub fn each_of(&self, count: u8) -> anyhow::Result<Vec<Self>> {
         if count == 1 {
-            return Ok(vec![self.clone()]);
+            return Ok(vec![self.located()]);
         }
+        self.each_in(&self.access.ask_map(), count)
+    }
+
+    /// Like [`Self::each_of`] for a sharded cluster whose map is known already.
+    pub fn each_in(&self, map: &Map, count: u8) -> anyhow::Result<Vec<Self>> {
         let all = Access { groups: Some(count), ..self.access.clone() };
-        (1..=count).map(|group| Ok(Self { access: all.of_group(group)?, timeout: self.timeout })).collect()
+        let target = |group| Ok(Self { access: all.of_group(group)?.located_by(map), timeout: self.timeout });
+        (1..=count).map(target).collect()
+    }
+
+    /// With `--group`: this target, with the addresses at which that group is now.
+    pub fn located(&self) -> Self {
+        Self { access: self.access.located(), timeout: self.timeout }
     }
 
     /// A target for each group that the command concerns.

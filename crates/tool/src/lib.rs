@@ -5,10 +5,12 @@
 //! |---|---|
 //! | this file | the common flags ([`Target`], [`Access`]), exit codes ([`Failed`]) and output |
 //! | [`server_connection`] | a blocking connection to one server, and its `INFO` |
+//! | [`discovery`] | finds the machines that hold a group |
 //! | [`groups`] | runs a tool on the groups of a sharded cluster |
 
 #![forbid(unsafe_code)]
 
+pub mod discovery;
 pub mod groups;
 pub mod server_connection;
 
@@ -22,7 +24,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
-use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 use quorate_basis::address::{Address, BadAddress};
 use quorate_basis::certificates::{CERTIFICATE_FILE, KEY_FILE};
 use quorate_basis::settings::password_variable;
@@ -73,6 +75,10 @@ pub struct Access {
     pub group: Option<u8>,
     /// The number of groups, if the user has given it.
     pub groups: Option<u8>,
+    /// Whether the command may use addresses that it learns from the cluster.
+    pub discovers: bool,
+    /// The addresses of `--servers`, without the port offset of a group.
+    machines: Vec<Address>,
     ca: Option<PathBuf>,
     cert: Option<PathBuf>,
     user: Option<String>,
@@ -101,6 +107,21 @@ struct Flags {
     /// --servers
     #[arg(long, value_name = "N", value_parser = groups::parser(), global = true)]
     group: Option<u8>,
+    /// Looks for the groups only at the addresses of --servers, and not at the addresses that the cluster
+    /// reports. Use it if those addresses lead elsewhere from this machine
+    #[arg(
+        long,
+        value_name = "true|false",
+        env = "QUORATE_NO_DISCOVERY",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "false",
+        default_missing_value = "true",
+        hide_default_value = true,
+        global = true
+    )]
+    no_discovery: bool,
     /// Connects with TLS. The file contains the authorities that sign the servers' certificates; see
     /// `quorate certs ca`
     #[arg(long, value_name = "FILE", env = "QUORATE_CA", global = true)]
@@ -129,9 +150,10 @@ impl Args for Access {
 
 impl FromArgMatches for Access {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let Flags { servers, groups, group, ca, cert, user, password_file } =
+        let Flags { servers, groups, group, no_discovery, ca, cert, user, password_file } =
             Flags::from_arg_matches(matches)?;
-        let all = Self { servers, group: None, groups, ca, cert, user, password_file };
+        let (machines, discovers) = (servers.clone(), !no_discovery);
+        let all = Self { servers, group: None, groups, discovers, machines, ca, cert, user, password_file };
         let Some(group) = group else { return Ok(all) };
         all.of_group(group).map_err(|why| Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
     }
@@ -184,7 +206,17 @@ impl Target {
 impl Access {
     /// Access to these servers without a login and without TLS.
     pub fn plain(servers: Vec<Address>) -> Self {
-        Self { servers, group: None, groups: None, ca: None, cert: None, user: None, password_file: None }
+        Self {
+            machines: servers.clone(),
+            servers,
+            group: None,
+            groups: None,
+            discovers: false,
+            ca: None,
+            cert: None,
+            user: None,
+            password_file: None,
+        }
     }
 
     /// Reads the certificates and the password. Every command calls this before it connects.

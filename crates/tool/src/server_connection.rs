@@ -18,7 +18,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde::Serialize;
 
 use crate::groups::expected;
-use crate::{Access, LOGIN, TLS};
+use crate::{Access, LOGIN, TLS, discovery};
 
 /// Bytes to read from the socket at once.
 const READ_BYTES: usize = 64 << 10;
@@ -82,6 +82,12 @@ pub fn renew(access: &Access) {
     if let Ok(secrets) = access.secrets() {
         *RENEWED.lock().unwrap_or_else(PoisonError::into_inner) = Some(secrets);
     }
+}
+
+/// The latest user and certificates.
+fn secrets() -> (Option<Login>, Option<Tls>) {
+    let renewed = RENEWED.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    renewed.unwrap_or_else(|| (LOGIN.get().cloned(), TLS.get().cloned()))
 }
 
 /// A TCP connection, with or without TLS.
@@ -151,11 +157,16 @@ impl ServerConnection {
     /// Connects to a server of the cluster, logs in, and checks that the server belongs to the group that the
     /// command expects there.
     pub fn open(server: &Address, wait: Duration) -> io::Result<Self> {
-        let renewed = RENEWED.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (login, tls) = renewed.unwrap_or_else(|| (LOGIN.get().cloned(), TLS.get().cloned()));
-        let mut connection = Self::open_to(server, login.as_ref(), tls.as_ref().map(Tls::config), wait)?;
+        let mut connection = Self::open_as_stranger(server, wait)?;
+        discovery::prove(&mut connection, server, wait)?;
+        connection.log_in(secrets().0.as_ref(), wait)?;
         expected::check(&mut connection, server, wait)?;
         Ok(connection)
+    }
+
+    /// Connects to a server or proxy of the cluster, and does not log in.
+    pub(crate) fn open_as_stranger(server: &Address, wait: Duration) -> io::Result<Self> {
+        Self::open_to(server, None, secrets().1.as_ref().map(Tls::config), wait)
     }
 
     /// Connects and logs in without checking the group, for a server that does not belong to the cluster.
@@ -166,12 +177,17 @@ impl ServerConnection {
         wait: Duration,
     ) -> io::Result<Self> {
         let mut connection = Self::new(Stream::connect(server, tls, wait)?);
+        connection.log_in(login, wait)?;
+        Ok(connection)
+    }
+
+    fn log_in(&mut self, login: Option<&Login>, wait: Duration) -> io::Result<()> {
         if let Some(login) = login
-            && let Frame::Error(text) = connection.call(&login_command(login), wait)?
+            && let Frame::Error(text) = self.call(&login_command(login), wait)?
         {
             return Err(refusal(&text));
         }
-        Ok(connection)
+        Ok(())
     }
 
     /// Connects to the server that runs with this data directory, through the Unix socket for the directory's

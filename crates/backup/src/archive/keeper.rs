@@ -158,7 +158,7 @@ impl Archiver<'_> {
     }
 
     fn follow<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) -> anyhow::Result<()> {
-        let mut reader = LogReader::new(&self.target.access.servers, self.target.timeout);
+        let mut reader = LogReader::new(&self.target.access, self.target.timeout);
         let mut reporter = Reporter::default();
         let mut progress =
             Progress { known: self.latest()?, open: None, until_ms: 0, snapshot_due: self.next_snapshot() };

@@ -8,6 +8,7 @@ use quorate_raft::{Index, Position, Term};
 use quorate_replica::cluster::versions::LEVEL_OF_ARCHIVES;
 use quorate_resp::Frame;
 use quorate_storage::ClusterId;
+use quorate_tool::Access;
 
 use crate::server_connection::{Info, ServerConnection, refusal};
 
@@ -37,6 +38,7 @@ pub(super) enum Piece {
 pub(super) struct LogReader<'a> {
     /// The servers that the user has named.
     given: &'a [Address],
+    access: &'a Access,
     next: usize,
     connection: Option<(Address, ServerConnection)>,
     wait: Duration,
@@ -57,8 +59,17 @@ struct Members {
 }
 
 impl<'a> LogReader<'a> {
-    pub(super) fn new(given: &'a [Address], wait: Duration) -> Self {
-        Self { given, next: 0, connection: None, wait, gone_since: None, members: None, learned: None }
+    pub(super) fn new(access: &'a Access, wait: Duration) -> Self {
+        Self {
+            given: &access.servers,
+            access,
+            next: 0,
+            connection: None,
+            wait,
+            gone_since: None,
+            members: None,
+            learned: None,
+        }
     }
 
     /// Reads the entries after this position. Tries each given server once, and the other members if no given
@@ -88,6 +99,9 @@ impl<'a> LogReader<'a> {
             }
             self.move_on();
         }
+        if gone.is_none() {
+            self.look_for_group();
+        }
         match (gone, failed) {
             (Some(gone), None) => Ok(gone),
             // A server that is briefly down may still have the entries.
@@ -97,6 +111,16 @@ impl<'a> LogReader<'a> {
             }
             (None, Some(failed)) => Err(failed),
             (None, None) => anyhow::bail!("no servers are given"),
+        }
+    }
+
+    /// Asks the machines where the group is, because all known servers may have been replaced meanwhile.
+    fn look_for_group(&mut self) {
+        let Some(members) = &mut self.members else { return };
+        for server in self.access.located().servers {
+            if !members.servers.contains(&server) {
+                members.servers.push(server);
+            }
         }
     }
 

@@ -187,7 +187,7 @@ impl<'a> Replay<'a> {
         moment: PointInTime,
         watcher: &mut impl Watcher,
     ) -> anyhow::Result<Option<Entry>> {
-        let mut reader = LogReader::new(&target.access.servers, target.timeout);
+        let mut reader = LogReader::new(&target.access, target.timeout);
         loop {
             let after = self.machine.applied_position();
             // The second argument tells the server up to which time the log is archived. Pass 0, because

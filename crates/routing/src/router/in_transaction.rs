@@ -38,6 +38,7 @@ impl Router {
                 | Target::OfNode(_)
                 | Target::Unwatch
                 | Target::Group
+                | Target::Map
                 | Target::Cluster,
                 _,
             )

@@ -64,7 +64,7 @@ impl fmt::Display for WrongGroup {
 }
 
 /// Records that these servers must belong to this group.
-pub(super) fn note(servers: &[Address], group: u8, groups: Option<u8>) {
+pub(crate) fn note(servers: &[Address], group: u8, groups: Option<u8>) {
     let mut expected = EXPECTED.lock().unwrap_or_else(PoisonError::into_inner);
     for server in servers {
         expected.entry(server.clone()).or_default().insert(Expected { group, groups });

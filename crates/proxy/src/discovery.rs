@@ -1,0 +1,201 @@
+//! Learns where the groups are, and follows them when they move to other machines.
+//!
+//! Every server reports the members of its own group, and the proxy of a machine reports all groups that it
+//! knows (`GROUP MAP`). The proxy of a machine also gets the map of its supervisor.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_basis::address::Address;
+use quorate_layout::map::Map;
+use quorate_routing::{GroupSet, SharedMap};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use crate::groups::Groups;
+use crate::questions;
+
+/// Time between two questions to the server in use.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+/// Time between two searches while no server of a group answers.
+const SEARCH_EVERY: Duration = Duration::from_millis(500);
+
+/// The connection to the supervisor of the proxy's machine. The proxy answers each map with a report.
+pub struct Supervisor {
+    /// The supervisor's maps.
+    pub maps: Receiver<Map>,
+    /// The proxy's answers.
+    pub reports: Sender<ProxyReport>,
+}
+
+/// What a proxy tells its supervisor.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct ProxyReport {
+    /// The proxy's metrics, in the format `OpenMetrics`.
+    pub metrics: String,
+    /// For each group, whether a server answers the proxy.
+    pub serving: Vec<bool>,
+    /// How often each command was refused with `CROSSSLOT`.
+    pub cross_slots: Vec<(String, u64)>,
+}
+
+/// The map of a proxy.
+#[derive(Default)]
+pub(crate) struct Discovery {
+    map: Mutex<Map>,
+    pub(crate) reply: SharedMap,
+}
+
+/// A map, and where it has come from.
+struct Heard {
+    map: Map,
+    /// The operator has given the sender's address, so the map may name a cluster id that is not known yet.
+    is_given: bool,
+}
+
+impl Discovery {
+    fn map(&self) -> MutexGuard<'_, Map> {
+        self.map.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The client address of each known machine of a sharded cluster, with the groups that the machine holds.
+    pub(crate) fn machines(&self) -> BTreeMap<Arc<str>, GroupSet> {
+        let map = self.map();
+        let mut machines: BTreeMap<Arc<str>, GroupSet> =
+            map.machines.iter().map(|machine| (machine.as_str().into(), GroupSet::default())).collect();
+        for (group, members) in &map.groups {
+            let of_member = |client: &str| client.parse::<Address>().ok()?.machine_of(*group);
+            for machine in members.clients().filter_map(of_member) {
+                machines.entry(machine.to_string().into()).or_default().set(*group, true);
+            }
+        }
+        machines
+    }
+}
+
+/// Takes what these maps say about the known clusters, and tells the health checks the members.
+fn learn(groups: &Groups, heard: &[Heard]) {
+    let mut map = groups.discovery.map();
+    for (group, shared) in (1..).zip(&groups.all) {
+        let given =
+            heard.iter().filter(|heard| heard.is_given).filter_map(|heard| heard.map.cluster_of(group));
+        let given: Vec<((), Bytes)> = given.map(|cluster| ((), cluster.to_owned().into())).collect();
+        let cluster = match shared.health.claim() {
+            Some(claim) => {
+                // If the maps disagree, no cluster id is adopted, and the health check reports the rivals.
+                let _ = claim.learn(&given);
+                claim.cluster().cloned()
+            }
+            None => given
+                .first()
+                .map(|((), cluster)| cluster.clone())
+                .or(map.cluster_of(group).map(|it| it.to_owned().into())),
+        };
+        let Some(cluster) = cluster else { continue };
+        map.groups.retain(|number, known| *number != group || known.cluster == cluster);
+        for other in
+            heard.iter().filter_map(|heard| heard.map.groups.get(&group)).filter(|it| it.cluster == cluster)
+        {
+            map.merge_group(group, other);
+        }
+        map.groups.get(&group).inspect(|members| shared.health.follow(members));
+    }
+    groups.discovery.reply.set(map.to_json());
+}
+
+/// Asks for maps as long as the proxy runs. With a supervisor, that is only needed for groups that the
+/// supervisor cannot locate, because their machines do not run one yet.
+pub(crate) async fn watch(groups: Arc<Groups>, is_supervised: bool) {
+    let mut asked: Option<Instant> = None;
+    loop {
+        let is_due = asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY);
+        // Each address, and whether the proxy has learned it.
+        let mut addresses = BTreeSet::new();
+        for (group, shared) in (1..).zip(&groups.all) {
+            let (health, choice) = (&shared.health, *shared.health.choice().borrow());
+            let is_located = groups.discovery.map().groups.contains_key(&group);
+            if !choice.is_well {
+                addresses.extend(health.addresses());
+                addresses.extend(proxies(&groups));
+            } else if is_due && !(is_supervised && is_located) {
+                let server = health.server(choice.server);
+                addresses.extend(health.addresses().into_iter().filter(|(address, _)| *address == server));
+            }
+        }
+        if is_due {
+            asked = Some(Instant::now());
+        }
+        let mut questions = JoinSet::new();
+        for (address, is_learned) in addresses {
+            let upstream = groups.all[0].health.upstream();
+            questions.spawn(async move {
+                Some(Heard { map: questions::map(&upstream, &address).await?, is_given: !is_learned })
+            });
+        }
+        let heard: Vec<Heard> = questions.join_all().await.into_iter().flatten().collect();
+        if !heard.is_empty() {
+            learn(&groups, &heard);
+        }
+        sleep(SEARCH_EVERY).await;
+    }
+}
+
+/// The addresses of the machines' proxies, each with whether this proxy has learned it.
+fn proxies(groups: &Groups) -> Vec<(Arc<str>, bool)> {
+    if groups.count() == 1 {
+        return Vec::new();
+    }
+    let given = &groups.all[0].settings.upstream.servers;
+    let learned = groups.discovery.machines().into_keys().filter(|machine| !given.contains(machine));
+    given
+        .iter()
+        .map(|machine| (machine.clone(), false))
+        .chain(learned.map(|machine| (machine, true)))
+        .collect()
+}
+
+/// Waits for the supervisor's first map, and follows its later maps in a task. The returned future ends when
+/// the proxy must stop. Without a supervisor, it never ends.
+pub(crate) async fn obey(
+    groups: Arc<Groups>,
+    mut supervisor: Option<Supervisor>,
+) -> impl Future<Output = ()> {
+    let may_serve = match &mut supervisor {
+        Some(supervisor) => answer(&groups, supervisor).await,
+        None => true,
+    };
+    let task = supervisor.map(|mut supervisor| {
+        tokio::spawn(async move { while may_serve && answer(&groups, &mut supervisor).await {} })
+    });
+    async move {
+        match task {
+            Some(task) => drop(task.await),
+            None => pending().await,
+        }
+    }
+}
+
+/// Takes the supervisor's next map, and answers it. Returns false if the proxy must stop.
+async fn answer(groups: &Groups, supervisor: &mut Supervisor) -> bool {
+    let Some(map) = supervisor.maps.recv().await else { return false };
+    let mut clusters = groups.all.iter().filter_map(|shared| shared.health.claim()?.cluster());
+    // The sessions and connections of the clients belong to the old cluster, so the process starts again.
+    if clusters.any(|cluster| map.retired.keys().any(|retired| retired == cluster)) {
+        info!("stopping, because a group was restored or recovered. The supervisor starts this proxy again");
+        return false;
+    }
+    groups.discovery.map().machines.clone_from(&map.machines);
+    learn(groups, &[Heard { map, is_given: true }]);
+    let report = ProxyReport {
+        metrics: groups.metrics.text(&groups.serving()),
+        serving: groups.serving(),
+        cross_slots: groups.cross_slots.counts(),
+    };
+    supervisor.reports.send(report).await.is_ok()
+}

@@ -1,0 +1,137 @@
+//! Finds the machines that hold a group of a sharded cluster, from the address of any one machine. The proxy
+//! of each machine reports where the groups are (`GROUP MAP`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use quorate_basis::address::Address;
+use quorate_layout::map::Map;
+use quorate_resp::Frame;
+
+use crate::groups::expected;
+use crate::server_connection::refusal;
+use crate::{Access, STATUS_WAIT_MAX, ServerConnection};
+
+/// After the first map has arrived, the time to wait for the maps of the other machines.
+const OTHERS_WAIT: Duration = Duration::from_millis(100);
+/// How long a learned address may take to answer before the given addresses are kept beside it.
+const PROBE_WAIT: Duration = Duration::from_millis(500);
+
+/// The latest map of this process. A command that runs for long finds the cluster through it, even if all
+/// machines of `--servers` are gone.
+static LATEST: Mutex<Option<Map>> = Mutex::new(None);
+/// The cluster id that each learned address must show.
+static LEARNED: Mutex<BTreeMap<Address, String>> = Mutex::new(BTreeMap::new());
+
+/// Asks one machine's proxy for its map. Sends no password.
+pub fn ask_map(machine: &Address, wait: Duration) -> io::Result<Map> {
+    let reply = ServerConnection::open_as_stranger(machine, wait)?.call(&["GROUP", "MAP"], wait)?;
+    if let Frame::Error(text) = &reply {
+        return Err(refusal(text));
+    }
+    reply.as_text().and_then(|json| Map::parse(json)).ok_or_else(|| io::Error::other("its map is malformed"))
+}
+
+/// The client addresses of the machines in a map of a sharded cluster.
+pub fn machines_in(map: &Map) -> BTreeSet<Address> {
+    let members = map.groups.iter().flat_map(|(group, members)| {
+        members.clients().filter_map(|client| client.parse::<Address>().ok()?.machine_of(*group))
+    });
+    members.chain(map.machines.iter().filter_map(|machine| machine.parse().ok())).collect()
+}
+
+/// Runs `ask` for all addresses at once, and returns the results as they come. The threads are not joined, so
+/// a machine that hangs delays nothing.
+fn ask_all<T: Send + 'static>(
+    addresses: impl IntoIterator<Item = Address>,
+    ask: fn(&Address) -> Option<T>,
+) -> Receiver<(Address, T)> {
+    let (tell, answers) = channel();
+    for address in addresses {
+        let tell = tell.clone();
+        thread::spawn(move || ask(&address).map(|answer| tell.send((address, answer)).is_ok()));
+    }
+    answers
+}
+
+impl Access {
+    /// Where the groups are, according to the machines' proxies. Empty with `--no-discovery`, or if no proxy
+    /// knows.
+    pub fn ask_map(&self) -> Map {
+        if !self.discovers {
+            return Map::default();
+        }
+        let before = LATEST.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();
+        let mut machines = machines_in(&before);
+        machines.extend(self.machines.iter().cloned());
+        let answers = ask_all(machines, |machine| ask_map(machine, STATUS_WAIT_MAX).ok());
+        let mut map = Map::default();
+        loop {
+            let wait = if map.groups.is_empty() { STATUS_WAIT_MAX } else { OTHERS_WAIT };
+            let Ok((machine, mut other)) = answers.recv_timeout(wait) else { break };
+            // The address of a former machine may belong to a stranger, who must not name other clusters.
+            if !self.machines.contains(&machine) {
+                other.groups.retain(|group, members| before.cluster_of(*group) == Some(&members.cluster));
+                other.machines.retain(|_| !other.groups.is_empty());
+            }
+            map.merge(&other);
+            map.machines.extend(other.machines);
+        }
+        if !map.groups.is_empty() {
+            *LATEST.lock().unwrap_or_else(PoisonError::into_inner) = Some(map.clone());
+        }
+        map
+    }
+
+    /// With a group: this access, with the addresses at which that group is now.
+    pub fn located(&self) -> Self {
+        if self.group.is_some() { self.located_by(&self.ask_map()) } else { self.clone() }
+    }
+
+    /// Like [`Self::located`], with a map that is known already.
+    pub(crate) fn located_by(&self, map: &Map) -> Self {
+        let Some((group, members)) = self.group.and_then(|group| map.groups.get_key_value(&group)) else {
+            return self.clone();
+        };
+        let given: Vec<Address> =
+            self.machines.iter().filter_map(|machine| machine.of_group(*group).ok()).collect();
+        let mut servers: Vec<Address> = members.clients().filter_map(|client| client.parse().ok()).collect();
+        let learned = servers.iter().filter(|server| !given.contains(server));
+        let learned = learned.map(|server| (server.clone(), members.cluster.clone()));
+        LEARNED.lock().unwrap_or_else(PoisonError::into_inner).extend(learned);
+        expected::note(&servers, *group, self.groups);
+        // Behind NAT or a forwarded port, only the given addresses work.
+        let probe = |server: &Address| {
+            let mut connection = ServerConnection::open_as_stranger(server, PROBE_WAIT).ok()?;
+            prove(&mut connection, server, PROBE_WAIT)
+                .and_then(|()| connection.call(&["GROUP"], PROBE_WAIT))
+                .ok()
+        };
+        let others: Vec<Address> = given.into_iter().filter(|server| !servers.contains(server)).collect();
+        if !others.is_empty() && ask_all(servers.clone(), probe).recv_timeout(PROBE_WAIT).is_err() {
+            servers.splice(..0, others);
+        }
+        Self { servers, ..self.clone() }
+    }
+}
+
+/// Fails if this address was learned, and its server does not belong to the cluster that the map has named.
+/// The caller sends its password only afterwards.
+pub(crate) fn prove(connection: &mut ServerConnection, server: &Address, wait: Duration) -> io::Result<()> {
+    let Some(cluster) = LEARNED.lock().unwrap_or_else(PoisonError::into_inner).get(server).cloned() else {
+        return Ok(());
+    };
+    let reply = connection.call(&["GROUP"], wait)?;
+    if let Frame::Error(text) = &reply {
+        return Err(refusal(text));
+    }
+    let is_known = |items: &[Frame]| items.get(2).and_then(Frame::as_text).is_some_and(|id| *id == cluster);
+    match matches!(&reply, Frame::Array(items) if is_known(items)) {
+        true => Ok(()),
+        false => Err(io::Error::other("it belongs to another cluster")),
+    }
+}
